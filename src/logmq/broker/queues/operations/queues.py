@@ -158,6 +158,7 @@ class Queues:
             await wait_for_rows(self._store, partition, [log.gap])
 
     async def _load(self, partition: TopicPartition) -> QueueCoordinator:
+        """Load the queues whose state is in a partition of the queues' topic, and return their running coordinator."""
         log = await self._read_log(partition)
         # After the log is read: then every topic and queue in it is known, whichever broker created it.
         await self._logs.topics.refresh()
@@ -176,16 +177,20 @@ class Queues:
         return coordinator
 
     async def _copy_settings(self, group: str) -> None:
+        """Store a group's changed settings with its queues on this broker."""
         for coordinator in self.coordinators.all().values():
             await coordinator.copy_settings(group)
 
     def pending_work(self) -> PendingWork:
-        """What the unfinished jobs of this broker's queues will store."""
+        """Estimate what the unfinished jobs of this broker's queues have yet to store."""
         queues = [served for coordinator in self.coordinators.all().values() for served in coordinator]
         return pending_work(queues, self._logs.topics)
 
     def settings_of(self, group: str, topic: str = "") -> QueueSettings:
-        """The settings in force for a group or one of its queues: the same object until something changes."""
+        """Return the settings in force for a group, or with `topic` for one of its queues.
+
+        For a group that has queues, the same object is returned until a setting or the list of queues changes.
+        """
         own = self._context.group_settings
         if (version := own.version + self._registry.version) != self._settings_version:
             self._settings_version = version
@@ -212,6 +217,7 @@ class Queues:
 
     @routed("queues.open")
     async def _open(self, group: str, topic: str, is_kafka: bool) -> None:
+        """On the group's coordinator, create the queue for a topic unless it exists."""
         await self.coordinators.of(group).open(group, topic, is_kafka=is_kafka)
 
     @routed("queues.lift_limit")
@@ -220,9 +226,10 @@ class Queues:
         await self.coordinators.of(group).lift_limit(group, topic)
 
     async def start_at_loss(self, group: str, topic: TopicMetadata) -> None:
-        """Replace a Kafka group's queue that the broker has lost. At `latest` it would skip the jobs sent since then.
+        """Recreate a Kafka group's queue that the broker has lost, starting at the offsets where data was lost.
 
-        Does nothing for a group that starts elsewhere, or if no data was ever lost. Raises: as `seek`.
+        A new queue that started at `latest` would skip the jobs sent since then. This does nothing if the group does
+        not start at `latest`, or if no data was ever lost. It raises the errors of `seek`.
         """
         epochs = self._logs.epochs
         if epochs.loss.epoch and self.settings_of(group).start == "latest":
@@ -251,6 +258,7 @@ class Queues:
     async def _reports(
         self, group: str, topic: str | None = None, counts_latest: bool = False, lists_tasks: bool = False
     ) -> list[QueueReport]:
+        """On the group's coordinator, bring the group's queues up to date and return their reports."""
         if counts_latest:
             await count_latest(self.coordinators.of(group).of_group(group, topic))
         reports = []
@@ -314,14 +322,16 @@ class Queues:
     async def _jobs(
         self, group: str, topic: str, state: JobState, after: JobId | None, count_max: int
     ) -> list[JobReport]:
+        """On the group's coordinator, list up to `count_max` jobs in a state that follow the id `after`."""
         return await list_jobs(self.coordinators.of(group).find(group, topic), state, after, count_max)
 
     async def job(
         self, group: str, topic: str, id: JobId, wait_ms: int = 0, *, with_history: bool = False
     ) -> JobReport:
-        """One job with its message and its result, as soon as it is finished or dead, or else after `wait_ms`.
+        """Return a job's report with its message and result. Wait up to `wait_ms` for the job to be finished or dead.
 
-        If it is reported as finished or dead, that is durable.
+        Durability: if the job is reported as finished or dead, that is stored.
+
         Raises: UnknownGroup, UnknownQueue, UnknownTopic, UnknownJob, InvalidJobRequest.
         """
         await self.preconditions.check_exists(group)
@@ -385,6 +395,10 @@ class Queues:
 
     @routed("queues.locate")
     async def _locate(self, group: str, topics: list[str], uuid: str) -> tuple[str, JobId]:
+        """On the group's coordinator, find a job by its uuid in the queues for `topics`, and return its topic and id.
+
+        If the job is not found and part of the data is unreadable, this raises Damaged instead of UnknownJob.
+        """
         coordinator = self.coordinators.of(group)
         queues = []
         for topic in topics:
@@ -405,7 +419,9 @@ class Queues:
         raise UnknownJob(f"group {group} has no job {uuid}; {reasons}")
 
     async def parents(self, group: str, topic: str, id: JobId, start: int, *, with_results: bool) -> ParentReports:
-        """The jobs that a job runs after, from its parent with the number `start` on. Their ends are durable.
+        """Return a page of reports on the parents of a job, beginning with the parent at the index `start`.
+
+        Durability: if a parent is reported as ended, that is stored.
 
         Raises: UnknownGroup, UnknownQueue, UnknownTopic, UnknownJob, InvalidJobRequest.
         """
@@ -416,6 +432,7 @@ class Queues:
 
     @routed("queues.parents")
     async def _parents(self, group: str, topic: str, id: JobId, start: int, with_results: bool) -> ParentReports:
+        """On the group's coordinator, look up a page of a job's parents, and wait until their states are stored."""
         coordinator = self.coordinators.of(group)
         served = coordinator.find(group, topic)
         await bring_up_to_date(served)
@@ -426,9 +443,11 @@ class Queues:
         return ParentReports(reports, len(uuids))
 
     async def ended_jobs(self, group: str, topic: str, ids: list[JobId], wait_ms: int) -> list[JobId]:
-        """The given distinct jobs that are finished or dead, once there are any, or else after `wait_ms`.
+        """Wait until any of these distinct jobs is finished or dead, and return the ids of all such jobs.
 
-        Only `job` tells whether a job exists, and whether its end is durable.
+        The wait ends after `wait_ms` or `WAIT_SLICE_MS`, whichever is shorter. Only `job` tells whether a job exists,
+        and whether its end is durable.
+
         Raises: UnknownGroup, UnknownQueue, UnknownTopic, InvalidJobRequest.
         """
         await self.preconditions.check_exists(group)
@@ -437,6 +456,7 @@ class Queues:
 
     @routed("queues.ended_jobs")
     async def _ended_jobs(self, group: str, topic: str, ids: list[JobId], wait_ms: int) -> list[JobId]:
+        """On the group's coordinator, wait up to `wait_ms` for any of these jobs to end, and return the ended ones."""
         return await ended_jobs(self.coordinators.of(group).find(group, topic), ids, wait_ms)
 
     async def history(self, group: str, topic: str) -> QueueHistory:
@@ -446,6 +466,7 @@ class Queues:
 
     @routed("queues.history")
     async def _history(self, group: str, topic: str) -> QueueHistory:
+        """On the group's coordinator, sample a queue's current counters and return its history."""
         served = self.coordinators.of(group).find(group, topic)
         now_ms = self._context.clock.now_ms()
         served.history.sample(served.queue.counters, now_ms)
@@ -463,6 +484,7 @@ class Queues:
 
     @routed("queues.set_paused")
     async def _set_paused(self, group: str, topic: str, is_paused: bool) -> None:
+        """On the group's coordinator, pause or resume a queue. Cancelling the caller does not stop this."""
         await uninterrupted(self.coordinators.of(group).set_paused(group, topic, is_paused))
 
     async def retry(
@@ -476,12 +498,15 @@ class Queues:
         *,
         is_fresh: bool = False,
     ) -> int:
-        """Make dead or delayed jobs ready now, for this group only. Returns how many there were.
+        """Make dead or delayed jobs ready now, for this group only. Returns the number of those jobs.
 
-        It is these jobs, all or none of them, or with None all jobs in `states`. A dead job starts again with its first
-        attempt. A call that repeats the `request_id` of a successful one gets its result. Durability: when it returns.
-        The id of a merged call stands for its original, which may be in the queue for one of `other_topics`.
-        With `is_fresh`, the jobs lose their bookmarks.
+        With `ids`, either all of those jobs are retried or none is. With None, all jobs in `states` are retried. A dead
+        job starts again with its first attempt. With `is_fresh`, the jobs lose their bookmarks. The id of a merged call
+        stands for its original, which may be in the queue for one of `other_topics`. A call that repeats the
+        `request_id` of a successful call gets that call's result.
+
+        Durability: when it returns.
+
         Raises: UnknownGroup, UnknownQueue, UnknownTopic, UnknownJob, JobFinished, WrongJobState, InvalidJobRequest.
         """
         _check_states(states, NOT_READY, "retried")
@@ -500,6 +525,7 @@ class Queues:
         other_topics: tuple[str, ...] = (),
         is_fresh: bool = False,
     ) -> int:
+        """On the group's coordinator, make dead or delayed jobs ready, and return their number."""
         coordinator = self.coordinators.of(group)
         return await coordinator.retry(
             group, topic, ids, set(states), request_id, other_topics=other_topics, is_fresh=is_fresh
@@ -530,6 +556,7 @@ class Queues:
     async def _cancel(
         self, group: str, topic: str, ids: list[JobId] | None, states: list[JobState], request_id: str = ""
     ) -> int:
+        """On the group's coordinator, drop the jobs with these ids or in these states, and return their number."""
         return await self.coordinators.of(group).cancel(group, topic, ids, set(states), request_id)
 
     async def seek(self, group: str, topic: str, offsets: Mapping[int, int], *, is_kafka: bool = False) -> None:
@@ -543,6 +570,7 @@ class Queues:
 
     @routed("queues.seek", once=True)
     async def _seek(self, group: str, topic: str, offsets: dict[int, int], is_kafka: bool) -> None:
+        """On the group's coordinator, move a queue to these offsets. Cancelling the caller does not stop this."""
         await uninterrupted(self.coordinators.of(group).seek(group, topic, offsets, is_kafka=is_kafka))
 
     async def delete(self, group: str, topic: str | None = None) -> None:
@@ -558,6 +586,7 @@ class Queues:
 
     @routed("queues.delete", once=True)
     async def _delete(self, group: str, topic: str | None) -> None:
+        """On the group's coordinator, delete one queue or all queues. Cancelling the caller does not stop this."""
         await uninterrupted(self.coordinators.of(group).delete(group, topic))
 
     async def letter_topics_of(self, topic: str) -> list[str]:
@@ -567,7 +596,10 @@ class Queues:
     # -- in the background ---------------------------------------------------------------------------------------------
 
     async def tidy(self, topic: str | None = None) -> None:
-        """Do the periodic work of the queues here, or of those that use a topic. It deletes those of deleted topics."""
+        """Do the periodic work of this broker's queues, or only of the queues that use `topic`.
+
+        This also deletes the queues whose topics have been deleted.
+        """
         for coordinator in self.coordinators.all().values():
             await coordinator.tidy(topic)
 
@@ -589,7 +621,7 @@ class Queues:
 
     @served("queues.start_offsets")
     async def _start_offsets(self, topics: list[str]) -> Starts:
-        """The starts of the queues of these topics here."""
+        """Return the offsets from which this broker's queues still need these topics, by topic and group."""
         found: Starts = {topic: {} for topic in topics}
         async for one in in_turns([one for one in self._here() if one.queue.state.topic in found]):
             if (starts := one.stored_starts.get()) is not None:
@@ -598,5 +630,6 @@ class Queues:
 
 
 def _check_states(states: Sequence[JobState], allowed: Sequence[JobState], action: str) -> None:
+    """Raise InvalidJobRequest if `states` is empty, or has a state that is not in `allowed`."""
     if not states or not set(states) <= set(allowed):
         raise InvalidJobRequest(f"only jobs that are {' or '.join(allowed)} can be {action}")

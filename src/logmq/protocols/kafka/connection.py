@@ -200,7 +200,11 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             self._frames.size_max = min(self._request_size_max, LOGIN_REQUEST_SIZE_MAX)
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        """The buffer for the next bytes; those of a large request go straight to their place."""
+        """Return the buffer into which the transport receives the next bytes.
+
+        If memory is reserved for a large request, its bytes go straight into the request's own buffer. All other bytes
+        go into a buffer that the connections share.
+        """
         if self._frames.is_large and not self._closing:
             return self._frames.rest() if self._upload.size else _PIECE
         may_have_to_wait = self._transit.uploads.is_full and self._frames.is_empty
@@ -214,13 +218,19 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             self.data_received(_SCRATCH[:nbytes].tobytes())
 
     def data_received(self, data: bytes) -> None:
-        """Process what the client sent; called from outside for what came before its protocol was detected."""
+        """Split bytes from the client into requests, and process those requests.
+
+        This is also called from outside, with the bytes that arrived before the client's protocol was detected.
+        """
         is_waiting_for_one = not (self._requests or self._closing or self._upload.expected_size)
         if not (is_waiting_for_one and self._begin_at_once(data)):
             self._receive(self._frames.feed, data)
 
     def _begin_at_once(self, chunk: bytes) -> bool:
-        """Begin to answer a chunk that is one whole request, if nothing is in its way."""
+        """If a chunk is exactly one request and nothing blocks that request, begin to answer it without queueing it.
+
+        Returns False if the chunk has to take the general path through `_receive`.
+        """
         self._heard_at = self._now()
         repeats = self._context.repeats
         if repeats.append is not None and self._frames.is_empty and len(chunk) <= self._request_size_max:
@@ -239,6 +249,10 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         return True
 
     def _receive(self, add: Callable[[T], list[Frame]], received: T) -> None:
+        """Pass received bytes to the framing through `add`, and queue and process the requests that are now complete.
+
+        Invalid bytes end the connection.
+        """
         if self._closing:
             return
         self._heard_at = self._now()
@@ -259,20 +273,21 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             self._process_requests()
 
     def pause_writing(self) -> None:
-        """The client reads more slowly than it is sent responses."""
+        """Hold back further requests and deliveries, because the client reads more slowly than the broker writes."""
         super().pause_writing()
         self._context.outlet.is_blocked = True
 
     def resume_writing(self) -> None:
-        """The transport accepts responses again."""
+        """Continue with deliveries and waiting requests, because the transport accepts data again."""
         super().resume_writing()
         self._context.outlet.unblock()
         self._process_requests()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Clean up. Changes in progress are finished; reads are cancelled.
+        """Drop the waiting requests, cancel a long poll, and call the `on_close` callbacks.
 
-        The garbage collector may take long to find the connection, so it must not hold much.
+        Changes that are in progress are finished. Buffers are released here, because the garbage collector may take
+        long to find the connection.
         """
         super().connection_lost(exc)
         self._frames = Frames(self._request_size_max)
@@ -291,7 +306,11 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
     # -- requests ----------------------------------------------------------------------------------------------------
 
     def _process_requests(self) -> None:
-        """Process requests until there are none or something blocks them."""
+        """Process the waiting requests in order, until none is left or the next request is blocked.
+
+        After `TURN_REQUEST_COUNT` requests, other clients get a turn. The transport is read only while no request is
+        waiting.
+        """
         for _ in range(TURN_REQUEST_COUNT):
             if not self._requests or self._is_blocked(self._requests[0].key):
                 break
@@ -317,11 +336,16 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             self._fail(frame, error)
 
     def _end_long_poll(self, task: object) -> None:
+        """Cancel a waiting take of jobs or watch of keys, because the client has sent another request."""
         if task is self._task:  # otherwise it has ended by itself, and the next request must not be cancelled
             self._cancel_blocking(_ENDED_BY_NEXT_REQUEST)
 
     def _is_blocked(self, key: int) -> bool:
-        """Whether a request for this API has to wait."""
+        """Whether a request for the API `key` has to wait, as for earlier requests, a quota or backpressure.
+
+        If the cause is a quota, backpressure or outdated access rules, this also arranges for `_process_requests` to be
+        called after the wait.
+        """
         if self._task is not None or self._backpressure is not None or self._is_stuck or self._is_gone:
             return True
         freshness = self._context.security.freshness
@@ -359,10 +383,12 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         return delay_s > 0
 
     def _end_quota_wait(self) -> None:
+        """Continue with the waiting requests, because the wait for the user's quota is over."""
         self._quota_timer = None
         self._process_requests()
 
     def _end_backpressure(self, _: object) -> None:
+        """Continue with the waiting requests, because the broker's append queue has room again."""
         self._backpressure = None
         self._process_requests()
 
@@ -372,6 +398,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         task.add_done_callback(self._unblock)
 
     def _unblock(self, task: asyncio.Future[Any]) -> None:
+        """Clean up after the task that has blocked the requests, and continue with responses and requests."""
         if not task.cancelled():
             task.exception()  # mark it as retrieved: nobody else does once the connection is gone
         if self._handler is not None:
@@ -379,7 +406,11 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         self._continue()
 
     async def _run_handler(self) -> None:
-        """Answer in the handler's last step. If one message wakes a hundred polls, the first need not wait for all."""
+        """Await the current handler, write its response, and continue with the next requests.
+
+        The response is written in the handler's last step instead of in a callback. If one message wakes a hundred
+        polls, the first response then need not wait for all the other handlers.
+        """
         assert self._handler is not None and isinstance(self._task, asyncio.Future)
         response = await self._handler
         self._task.remove_done_callback(self._unblock)
@@ -508,12 +539,16 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         return not (self._closing or self.transport.is_closing())
 
     def _on_admitted(self) -> None:
+        """Continue to receive a large request, because the memory for which it has waited is now available."""
         self._heard_at = self._now()  # the wait for memory was not the client's silence
         self._context.outlet.unheard_until_s = self._loop.time()
         self._process_requests()
 
     def _may_receive(self) -> bool:
-        """Whether there is memory for the next bytes. If not, `_process_requests` is called once there is."""
+        """Whether there is memory for the client's next bytes. For a large request, this asks for that memory.
+
+        If the result is False, `_process_requests` is called when the wait is over.
+        """
         frames = self._frames
         if not (frames.is_large or self._upload.expected_size):
             return True
@@ -534,6 +569,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         return is_admitted
 
     def _end_upload(self) -> None:
+        """Release the memory that was reserved for receiving a large request."""
         self._has_arrived = False
         self._turn_began_at = inf
         self._upload.release()
@@ -541,13 +577,17 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
     # -- the end -----------------------------------------------------------------------------------------------------
 
     def _answer_the_rest(self) -> bool:
+        """Answer the remaining requests and then close, because the client has closed its side.
+
+        A long poll that is waiting is cancelled. Always returns True.
+        """
         self._closing = True
         self._cancel_blocking(_LONG_POLLS)
         self._process_requests()
         return True
 
     def _is_parked(self) -> bool:
-        """Whether its requests wait for other clients, for a quota, or for its client to read."""
+        """Whether the connection's requests wait for other clients, for a quota, or for the client to read."""
         return self._is_blocked_by(_ENDED_BY_DRAIN) or self._quota_timer is not None or self._is_stuck
 
     def _finish(self, error: BadFrame) -> None:
@@ -564,6 +604,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         self.shutdown()
 
     def _fail(self, frame: Frame, error: BaseException) -> None:
+        """Log an unexpected error of a request, and close the connection once the earlier requests are answered."""
         details = {"api": frame.key, "version": frame.version, "client": frame.client_id}
         _log.error("a request failed in an unexpected way", exc_info=error, extra=details)
         self.shutdown()
@@ -577,6 +618,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         self._close_if_done()
 
     def _close_if_done(self) -> None:
+        """If the connection is closing and no request is left, write the held responses and close the transport."""
         if self._closing and not self._is_busy() and self._is_open():
             self._context.outlet.flush()
             self._close()
@@ -587,11 +629,13 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             self._task.cancel()
 
     def _is_blocked_by(self, keys: frozenset[int]) -> bool:
+        """Whether the request that blocks the other requests is for one of the APIs in `keys`."""
         return self._task is not None and bool(self._in_flight) and self._in_flight[-1].frame.key in keys
 
     # -- deadlines ---------------------------------------------------------------------------------------------------
 
     def _check_deadlines(self) -> None:
+        """Check the usual deadlines. Also evict a client whose overdue large request holds memory that others need."""
         super()._check_deadlines()
         if not self._upload.expected_size:
             return
@@ -617,19 +661,28 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             self._end_upload()
 
     def _is_busy(self) -> bool:
+        """Whether any request is waiting or being answered."""
         return bool(self._in_flight or self._task is not None or self._requests)
 
     def _is_admitted(self) -> bool:
+        """Whether the client has logged in, or does not need to."""
         return self._context.session.admitted
 
     def _dismiss(self, overdue: Overdue) -> None:
+        """End the connection because the client has not logged in in time, or has been idle for too long.
+
+        An idle connection stays open while the broker keeps the locks of a worker's jobs for it.
+        """
         if overdue is Overdue.LOGIN:
             self._refuse(BadFrame(f"the client did not log in within {LOGIN_TIME_MAX_S:g} seconds"))
         elif not self._context.kept_locks:
             self._refuse(BadFrame(f"idle timeout: no request for {self._idle_timeout_s:g} seconds"))
 
     def _check_reader(self) -> None:
-        """A worker whose job keeps it from reading gets more time."""
+        """Check that the client reads its responses, and disconnect a client that does not.
+
+        A worker whose locks the broker keeps gets more time, since its job may keep the worker from reading.
+        """
         if self._context.kept_locks and self._is_open() and self.transport.get_write_buffer_size():
             self._read_due = self._now() + self._slow_reader_timeout_s
         else:

@@ -34,7 +34,7 @@ class Later(Protocol):
     """A response that is not ready yet, such as an asyncio.Task."""
 
     def done(self) -> bool:
-        """Whether it is ready."""
+        """Whether the response is ready, or the request has failed."""
         ...
 
     def result(self) -> Response | None:
@@ -42,7 +42,7 @@ class Later(Protocol):
         ...
 
     def add_done_callback(self, callback: Callable[[Any], object], /) -> None:
-        """Call `callback` when it is ready."""
+        """Call `callback` when the response is ready, or the request has failed."""
         ...
 
 
@@ -84,7 +84,10 @@ class LongPoll:
                 asyncio.get_running_loop().call_soon(self._callback, self)
 
     def stop(self) -> None:
-        """Make sure that `finish` is not called. This is no abstract class, since `isinstance` is slow for those."""
+        """Stop waiting, so that `finish` is not called any more. Each subclass has to implement this.
+
+        The method is not declared abstract, since `isinstance` is slow for abstract classes.
+        """
         raise NotImplementedError
 
 
@@ -112,9 +115,11 @@ def load_handlers() -> None:
 
 
 def answer(frame: Frame, context: KafkaContext) -> Answer:
-    """Answer a request.
+    """Pass a request to the handler of its API, and return the response, or something that will produce it.
 
-    Raises: MalformedRequest, BadFrame: the connection must be closed.
+    The result is None if the client wants no response. An unsupported API or version is refused.
+
+    Raises: MalformedKafkaRequest, BadFrame: the connection must be closed.
     """
     if not context.session.admitted and frame.key not in BEFORE_LOGIN:
         raise BadFrame(f"request for API {frame.key} before authentication; configure SASL in the client")
@@ -136,6 +141,7 @@ def answer(frame: Frame, context: KafkaContext) -> Answer:
 
 
 async def _later(frame: Frame, request: object, fields: Coroutine[Any, Any, Fields], context: KafkaContext) -> bytes:
+    """Await the fields of a response, add any audited changes to the audit log, and return the encoded response."""
     principal = context.session.principal  # the request may delete it
     done = await fields
     await audit_done(frame.key, request, done, context, principal)
@@ -151,19 +157,20 @@ async def _refreshed(request: object, handler: Handler, context: KafkaContext) -
 
 
 async def _answer_large(frame: Frame, handler: Handler, context: KafkaContext) -> bytes:
+    """Decode a large request in a thread, call its handler, and return the encoded response."""
     request = await read_in_thread(frame)
     return await _later(frame, request, _refreshed(request, handler, context), context)
 
 
 async def read(frame: Frame) -> Any:
-    """Decode the body of a request, in a thread if it is large. Raises: MalformedRequest."""
+    """Decode the body of a request, in a thread if it is large. Raises: MalformedKafkaRequest."""
     if len(frame.data) > LARGE_REQUEST_SIZE:
         return await read_in_thread(frame)
     return read_request(frame.key, frame.version, frame.data, frame.position)
 
 
 async def read_in_thread(frame: Frame) -> Any:
-    """Decode the body of a large request in a thread. Raises: MalformedRequest."""
+    """Decode the body of a large request in a thread. Raises: MalformedKafkaRequest."""
     return await asyncio.to_thread(read_request, frame.key, frame.version, frame.data, frame.position)
 
 
@@ -177,6 +184,7 @@ async def finish(frame: Frame, fields: Fields, context: KafkaContext) -> bytes:
 
 
 def _response(frame: Frame, fields: Fields) -> bytes:
+    """Encode the fields as the response to the request in `frame`, with its size and header."""
     return respond(frame, write_response(frame.key, frame.version, fields))
 
 

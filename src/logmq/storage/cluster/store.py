@@ -222,12 +222,13 @@ class ClusterStore:
                 self._wake_logs(trimmed)
 
     def _wake_logs(self, log_ids: Collection[int]) -> None:
+        """Wake the waiting readers of the partitions whose logs have these ids."""
         for partition in self._waiters:
             if (spec := self.partitions.get(partition)) is not None and spec.log_id in log_ids:
                 self._wake(partition)
 
     def _keep(self, batch: CommitBatch) -> None:
-        """Cache a batch's records, as most readers want the latest ones."""
+        """Put the records of a committed batch into the cache, since most readers want the latest records."""
         for section in batch.sections:
             for log_id in {piece.log_id for piece in section.pieces}:
                 log = self.partitions.lanes[section.lane].logs.get(log_id)
@@ -248,6 +249,7 @@ class ClusterStore:
             self._on_failure(error)
 
     def _wake(self, partition: TopicPartition) -> None:
+        """Wake the readers that wait for a partition's new records. If the partition is gone, they get an error."""
         spec = self.partitions.get(partition)
         if spec is None:
             self._waiters.fail(partition, UnknownPartition(partition.topic, partition.index, 0))
@@ -419,7 +421,7 @@ class ClusterStore:
         self._adjust_dates = adjust
 
     def hold_back(self, held_from: HeldFrom) -> None:
-        """Let retention and compaction leave the records alone that `held_from` names."""
+        """Keep retention and compaction away from the records that queues still need, which `held_from` tells."""
         self.maintenance.held_from = held_from
         self._reader.held_from = held_from
 

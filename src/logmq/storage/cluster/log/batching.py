@@ -45,7 +45,7 @@ class NextBatch:
         return not (self.calls or self.changes)
 
     def add(self, call: PendingCall) -> None:
-        """Add appends."""
+        """Add a call's appends to those that wait for the next batch."""
         self.calls.append(call)
         self.size += call.size
 
@@ -61,7 +61,7 @@ class NextBatch:
         self._marks += marks
 
     def call_joining(self) -> None:
-        """Let those append who have waited for this batch."""
+        """Run the callbacks in `joining` once, so that their appends become part of the next batch."""
         joining = self.joining
         self.joining = []
         self.is_requested = False
@@ -69,13 +69,17 @@ class NextBatch:
             callback()
 
     def take(self, plan: CommitPlan, name: str, now_ms: int, size_max: int) -> CommitBatch:
-        """Make a batch of all changes and the calls that fit, at least one; the others wait for the next."""
+        """Make a batch of all changes, and of the oldest calls that fit into `size_max` bytes.
+
+        The first call is taken even if it is larger. The remaining calls wait for the next batch.
+        """
         calls = self._take_calls(size_max)
         batch = plan.batch(calls, self._trims, self._drops, self.changes, name, now_ms, self._skips, self._marks)
         self._trims, self._drops, self.changes, self._skips, self._marks = {}, [], [], {}, []
         return batch
 
     def _take_calls(self, size_max: int) -> list[PendingCall]:
+        """Remove and return the oldest calls that fit into `size_max` bytes, and always the first call."""
         size = count = 0
         for call in self.calls:
             if count and size + call.size > size_max:
@@ -100,22 +104,25 @@ class Linger:
         self._was_full = False
 
     def begin(self, *, was_full: bool) -> None:
-        """A batch has been made; with `was_full`, because there was enough for it."""
+        """Start the linger after a batch has been made. `was_full` says whether that batch filled an object."""
         self._due_s = self._loop.time() + self._linger_s
         self._was_full = was_full
 
     def left_s(self) -> float:
-        """The time until the next batch; 0 under a load that fills batches."""
+        """Return the seconds until the linger ends, or 0 if the last batch filled an object."""
         return 0 if self._was_full else max(0.0, self._due_s - self._loop.time())
 
     def call_at_end(self, flush: Callable[[], None]) -> None:
-        """Set the timer, unless it is set."""
+        """Set the timer to call `flush` when the linger ends, unless the timer is already set.
+
+        If the linger is already over, the timer still waits a moment, so that related requests can arrive.
+        """
         if self._timer is None:
             gathered_s = self._loop.time() + min(_GATHERING_S, self._linger_s)
             self._timer = self._loop.call_at(max(self._due_s, gathered_s), flush)
 
     def cut_short(self, flush: Callable[[], None]) -> None:
-        """Call `flush` after whatever else this turn of the loop brings."""
+        """End the linger early: call `flush` as soon as the event loop has finished its current turn."""
         self.cancel()
         self._timer = self._loop.call_later(0, flush)
 
@@ -154,7 +161,7 @@ class UnansweredCalls:
             self.blocked_count += self._by_producer[producer] == BATCHES_REMEMBERED
 
     def answer(self, call: PendingCall, results: list[AppendResult]) -> None:
-        """Complete a call, unless `Pipeline.give_up` has done so."""
+        """Give a call its results and stop counting the call, unless `Pipeline.give_up` has already answered it."""
         if call.done():
             return
         self.size -= call.size
@@ -182,4 +189,5 @@ class UnansweredCalls:
 
 
 def _producers_of(call: PendingCall) -> set[int]:
+    """Return the ids of the idempotent producers that have appends in a call."""
     return {append.producer.producer_id for append in call.appends if append.producer is not None}

@@ -46,7 +46,7 @@ class CachedExtent:
 
     @property
     def data(self) -> bytes:
-        """Its bytes."""
+        """The extent's bytes, joined into one object."""
         return self._buffers.joined()
 
     def start_of(self, format: Format, offset: int) -> tuple[int, int]:
@@ -74,6 +74,7 @@ class CachedExtent:
         return starts[index], self.extent.first_offset + offsets[index]
 
     def _boundaries(self, format: Format) -> tuple[array[int], array[int]]:
+        """Return the positions and relative offsets of the extent's frames or batches. The first call finds them."""
         if self._starts is None or self._offsets is None:
             found = CODECS[format].walk(self.data)
             self._starts, self._offsets = array("q", found.starts), array("q", found.offsets)
@@ -101,7 +102,7 @@ class ExtentCache:
         self._now_s = now_s
 
     def get(self, extent: Extent) -> CachedExtent | None:
-        """The extent, if it is cached."""
+        """Return an extent's cached bytes and mark them as recently used. Returns None if the extent is not cached."""
         key = extent.object, extent.position
         if (held := self._wanted.get(key)) is not None:
             self._wanted.move_to_end(key)
@@ -111,7 +112,7 @@ class ExtentCache:
         return held
 
     def put(self, extent: Extent, buffers: Buffers) -> CachedExtent:
-        """Add the bytes of an extent."""
+        """Cache an extent's bytes, and return the entry. If the cache is then too large, evict other extents."""
         key = extent.object, extent.position
         held = self._wanted.get(key) or self._spare.get(key)
         if held is None:
@@ -125,7 +126,7 @@ class ExtentCache:
         return held
 
     def is_unread(self, extent: Extent) -> bool:
-        """Whether an extent is here and still waits for its first reader."""
+        """Whether an extent is in the cache and still waits for its first reader."""
         held = self._wanted.get((extent.object, extent.position))
         return held is not None and not held.was_read
 
@@ -183,6 +184,7 @@ class ExtentCache:
             self._make_spare(oldest.extent)
 
     def _make_spare(self, extent: Extent) -> None:
+        """Mark an extent as spare, and evict the oldest spare extents while those exceed their share of the cache."""
         key = extent.object, extent.position
         if (held := self._wanted.pop(key, None)) is not None:
             self._spare[key] = held
@@ -191,6 +193,7 @@ class ExtentCache:
                 self._remove(next(iter(self._spare)))
 
     def _remove(self, key: _Key) -> CachedExtent | None:
+        """Remove an extent from the cache, and return its entry, or None if the extent was not cached."""
         if (held := self._spare.pop(key, None)) is not None:
             self._spare_size -= held.extent.size + _ENTRY_SIZE
         elif (held := self._wanted.pop(key, None)) is None:

@@ -92,7 +92,7 @@ class LaneLog:
         return {entry.object for entry in [*self.entries(), *self.unerased] if entry.object}
 
     def is_paged(self, offset: int) -> bool:
-        """Whether an offset lies before the tail."""
+        """Whether an offset lies before the index's tail, so that its extent has to be looked up in pages."""
         return self.paged is not None and offset < self.paged.root.next_offset
 
     def is_cut(self, extent: Extent) -> bool:
@@ -118,7 +118,7 @@ class LaneLog:
         return self.extents[self.find(self.settled) :]
 
     def add(self, extent: Extent) -> None:
-        """Append an extent."""
+        """Add an extent to the end of the log's index, and advance the log's end, size and time."""
         assert extent.first_offset == self.next_offset, (extent, self.next_offset)
         self.extents.append(extent)
         self.size += extent.size
@@ -205,6 +205,7 @@ class Lane:
             self.logs.pop(log_id, None)
 
     def _append(self, piece: Piece, name: str, body: int) -> None:
+        """Add a committed piece of the object `name` to its log as an extent. The object's body begins at `body`."""
         where = name if piece.size else ""
         self.logs.setdefault(piece.log_id, LaneLog()).add(
             Extent(
@@ -214,6 +215,7 @@ class Lane:
         )  # fmt: skip
 
     def _remember(self, mark: ProducerMark) -> None:
+        """Record a committed batch of an idempotent producer in its log, so that a repetition is recognized."""
         self.logs[mark.log_id].producers.add(*produced(mark))
 
     def has_checkpoint(self, commit_number: int) -> None:

@@ -43,7 +43,10 @@ class ExtentPart(Struct, frozen=True, gc=False):
     """The header of the batch whose records this part has; None if it has whole batches."""
 
     def batches_of(self, data: bytes) -> bytes | None:
-        """Its downloaded bytes as batches; None if they are damaged, or if a producer has misnumbered its records."""
+        """Verify the downloaded bytes of this part, and return them as whole batches.
+
+        Returns None if the bytes are damaged, or if a producer has misnumbered its records.
+        """
         if crc32c(data) != self.crc:
             return None
         header = self.header
@@ -94,7 +97,10 @@ class Outlines:
             self._part_count -= len(oldest.parts)
 
     def part_to_read(self, extent: Extent, offset: int) -> ExtentPart | None:
-        """The part with this offset; None if the whole extent should be read."""
+        """Return the part of an extent that has `offset`, and count the read.
+
+        Returns None if the whole extent should be read: it has no outline, is being read in order, or is read often.
+        """
         key = extent.object, extent.position
         if (outline := self._outlines.get(key)) is None:
             return None
@@ -110,6 +116,7 @@ class Outlines:
 
 
 def _parts_of(data: bytes) -> Iterator[ExtentPart]:
+    """Divide the batches of an extent into parts of about `CLUSTER_OUTLINE_PART_SIZE` bytes."""
     run: list[tuple[int, BatchHeader]] = []
     for position, header in batches.headers(data):
         if run and position + header.size - run[0][0] > CLUSTER_OUTLINE_PART_SIZE:
@@ -120,7 +127,10 @@ def _parts_of(data: bytes) -> Iterator[ExtentPart]:
 
 
 def _parts_of_run(data: bytes, run: list[tuple[int, BatchHeader]]) -> list[ExtentPart]:
-    """One part for some small batches. A large batch is alone in its run, and is cut up if that is possible."""
+    """Return the parts for a run of consecutive batches.
+
+    Several small batches form one part. A large batch is alone in its run, and is cut into parts if that is possible.
+    """
     start, first = run[0]
     last_start, last = run[-1]
     end = last_start + last.size
@@ -147,6 +157,7 @@ def _parts_of_batch(header: BatchHeader, body: bytes, position: int) -> Iterator
 
 
 def _offset_deltas(body: bytes, count: int) -> list[int] | None:
+    """Return the offset delta of each of the `count` records in `body`, or None if the records are malformed."""
     deltas = []
     try:
         for start in record_positions(body, count)[:-1]:

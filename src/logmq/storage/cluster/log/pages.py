@@ -56,6 +56,7 @@ class Pages:
         return entries
 
     def _begin(self, page: Page) -> asyncio.Task[Sequence[Entry] | None]:
+        """Return the task that downloads a page, and start that task unless it is already running."""
         task = self._fetching.get(page.object)
         if task is None:
             task = self._fetching[page.object] = asyncio.create_task(self._fetch(page))
@@ -64,6 +65,7 @@ class Pages:
         return task
 
     async def _fetch(self, page: Page) -> Sequence[Entry] | None:
+        """Download and decode a page, and retry after timeouts. Returns None if the page is missing or damaged."""
         backoff = Backoff(RETRY_S, RETRY_MAX_S)
         while True:
             try:

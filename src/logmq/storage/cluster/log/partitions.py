@@ -93,7 +93,11 @@ class Partitions:
         return lane.logs.get(spec.log_id) or LaneLog()
 
     def log_to_read(self, spec: LogSpec, offset: int) -> LaneLog:
-        """A log to read at `offset`. Raises: as `log`; PartitionUnreadable: it is unknown if records are there."""
+        """Return the state of a log for a read at `offset`.
+
+        Raises: NotLeader. PartitionUnreadable: the log's lane is damaged, and nobody knows whether it has records
+        there.
+        """
         log = self.log(spec)
         salvaged = self.salvaged.get(lane_of(spec.log_id))
         if salvaged is not None and offset >= log.next_offset and spec.log_id not in salvaged.known_ends:

@@ -178,7 +178,10 @@ class Pipeline:
         return call
 
     def before_next_commit(self, callback: Callable[[], None]) -> None:
-        """Call `callback` once, just before the next commit that is made anyway, so that its appends share that."""
+        """Call `callback` once, just before the next commit, so that its appends are part of that commit.
+
+        This does not ask for a commit. If the pipeline has failed or is closed, the callback runs in the next turn.
+        """
         if self.failure is not None or self.closed:
             self._loop.call_soon(callback)  # so that it learns that nothing is stored any more
         else:
@@ -191,10 +194,11 @@ class Pipeline:
         self._loop.call_soon(self._schedule)
 
     def linger_left_s(self) -> float:
-        """For how long a new append would wait for others before its commit begins. It is 0 under a heavy load."""
+        """Return how long a new append would wait for other appends before its commit begins; 0 under a heavy load."""
         return 0 if self._is_cut_short() else self._linger.left_s()
 
     def _is_cut_short(self) -> bool:
+        """Whether the linger may end early, because an idempotent producer can send no more until it is answered."""
         return self.unanswered.blocked_count > 0 and not self._linger.is_strict
 
     async def change(
@@ -218,6 +222,7 @@ class Pipeline:
         await self._add_change()
 
     def _add_change(self) -> asyncio.Future[None]:
+        """Schedule the next batch, and return a future that completes when that batch is committed."""
         done: asyncio.Future[None] = self._loop.create_future()
         if self.failure is not None:
             _refuse(done, self.failure)
@@ -227,6 +232,7 @@ class Pipeline:
         return done
 
     def _refusal(self) -> LogMQError | None:
+        """Return the error for new appends if the pipeline has failed, is closed or is overfull, and otherwise None."""
         if self.failure is not None:
             return self.failure
         if self.closed:
@@ -240,7 +246,11 @@ class Pipeline:
         return self.unanswered.backpressure() if self.failure is None else None
 
     def _schedule(self) -> None:
-        """Make a batch of what is buffered: at once if it is enough, otherwise at the end of the linger."""
+        """Decide when the waiting appends become a batch: at once if they fill an object, otherwise after the linger.
+
+        Nothing is scheduled while too many batches are in progress, or while small appends wait for the next joint
+        commit. `_complete` then calls this again.
+        """
         is_needed = self._next.is_requested or not self._next.is_empty
         if len(self._under_way) >= CLUSTER_OBJECTS_IN_FLIGHT or not is_needed:
             return
@@ -254,10 +264,15 @@ class Pipeline:
             self._linger.call_at_end(self.flush)
 
     def _fits_joint_commit(self) -> bool:
+        """Whether joint commits are possible, and the waiting appends are small enough for such a commit."""
         return self.joint is not None and self._next.size <= CLUSTER_JOINT_SIZE_MAX
 
     def flush(self) -> None:
-        """Make a batch of what is buffered, if there is anything and not too much is in progress."""
+        """Make a batch of the waiting appends and changes, assign its offsets, and start to write its object.
+
+        For a joint commit, the transaction writes the object later. No batch is made if nothing is waiting, if the
+        pipeline has failed, or if `CLUSTER_OBJECTS_IN_FLIGHT` batches are in progress.
+        """
         if len(self._under_way) < CLUSTER_OBJECTS_IN_FLIGHT:
             self._next.call_joining()
         self._linger.cancel()
@@ -310,6 +325,10 @@ class Pipeline:
     # -- committing --------------------------------------------------------------------------------------------------
 
     async def _commit_all(self) -> None:
+        """Commit and acknowledge the batches in order, as their objects are written. This is the background task.
+
+        Any error stops the pipeline for good.
+        """
         try:
             while True:
                 batches = await self._written()
@@ -324,7 +343,10 @@ class Pipeline:
             self._lose(error)
 
     async def _written(self) -> list[CommitBatch]:
-        """The next batches whose objects are written, at least one. Raises: NotLeader, Unavailable."""
+        """Wait until the oldest batch's object is written. Return that batch and the written batches right after it.
+
+        Raises: NotLeader, Unavailable.
+        """
         await self._begun.wait()
         written: list[CommitBatch] = []
         for batch in self._under_way:
@@ -336,7 +358,10 @@ class Pipeline:
         return written
 
     async def _commit(self, batches: Sequence[CommitBatch]) -> None:
-        """Move the heads of the batches' lanes, and of those that have a checkpoint to name. Raises: Fenced."""
+        """Commit batches in one transaction, which points the heads of their lanes at the new objects.
+
+        The same transaction enters any new checkpoints into the heads. Raises: Fenced.
+        """
         current = self._leadership.heads
         named, self._checkpoints = self._checkpoints, {}
         heads: dict[int, Head] = {}
@@ -357,7 +382,11 @@ class Pipeline:
             await self._leadership.prove(relied_on)
 
     async def _commit_jointly(self, batch: CommitBatch, heads: Mapping[int, Head], relied_on: set[int]) -> None:
-        """Store an object and its heads in one transaction, or else in two steps, which retry. Raises: Fenced."""
+        """Store a batch's object and the new heads in one transaction.
+
+        If that attempt is refused or gets no answer, write the object and then move the heads, both with retries.
+        Raises: Fenced.
+        """
         assert self.joint is not None
         data = b"".join(batch.parts())
         began = self._clock.monotonic()
@@ -384,13 +413,17 @@ class Pipeline:
         self._schedule()
 
     def _release_backpressure(self) -> None:
+        """Let producers continue if the unanswered appends are below their limit again, or the pipeline has failed."""
         if self.backpressure() is None:
             self.unanswered.release()
 
     # -- ending ------------------------------------------------------------------------------------------------------
 
     def _lose(self, error: BaseException) -> None:
-        """Fail everything that waits, except batches of the last transaction if it is known to be carried out."""
+        """Stop the pipeline for good, and answer all waiting appends and changes with an error.
+
+        If the last transaction is known to have succeeded, its appends get their normal results.
+        """
         if self.failure is None:
             self.failure = NotLeader("this partition: another broker has taken over")
         batches, self._under_way = self._under_way, []
@@ -411,6 +444,11 @@ class Pipeline:
         self._owner.failed(error, self.failure)
 
     def _give_up(self, batch: CommitBatch, stored: bool | None) -> None:
+        """Answer the calls of a batch that was in progress when the pipeline failed.
+
+        If `stored` is True, the calls get their results. If it is False, they get the pipeline's failure. If it is
+        None, they get Unavailable, since nobody knows whether they were stored.
+        """
         assert self.failure is not None
         if batch.put is not None:
             batch.put.cancel()
@@ -447,6 +485,7 @@ class Pipeline:
             self._lose(Fenced(None))
 
     async def _drain(self) -> None:
+        """Commit all waiting appends and changes, and return when none is left or the pipeline has failed."""
         while self.failure is None and (self._under_way or not self._next.is_empty):
             self.flush()
             done: asyncio.Future[None] = self._loop.create_future()
@@ -456,6 +495,7 @@ class Pipeline:
 
 
 def _refuse(future: asyncio.Future[None], error: LogMQError) -> None:
+    """Fail a future with `error`, without a warning from asyncio if nobody awaits the future."""
     set_outcome(future, None, error)
     if not future.cancelled():
         future.exception()  # mark it as retrieved, as there may be no waiter

@@ -66,7 +66,7 @@ class CommitBatch:
     record_size: int = 0
 
     def parts(self) -> list[Octets]:
-        """The whole object; nothing if there is nothing to store."""
+        """Return the buffers that make up the batch's object, or an empty list if there is nothing to store."""
         return [self.header, *(part for records in self.body.values() for part in records)] if self.header else []
 
 
@@ -128,6 +128,7 @@ class CommitPlan:
         return lane in self._open
 
     def _accepts(self, log_id: int) -> bool:
+        """Whether a batch may contain appends for a log: its lane is open, or is retired but not closed yet."""
         lane = lane_of(log_id)
         return lane in self._open or lane in self._retired
 
@@ -196,6 +197,7 @@ class CommitPlan:
         return batch
 
     def _section(self, sections: dict[int, Section], log_id: int) -> Section:
+        """Return the batch's section for the lane of a log. A missing section is added as the lane's next commit."""
         lane = lane_of(log_id)
         if lane not in sections:
             sections[lane] = Section(
@@ -207,13 +209,17 @@ class CommitPlan:
     def _place_call(
         self, call: PendingCall, sections: dict[int, Section], written: dict[int, _Written], relied_on: set[int]
     ) -> list[AppendResult]:
+        """Place each append of a call in the batch, and return the results.
+
+        If the call is atomic and `_refusal` finds an error, all its appends get that error.
+        """
         refusal = self._refusal(call, relied_on) if call.atomic else None
         if refusal is not None:
             return [refusal] * len(call.appends)
         return [self._place(append, sections, written, relied_on) for append in call.appends]
 
     def _refusal(self, call: PendingCall, relied_on: set[int]) -> LogMQError | None:
-        """Why one of the appends of an atomic call cannot be stored; None if all can."""
+        """Return the first error that keeps an append of an atomic call from being stored, or None."""
         for append in call.appends:
             spec = self._partitions.get(append.partition)
             if spec is None:
@@ -233,6 +239,11 @@ class CommitPlan:
     def _place(
         self, append: Append, sections: dict[int, Section], written: dict[int, _Written], relied_on: set[int]
     ) -> AppendResult:
+        """Assign offsets to an append, add its records to `written`, and return its result.
+
+        If the append is refused, the result is the error. If an idempotent producer has sent the same batch before, the
+        result has the offsets of the first copy. Nothing is added in either case.
+        """
         spec = self._partitions.get(append.partition)
         if spec is None:
             return self._partitions.unknown(append.partition)
@@ -272,10 +283,14 @@ class CommitPlan:
         return appended
 
     def _time_ms(self) -> int:
+        """Return the time that the appends of the current batch get."""
         return self._now_ms
 
     def _check(self, log_id: int, append: Append, offset: int) -> Appended | LogMQError | None:
-        """None if the append may be stored at `offset`; its place if it is stored already; an error otherwise."""
+        """Check an append against its producer's sequence and its guard. Returns None if it may be stored at `offset`.
+
+        For a repeated batch, this returns the offsets of the first copy. For a refused append, it returns the error.
+        """
         verdict = None
         if append.producer is not None:
             verdict = self._producers.setdefault(log_id, Producers()).check(append.producer)
@@ -284,7 +299,10 @@ class CommitPlan:
         return verdict
 
     def _lay_out(self, sections: dict[int, Section], written: Mapping[int, _Written]) -> dict[int, Buffers]:
-        """Put the records of each log together, in extents that are read as a whole; returns `CommitBatch.body`."""
+        """Arrange each log's new records as extents in the object's body, and list the extents in the sections.
+
+        Returns the records of each extent by their position, for `CommitBatch.body`.
+        """
         body: dict[int, Buffers] = {}
         position = 0
         for log_id, one in written.items():
@@ -321,9 +339,10 @@ class CommitPlan:
 
 
 def _extents(written: _Written) -> list[tuple[Buffers, int, int, int]]:
-    """The records, first and next offset, and time of each extent; appends are joined up to CLUSTER_EXTENT_SIZE_MAX.
+    """Join a log's appends into extents, and return the records, first offset, next offset and time of each extent.
 
-    Extents are deleted as a whole, so they are smaller if the log's segments would be.
+    An extent ends once it has reached `CLUSTER_EXTENT_SIZE_MAX` bytes. Extents are deleted as a whole, so a log with a
+    smaller segment size gets smaller extents.
     """
     size_max = max(RETAINED_SEGMENT_SIZE_MIN, min(CLUSTER_EXTENT_SIZE_MAX, written.extent_size_max))
     extents: list[tuple[Buffers, int, int, int]] = []

@@ -129,7 +129,11 @@ class ExtentReader:
             # else the records have been moved in the meantime
 
     async def read_part(self, partition: TopicPartition, offset: int) -> Chunk | None:
-        """The few records around an offset; None if `read` is the better way, or has to explain a failure."""
+        """Download only the part of an extent that has the record at `offset`, and return that part's records.
+
+        Returns None if the caller should use `read` instead: for example, if the whole extent is cached or being
+        downloaded, if the reader is going through the log in order, or if the download has failed.
+        """
         spec = self._partitions.find(partition)
         cache = self._partitions.cache
         if spec.format is Format.PLAIN:
@@ -145,6 +149,10 @@ class ExtentReader:
         return None
 
     async def _download_part(self, spec: LogSpec, extent: Extent, offset: int) -> Chunk | None:
+        """Download and verify the part of an extent that has `offset`. Returns None if the part is not valid.
+
+        If no outline offers a part, this fetches and outlines the whole extent, and also returns None.
+        """
         cache = self._partitions.cache
         part = cache.outlines.part_to_read(extent, offset)
         if part is None:
@@ -161,7 +169,10 @@ class ExtentReader:
         return Chunk(part.first_offset, part.next_offset, data, (), spec.format)
 
     def _outline_delayed_jobs(self, spec: LogSpec, cached: CachedExtent) -> None:
-        """Their queue will read them again, one by one and long after they have left the cache."""
+        """Outline an extent if its partition has a queue and the extent may contain delayed jobs.
+
+        The queue will read those jobs again one by one, long after the extent has left the cache.
+        """
         has_queue = spec.format is Format.BATCH and self.held_from(spec.partition) is not None
         if has_queue and may_have_delays(cached.data):
             outlines = self._partitions.cache.outlines
@@ -197,6 +208,7 @@ class ExtentReader:
         return len(reads)
 
     def _prefetch_capacity(self) -> int:
+        """Return how many more bytes `prefetch` may start to download, given the downloads in progress."""
         size_max = min(PREFETCH_SIZE_MAX, self._partitions.cache.size_max // 4)
         return size_max - sum([extent.size for extent in self._fetching])
 
@@ -209,9 +221,10 @@ class ExtentReader:
     async def _fetch_good(
         self, partition: TopicPartition, extents: Sequence[Extent], *, reads_ahead: bool
     ) -> tuple[list[CachedExtent], Damaged | ObjectMissing | None]:
-        """Fetch extents in parallel, and with `reads_ahead` start to fetch a few that come after them.
+        """Fetch extents in parallel. With `reads_ahead`, a cache miss also starts downloads of the next extents.
 
-        Returns those before the first that cannot be read, and the error of that one.
+        Returns the extents before the first unreadable extent, and that extent's error. The error is None if all
+        extents were read.
         """
         is_cold = any(self._partitions.cache.get(extent) is None for extent in extents)
         for extent in extents:
@@ -227,6 +240,7 @@ class ExtentReader:
         return held, None
 
     async def _read_ahead(self, partition: TopicPartition, last: Extent) -> None:
+        """Start to download up to `CLUSTER_READ_AHEAD` extents after `last`, as far as the cache has room."""
         spec = self._partitions.get(partition)
         if spec is None or len(self._fetching) > CLUSTER_READ_AHEAD:
             return
@@ -238,16 +252,19 @@ class ExtentReader:
             self._begin(extent)
 
     def _has_room_ahead(self) -> bool:
-        """A reader of many partitions returns to each so late that more would be evicted before it is read."""
+        """Whether the extents that were read ahead and are still unread take less than half of the cache.
+
+        A reader of many partitions returns to each partition so late that further extents would be evicted unread.
+        """
         cache = self._partitions.cache
         self._ahead = {extent for extent in self._ahead if extent in self._fetching or cache.is_unread(extent)}
         return len(self._ahead) * CLUSTER_EXTENT_SIZE_MAX < cache.size_max // 2
 
     async def _explain_missing(self, partition: TopicPartition, extent: Extent) -> NoReturn:
-        """Raise the reason for a missing object.
+        """Raise the error for an extent whose object is missing.
 
-        A leader's objects are never deleted, so it is damage; unless this broker was declared dead, and does not know
-        it yet.
+        The objects that a leader needs are never deleted. So if this broker still leads the lane, the error is Damaged.
+        Otherwise the broker was declared dead, and the error is NotLeader or the store's failure.
         """
         lane = lane_of(self._partitions.find(partition).log_id)
         while self.failure is None:
@@ -260,7 +277,11 @@ class ExtentReader:
         raise self.failure or NotLeader(str(partition))
 
     async def _damage(self, partition: TopicPartition, extent: Extent, missing: set[str]) -> Damaged:
-        """The error for an extent that cannot be read, up to the next one that can, which is cached for the reader."""
+        """Report an unreadable extent as a problem, and return the Damaged error for the reader.
+
+        The error's range includes the unreadable extents that follow, of which at most `CLUSTER_DAMAGE_LOOKS` are
+        tried. The first readable extent stays in the cache.
+        """
         log, end = self._partitions.log(self._partitions.find(partition)), extent.next_offset
         probes = 0
         while probes < CLUSTER_DAMAGE_LOOKS and (following := await self._pages.extents(log, end)):
@@ -292,6 +313,7 @@ class ExtentReader:
         self._metrics.problems.report(ProblemKind.DAMAGED_DATA, message, str(partition), lasts=lasts)
 
     async def _fetch(self, partition: TopicPartition, extent: Extent) -> CachedExtent:
+        """Return an extent from the cache, or download it. Raises: Damaged, ObjectMissing."""
         cache = self._partitions.cache
         cached = cache.get(extent)
         if cached is not None:
@@ -304,7 +326,10 @@ class ExtentReader:
         return cached
 
     def _begin(self, extent: Extent) -> asyncio.Future[CachedExtent | None]:
-        """Start to fetch an extent, unless it is cached; the result is None if it does not match its checksum."""
+        """Return a future for an extent's bytes, and start a download unless the extent is cached or on its way.
+
+        The future's result is None if the bytes do not match their checksum.
+        """
         fetching = self._fetching.get(extent)
         if fetching is None:
             cached = self._partitions.cache.get(extent)
@@ -318,6 +343,10 @@ class ExtentReader:
         return fetching
 
     async def _get(self, extent: Extent) -> CachedExtent | None:
+        """Download an extent, verify its checksum, and put it into the cache. A timeout is retried.
+
+        Returns None if the checksum is wrong or the extent has no bytes. Raises: ObjectMissing, or the store's failure.
+        """
         if not extent.size:
             if extent.object:  # stands for a page that could not be read
                 raise ObjectMissing(extent.object)
@@ -337,7 +366,10 @@ class ExtentReader:
                 await asyncio.sleep(backoff.next_pause_s())
 
     def _chunk(self, spec: LogSpec, log: LaneLog, offset: int, size_max: int, held: Sequence[CachedExtent]) -> Chunk:
-        """About `size_max` bytes of whole records, from the first one at or after `offset`."""
+        """Cut a chunk of about `size_max` bytes of whole records out of the extents in `held`, starting at `offset`.
+
+        This also counts the read in the metrics, and tells the cache how far the reader has come.
+        """
         self._metrics.reads += 1
         pieces: list[bytes] = []
         first = following = held[-1].extent.next_offset if held else log.next_offset
@@ -364,7 +396,10 @@ class ExtentReader:
 
 
 def _visible(log: LaneLog, chunk: Chunk, offset: int) -> Chunk | None:
-    """What readers see of a chunk that was read from `offset` on; None if that is nothing, but there may be more."""
+    """Remove the records that readers must not see from a chunk that was read from `offset` on.
+
+    Returns None if no record is left but later records may be visible, so that the caller has to read on.
+    """
     assert log.producers.transactions is not None
     end = log.stable_end
     if offset < end and chunk.data:
@@ -377,11 +412,15 @@ def _visible(log: LaneLog, chunk: Chunk, offset: int) -> Chunk | None:
 
 
 def _needs_pages(log: LaneLog, offset: int) -> bool:
+    """Whether a read at `offset` needs the pages of the log's index, and not just the tail that is in memory."""
     return log.is_paged(offset) and offset >= log.start_offset
 
 
 def _count_min(spec: LogSpec) -> int:
-    """The fewest extents for a read. If its offset is inside a frame, the next frame may be in the second."""
+    """Return the least number of extents that a read needs: 2 for a plain log, and otherwise 1.
+
+    In a plain log, the offset may be inside an extent's last frame, so that the next frame is in the next extent.
+    """
     return 2 if spec.format is Format.PLAIN else 1
 
 
@@ -417,4 +456,5 @@ def _is_in_erased_frame(spec: LogSpec, log: LaneLog, offset: int) -> bool:
 
 
 def _damaged(partition: TopicPartition, extent: Extent) -> Damaged:
+    """Build the Damaged error for the offsets of one extent."""
     return Damaged(str(partition), extent.first_offset, extent.next_offset, "in the object store")

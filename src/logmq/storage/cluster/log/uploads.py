@@ -36,9 +36,11 @@ class Uploads:
         self._failure = failure
 
     async def put(self, name: str, *parts: Octets) -> None:
-        """Write an object of these parts. Empty ones are not written.
+        """Write the concatenated parts as one object, and retry until the object store confirms the write.
 
-        Raises: NotLeader, Unavailable: the object is no longer needed.
+        If all parts are empty, nothing is written.
+
+        Raises: NotLeader, Unavailable: the broker has stopped leading, so the object is no longer needed.
         """
         try:
             await self._put_until_stored(name, parts)
@@ -46,6 +48,7 @@ class Uploads:
             self.stuck.pop(name, None)
 
     async def _put_until_stored(self, name: str, parts: tuple[Octets, ...]) -> None:
+        """Write an object, and retry with growing pauses after each timeout for as long as this broker leads."""
         stuck_at = self._clock.monotonic() + _STUCK_S
         backoff = Backoff(RETRY_S, RETRY_MAX_S)
         while any(parts):

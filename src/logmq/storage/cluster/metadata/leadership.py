@@ -68,7 +68,10 @@ class Leadership:
         return {lane: self._revisions[lane] for lane in self.heads}
 
     async def move(self, heads: Mapping[int, Head], also: Iterable[int] = ()) -> None:
-        """Write these heads, by lane; the heads of lanes in `also` must still be this broker's. Raises: Fenced."""
+        """Write new heads, given by lane, in one transaction, and retry until the outcome is known.
+
+        The transaction succeeds only if this broker still leads those lanes and the lanes in `also`. Raises: Fenced.
+        """
         expected = self._expected(heads.keys() | set(also))
         puts = _encoded(heads)
         revision: int | None = None
@@ -87,9 +90,9 @@ class Leadership:
     async def try_move_with(
         self, kv: KVWithObjects, heads: Mapping[int, Head], also: Iterable[int], name: str, data: bytes
     ) -> bool:
-        """Try once to write these heads together with their object.
+        """Try once to write new heads and their object in one transaction. Returns True if that has succeeded.
 
-        After False, the outcome is open: write the object, and call `move`, which finds out.
+        After False, the outcome is unknown. The caller then has to write the object and call `move`, which finds out.
         """
         expected = self._expected(heads.keys() | set(also))
         try:
@@ -102,14 +105,17 @@ class Leadership:
         return revision is not None
 
     def _moved(self, heads: Mapping[int, Head], revision: int) -> None:
+        """Remember the heads that a transaction has written, and their new revision."""
         for lane, head in heads.items():
             self.heads[lane] = head
             self._revisions[lane] = revision
 
     def _expected(self, lanes: Iterable[int]) -> dict[str, int]:
+        """Return the revisions that a transaction requires of these lanes' heads and of this broker's own key."""
         return {head_key(lane): self._revisions[lane] for lane in lanes} | self.alive
 
     def _count_retry(self, error: ServiceTimeout) -> None:
+        """Count and log a transaction that has got no answer."""
         self.retries += 1
         _log.warning(f"{self.kv.name} did not answer a commit; checking its outcome", extra={"reason": str(error)})
 
@@ -150,6 +156,7 @@ class Leadership:
         return next(longer, next(iter(heads)))
 
     def _outcome(self, found: Head, mine: Head, lane: int) -> bool | None:
+        """Whether this broker's head `mine` was stored before a new leader wrote `found`; None if that is unknown."""
         return _was_stored(found, mine) if mine.commit_number > self.heads[lane].commit_number else None
 
     async def give(self, lanes: Collection[int], receiver: str, receiver_revision: int) -> bool:
@@ -200,6 +207,7 @@ class Leadership:
 
 
 def _encoded(heads: Mapping[int, Head]) -> dict[str, bytes]:
+    """Encode heads as the keys and values that a transaction writes to the KV store."""
     return {head_key(lane): encode_head(head) for lane, head in heads.items()}
 
 

@@ -137,7 +137,7 @@ class JobStream(Demand):
 
     # -- deliveries --------------------------------------------------------------------------------------------------
 
-    def may_receive(self) -> bool:
+    def may_receive(self, topic: str, index: int) -> bool:
         """Whether a queue may send jobs to the worker straight from memory, without a take.
 
         That needs a responsive worker, room in the connection and in the broker's memory, and a user who has the rights

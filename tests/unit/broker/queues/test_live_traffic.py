@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Job, Rig, on_one_broker
 
 from logmq.broker.producing.contents import Content, append_of
@@ -97,6 +99,27 @@ async def test_a_waiting_worker_gets_all_partitions_of_a_commit(rig: Rig) -> Non
     poll = await waiting(rig, 10)
     await send_together(rig, Content(b"a"), Content(b"b"), Content(b"c"))
     assert sorted(job.value for job in await poll) == [b"a", b"b", b"c"]
+
+
+@on_one_broker
+async def test_a_waiting_share_consumer_gets_one_lock_for_each_partition(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Kafka's response has room for only one lock of a partition, so the jobs of another would never be delivered."""
+    await rig.create()
+    await rig.configure(queue_rate_limit=1000)
+    request = TakeRequest({TOPIC: [0]}, "member", 500, wait_ms=5_000, is_kafka=True)
+    poll = asyncio.create_task(rig.broker.queues.workers.take(GROUP, request))
+    await asyncio.sleep(1)
+
+    # Each reading of the clock takes a millisecond, so the rate allows another job as soon as one is handed out.
+    monotonic, readings = rig.clock.monotonic, itertools.count()
+    monkeypatch.setattr(rig.clock, "monotonic", lambda: monotonic() + next(readings) / 1000)
+    await rig.send(*[b"job"] * 500)
+
+    (taken,) = await poll
+    assert await rig.counts() == (500 - len(taken.offsets), 0, len(taken.offsets), 0)
+    assert [(job.id.offset, job.attempt) for job in await rig.take(wait_ms=1000)] == [(len(taken.offsets), 1)]
 
 
 @on_one_broker

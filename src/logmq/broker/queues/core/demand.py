@@ -77,8 +77,8 @@ class Demand(ABC):
         """Whether the demand is in a call of `wait`, and has not been woken."""
         return bool(self._queues)
 
-    def may_receive(self) -> bool:
-        """Whether a queue may call `receive` now, given credit. If not, the queue wakes the demand for a take."""
+    def may_receive(self, topic: str, index: int) -> bool:
+        """Whether `receive` may be called with jobs of this partition now. If not, the queue wakes a worker to take."""
         return True
 
     @abstractmethod

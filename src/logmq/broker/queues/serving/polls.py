@@ -30,8 +30,13 @@ class Poll(Demand):
         self.taken: list[Taken] = []
         self.is_over = False
 
-    def may_receive(self) -> bool:
-        """Whether a request is there to be answered."""
+    def may_receive(self, topic: str, index: int) -> bool:
+        """Whether a request is there to be answered, and its response has room for jobs of this partition.
+
+        The response to a Kafka share consumer can carry only one lock of each partition.
+        """
+        if self.request.is_kafka and any(one.topic == topic and one.partition == index for one in self.taken):
+            return False
         return not self.is_between_polls
 
     def receive(self, taken: Taken) -> None:

@@ -239,7 +239,7 @@ class ServedQueue:
         if batching is not None and len(offsets) < batching.size and not self.intake.is_at_end:
             return False  # a take reads more jobs for the batch
         wanted_count = demand.credit if batching is None else batching.size
-        if self.intake.may_have_urgent_jobs(topic, wanted_count) or not demand.may_receive():
+        if self.intake.may_have_urgent_jobs(topic, wanted_count) or not demand.may_receive(topic.name, index):
             return False
 
         size_max = min(request.size_max, queue.context.logs.transit.answer_size_max)

@@ -156,6 +156,45 @@ async def test_a_waiting_take_that_its_worker_has_given_up_passes_its_job_on(rig
     assert await lost == []
 
 
+@on_one_broker
+async def test_a_long_take_that_its_worker_has_given_up_does_not_keep_the_broker_busy(rig: Rig) -> None:
+    await rig.create()
+    await rig.take(id=8, unanswered=[7])
+    await rig.send(b"a")
+    lost = asyncio.create_task(rig.take(id=7, wait_ms=3_600_000))
+    await asyncio.sleep(1)
+    (served,) = rig.broker.queues.coordinators.of(GROUP)
+    assert served.queue.counters.taken <= 1
+    assert [(job.value, job.attempt) for job in await rig.take()] == [(b"a", 1)]
+    lost.cancel()
+
+
+@on_a_cluster
+async def test_a_forwarded_take_whose_connection_has_dropped_passes_its_job_on(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The coordinator has not noticed the drop, so the lost take still waits there, ahead of its repetition."""
+    await rig.create()
+    await rig.take()
+    send = Router.send
+    lost = []
+
+    async def drop_silently(router: Router, node: Any, rpc: Any, request: Any) -> Any:
+        if rpc.procedure.name != "queues.take":
+            return await send(router, node, rpc, request)
+        monkeypatch.undo()
+        lost.append(asyncio.create_task(send(router, node, rpc, request)))
+        await asyncio.sleep(0.1)
+        raise Unavailable("the connection has ended")
+
+    monkeypatch.setattr(Router, "send", drop_silently)
+    current = asyncio.create_task(rig.take(wait_ms=1_800))
+    await asyncio.sleep(1)
+    await rig.send(b"a")
+    assert [(job.value, job.attempt) for job in await current] == [(b"a", 1)]
+    await asyncio.gather(*lost, return_exceptions=True)
+
+
 @pytest.mark.parametrize("fault", ["cancelled", "lost"])
 @on_a_cluster
 async def test_jobs_that_are_lost_between_brokers_do_not_wait_for_their_locks(

@@ -87,8 +87,11 @@ class WorkerOperations:
         take = self._take if self.coordinators.router is None else self._take_in_cluster
         while request.wait_ms > WAIT_SLICE_MS:
             began_s = self._context.clock.monotonic()
+            slice_end = asyncio.get_running_loop().time() + WAIT_SLICE_MS / 1000
             if taken := await take(group, replace(request, wait_ms=WAIT_SLICE_MS)):
                 return taken
+            # A take that its worker has given up can end at once. Without this wait, all its slices would do so.
+            await asyncio.sleep(slice_end - asyncio.get_running_loop().time())
             waited_ms = max(WAIT_SLICE_MS, round((self._context.clock.monotonic() - began_s) * 1000))
             request = replace(request, wait_ms=max(0, request.wait_ms - waited_ms))
         return await take(group, request)
@@ -125,21 +128,27 @@ class WorkerOperations:
             await asyncio.sleep(spare_s)
 
     async def _take_in_cluster(self, group: str, request: TakeRequest) -> list[Taken]:
-        """An attempt that fails or is cancelled may have locked jobs. They are returned, also by a new coordinator."""
+        """Make a take at the group's coordinator, and repeat it while the coordinator is unavailable.
+
+        An attempt that fails or is cancelled may have locked jobs, which are returned, also by a new coordinator. A
+        failed attempt may also still be waiting there, so the next attempt names it as unanswered. An id that came from
+        the worker is not named, since the worker may use that id again.
+        """
         router = self.coordinators.router
         clock = self._context.clock
         assert router is not None
         deadline_s = clock.monotonic() + ROUTE_TIME_MAX_S
         while True:
-            request = replace(request, id=request.id or RANDOM.getrandbits(63))
+            take_id = request.id or RANDOM.getrandbits(63)
             try:
-                return await self._take(group, request)
+                return await self._take(group, replace(request, id=take_id))
             except (Unavailable, asyncio.CancelledError) as error:
-                returning = self.return_in_background(self._return_if_possible(group, list(request.topics), request.id))
+                returning = self.return_in_background(self._return_if_possible(group, list(request.topics), take_id))
                 if isinstance(error, asyncio.CancelledError) or clock.monotonic() >= deadline_s:
                     raise
             await asyncio.gather(asyncio.wait([returning]), router.leaders_changed())
-            request = replace(request, id=0)
+            unanswered = request.unanswered if request.id else [*request.unanswered, take_id]
+            request = replace(request, id=0, unanswered=unanswered)
 
     def return_in_background(self, returning: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run work that gives jobs back. A broker that stops waits for it, as the jobs would otherwise stay locked."""

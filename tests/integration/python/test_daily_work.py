@@ -198,6 +198,27 @@ def test_enqueue_stores_nothing_if_an_option_is_wrong(mq, run, wrong):
     assert mq.topics() == []
 
 
+@pytest.mark.parametrize(
+    ("arguments", "answer", "expected_code", "job_count"),
+    [
+        ("make_invoice", "n", 1, 1),
+        ("shop.make_invoice --queue defualt", "n", 1, 1),
+        ("make_invoice", "y", 0, 2),
+        ("make_invoice --yes", "n", 0, 2),
+        ("shop.make_invoice", "n", 0, 2),
+    ],
+)
+def test_enqueue_asks_a_person_before_it_stores_a_typo(
+    mq, run, monkeypatch, arguments, answer, expected_code, job_count
+):
+    mq.task(name="shop.make_invoice")(make_invoice).enqueue(1)
+    terminal = io.StringIO(f"{answer}\n")
+    terminal.isatty = lambda: True
+    monkeypatch.setattr(sys, "stdin", terminal)
+    assert run("task", "enqueue", *arguments.split())[0] == expected_code
+    assert len(mq.search_jobs()) == job_count
+
+
 def test_enqueue_says_that_arguments_are_not_masked(run):
     assert "The arguments are not masked" in run("task", "enqueue", "--help")[1]
 
@@ -212,6 +233,9 @@ def test_a_scheduled_task_runs_under_its_own_name(mq, run):
     code, printed = run("task", "run", "nightly")
     assert code == 1 and "no schedule for the task nightly" in printed and "did you mean shop.nightly?" in printed
     assert run("task", "run", "shop.nightly", "--application", "other")[0] == 1
+    assert "for the task shop.nightly in the queue mail;" in run("task", "run", "shop.nightly", "--queue", "mail")[1]
+    code, printed = run("task", "rerun", "shop.nightly")
+    assert code == 2 and "`logmq task run`" in printed
 
 
 def test_an_ended_job_runs_again_with_its_secrets_masked(mq, run):

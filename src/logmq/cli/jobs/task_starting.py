@@ -16,7 +16,7 @@ from logmq.cli.exits import ExitCode
 from logmq.cli.jobs import task_job
 from logmq.cli.jobs.group_queues import has_header, wait_timeout_option
 from logmq.cli.jobs.task_applications import application_option, require_intended_application, suggest_or_name_others
-from logmq.cli.jobs.task_selection import locate_job, queue_option
+from logmq.cli.jobs.task_selection import is_job_id, locate_job, queue_option
 from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import OutputFormat, argument, format_option, stacked, yes_option
 from logmq.cli.options.typed_names import NameOf, suggest_names
@@ -33,6 +33,7 @@ from logmq.values.escaping import visible_line
 from logmq.wire.http.queues import DESCRIBE_JOB, RERUN_JOB, JobAnswer
 from logmq.wire.http.schedules import RUN_SCHEDULE, TASK_SCHEDULE_PREFIX
 from logmq.wire.http.tasks import queue_name
+from logmq.wire.job_records import as_uuid
 from logmq.wire.jobs import JobId
 
 
@@ -79,12 +80,14 @@ _start_options = stacked(
     "--kwargs", type=Json(dict[str, msgspec.Raw], '{"order_id": 7}'), help="Keyword arguments, as a JSON object."
 )
 @click.option("--queue", type=NameOf("queue"), metavar="NAME", default="default", help="The queue for the job.")
+@yes_option
 @_start_options
 def enqueue(
     name: str,
     args: list[msgspec.Raw] | None,
     kwargs: dict[str, msgspec.Raw] | None,
     queue: str,
+    yes: bool,
     group: str,
     server: Address,
     **reporting: Any,
@@ -98,6 +101,8 @@ def enqueue(
 
     Like `remote_task`, this does not import the task. So only the worker checks the name and the arguments, no
     middleware runs here, and the job lacks the queue, priority, unique, exclusive and expires of the task's decorator.
+
+    If a name looks like a typo, the command says so, and on a terminal asks for confirmation.
     """
     from logmq.api.client import Client  # noqa: PLC0415 - the other subcommands do not need the Python API
 
@@ -111,7 +116,9 @@ def enqueue(
         raise click.UsageError(str(error)) from None
 
     require_intended_application(server, group, name)
-    suggest_names()  # first, since the job makes its task and its queue exist
+    has_typo = suggest_names()  # first, since the job makes its task and its queue exist
+    if has_typo and not yes and sys.stdin.isatty():
+        _confirm("Enqueue the job anyway?")
     with client, _noting_lost_answer(group, name):
         job = task.enqueue(*args or [], **kwargs or {})
     _report(server, group, _Started(name, queue_topic(queue, group), job.id, job.uuid), **reporting)
@@ -148,7 +155,8 @@ def _topic_of_schedule(server: Address, group: str, queue: str | None, task: str
         return topics[0]
 
     advice = "a worker sets the schedule when it starts, and `logmq task enqueue` starts any other task"
-    click.echo(visible_line(f"logmq: {group} has no schedule for the task {task}; {advice}"), err=True)
+    where = "" if queue is None else f" in the queue {queue}"
+    click.echo(visible_line(f"logmq: {group} has no schedule for the task {task}{where}; {advice}"), err=True)
     suggest_or_name_others(server, group)
     raise SystemExit(ExitCode.REFUSED)
 
@@ -167,6 +175,9 @@ def rerun(uuid: str, queue: str | None, yes: bool, group: str, server: Address, 
     If the job had parents, the command asks for confirmation, since the copy cannot read their results.
     """
     _check_waiting(**reporting)
+    if as_uuid(uuid) is None and not is_job_id(uuid):
+        advice = "to start a task by its name, use `logmq task run` or `logmq task enqueue`"
+        raise click.UsageError(visible_line(f"{uuid} is neither the uuid nor the id of a job; {advice}"))
     topic, id = locate_job(server, group, queue, uuid)
     original = call(server, DESCRIBE_JOB(group=group, topic=topic, job=id))
     if has_header(original, AFTER) and original.state in {"finished", "dead"}:  # the broker refuses any other state
@@ -187,7 +198,12 @@ def _confirm_without_parents(job: str, *, is_confirmed: bool) -> None:
         return
     if not sys.stdin.isatty():
         raise click.UsageError("cannot ask for confirmation without a terminal; pass --yes to go ahead")
-    if not click.confirm("Run it again without its parents?", err=True):
+    _confirm("Run it again without its parents?")
+
+
+def _confirm(question: str) -> None:
+    """Ask the person at the terminal whether to go on. Raises: SystemExit: the answer is no."""
+    if not click.confirm(question, err=True):
         click.echo("nothing was enqueued", err=True)
         raise SystemExit(ExitCode.REFUSED)
 

@@ -122,6 +122,25 @@ async def test_a_waiting_share_consumer_gets_one_lock_for_each_partition(
     assert [(job.id.offset, job.attempt) for job in await rig.take(wait_ms=1000)] == [(len(taken.offsets), 1)]
 
 
+@pytest.mark.parametrize("due_after_readings", range(1, 8))
+@on_one_broker
+async def test_a_job_that_becomes_due_while_another_is_sent_from_memory(
+    rig: Rig, due_after_readings: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The due job wakes the worker that the queue has just chosen. No job may stay locked without reaching a worker."""
+    await rig.create(partitions=2)
+    await rig.send(b"with a deadline", delay="1h", expires="2h")
+    await rig.send(b"delayed", partition=1, delay="1m")
+    poll = await waiting(rig, 1)
+
+    now_ms, readings = rig.clock.now_ms, itertools.count()
+    monkeypatch.setattr(rig.clock, "now_ms", lambda: now_ms() + 60_000 * (next(readings) >= due_after_readings))
+    await rig.send(b"new")
+
+    jobs = await poll + await rig.take(wait_ms=5_000)
+    assert sorted((job.value, job.attempt) for job in jobs) == [(b"delayed", 1), (b"new", 1)]
+
+
 @on_one_broker
 async def test_a_waiting_worker_gets_the_most_urgent_job_of_a_commit(rig: Rig) -> None:
     await rig.create(partitions=2)

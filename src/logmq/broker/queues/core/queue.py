@@ -698,6 +698,8 @@ class Queue:
         A take is needed to compare priorities, to offer parked jobs, and for a job that has had an attempt, which may
         have to run alone. A take also waits for a commit if a job has passed the gate, or the queue runs keys in order.
         With `batching`, the jobs are one batch, unless a take has to choose the jobs of that batch or its time.
+
+        Call `advance` before choosing the worker. Nothing may wake that worker until `start_ordinary` has served it.
         """
         partitions = demand.request.topics[self.state.topic]
         if partitions is not None and index not in partitions:
@@ -709,7 +711,7 @@ class Queue:
         if self.parking.is_in_use and self._demand_for_parked() is not None:
             return []
 
-        offsets, attempts = self.next_jobs(index, demand.credit if batching is None else batching.size)
+        offsets, attempts = self._choose_jobs(index, demand.credit if batching is None else batching.size)
         conditional = self.state.partitions[index].conditional
         if any(attempts) or (conditional.count and any(map(conditional.get, offsets))):
             return []
@@ -799,14 +801,21 @@ class Queue:
         return attempts - harmless >= max(1, min(_SUSPECT_ATTEMPTS, self.settings.attempts_max - 1))
 
     def next_jobs(self, index: int, count: int, *, is_batch: bool = False) -> tuple[list[int], list[int]]:
+        """Drop the jobs that have expired while a take was waiting for a read, and choose the take's next jobs.
+
+        Returns the offsets and the used attempts of up to `count` jobs of a partition. This may wake waiting workers.
+        """
+        if self.state.partitions[index].deadlines.count:
+            self.advance()
+        return self._choose_jobs(index, count, is_batch=is_batch)
+
+    def _choose_jobs(self, index: int, count: int, *, is_batch: bool = False) -> tuple[list[int], list[int]]:
         """The offsets and the used attempts of up to `count` of a partition's most urgent jobs that can start now.
 
         If the queue runs keys in order, jobs are left out until the keys before them have been read, and ready jobs
         that turn out to be behind another job with their key are blocked.
         """
         jobs = self.state.partitions[index]
-        if jobs.deadlines.count:
-            self.advance()  # some may have expired while the request was waiting for a read
         count_max = min(count, self.eligible_count(jobs, is_batch=is_batch))
         if count_max <= 0 or not jobs.ready.count:
             return [], []

@@ -211,6 +211,7 @@ class ServedQueue:
 
         A take is the slower way, which may wait for a read or a commit. Workers and partitions are served in turn. Only
         a single broker calls this, since a cluster has to store each lock before it sends the jobs.
+        Call `Queue.advance` first.
         """
         queue = self.queue
         partitions = queue.state.partitions

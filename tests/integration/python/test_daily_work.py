@@ -199,22 +199,24 @@ def test_enqueue_stores_nothing_if_an_option_is_wrong(mq, run, wrong):
 
 
 @pytest.mark.parametrize(
-    ("arguments", "answer", "expected_code", "job_count"),
+    ("arguments", "sees_question", "answer", "expected_code", "job_count"),
     [
-        ("make_invoice", "n", 1, 1),
-        ("shop.make_invoice --queue defualt", "n", 1, 1),
-        ("make_invoice", "y", 0, 2),
-        ("make_invoice --yes", "n", 0, 2),
-        ("shop.make_invoice", "n", 0, 2),
+        ("make_invoice", True, "n", 1, 1),
+        ("shop.make_invoice --queue defualt", True, "n", 1, 1),
+        ("make_invoice", True, "y", 0, 2),
+        ("make_invoice --yes", True, "n", 0, 2),
+        ("shop.make_invoice", True, "n", 0, 2),
+        ("make_invoice", False, "n", 0, 2),
     ],
 )
 def test_enqueue_asks_a_person_before_it_stores_a_typo(
-    mq, run, monkeypatch, arguments, answer, expected_code, job_count
+    mq, run, monkeypatch, arguments, sees_question, answer, expected_code, job_count
 ):
     mq.task(name="shop.make_invoice")(make_invoice).enqueue(1)
     terminal = io.StringIO(f"{answer}\n")
     terminal.isatty = lambda: True
     monkeypatch.setattr(sys, "stdin", terminal)
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: sees_question)
     assert run("task", "enqueue", *arguments.split())[0] == expected_code
     assert len(mq.search_jobs()) == job_count
 

@@ -117,7 +117,7 @@ def enqueue(
 
     require_intended_application(server, group, name)
     has_typo = suggest_names()  # first, since the job makes its task and its queue exist
-    if has_typo and not yes and sys.stdin.isatty():
+    if has_typo and not yes and sys.stdin.isatty() and sys.stderr.isatty():
         _confirm("Enqueue the job anyway?")
     with client, _noting_lost_answer(group, name):
         job = task.enqueue(*args or [], **kwargs or {})

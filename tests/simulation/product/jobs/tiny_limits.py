@@ -99,13 +99,17 @@ _CHOSEN = {
 }
 LIMITS = tiny_values(PACKAGES, _CHOSEN)
 
+_ON_SLOW_STORAGE = {"broker.queues.storing.state_log._APPEND_SIZE": [2000]}
+"""Each piece of a snapshot takes a commit. Sixty slow commits in a row would stop the queues for seconds."""
+
 
 class TinyLimits:
     """A random subset of the tiny values, by the name of the constant that each replaces."""
 
-    def __init__(self, random: Random) -> None:
+    def __init__(self, random: Random, *, has_slow_storage: bool = False) -> None:
         self.has_short_read_ahead = random.random() < 0.3
-        self.values = _drawn(LIMITS, random, share=random.choice([0, 0.3, 0.7, 1]))
+        limits = LIMITS | _ON_SLOW_STORAGE if has_slow_storage else LIMITS
+        self.values = _drawn(limits, random, share=random.choice([0, 0.3, 0.7, 1]))
         self.values |= _drawn(READ_AHEAD, random, share=self.has_short_read_ahead)
         self.prefetched_max = self.values.get(("api.worker.pace", "JOBS_PREFETCHED_MAX"), 1000)
 

@@ -14,7 +14,8 @@ from tests.integration.broker import MIB, BrokerProcess
 REQUEST_SIZE = 40 * MIB
 SENT_SIZE = REQUEST_SIZE // 2
 CLIENT_COUNT = 30
-ROOM = 64 * MIB
+ROOM = REQUEST_SIZE
+"""Only one request has its turn. A second one may overtake it, unless a busy machine makes that client look slow."""
 CHUNK_SIZE_MAX = MIB
 """More than a loop reads of one connection at a time."""
 HEADER = struct.pack(">ihhih", REQUEST_SIZE - 4, 0, 9, 1, -1)
@@ -53,7 +54,7 @@ def test_half_sent_requests_cost_bounded_memory_and_hold_up_nobody(tmp_path: Pat
             stack.enter_context(socket.create_connection(("127.0.0.1", broker.port))) for _ in range(CLIENT_COUNT)
         ]
         offered = offer(clients)
-        assert sum(size == SENT_SIZE for size in offered) < 3  # one is read to its end, the others are not
+        assert sum(size == SENT_SIZE for size in offered) < 3  # the broker has stopped reading the others
         produce(broker.port, b"x" * 900_000)
         assert broker.ask(b"CONSUME orders 0") == [b"MESSAGE 0 5 first"]
         assert mark.growth_bytes() < ROOM + CLIENT_COUNT * CHUNK_SIZE_MAX

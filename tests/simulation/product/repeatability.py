@@ -1,4 +1,4 @@
-"""Removes what else would make two runs of one seed differ, besides time, random values and threads."""
+"""Removes what else would make two runs of one seed differ, besides time, random ids and threads."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import gc
 import re
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from random import Random
 from unittest.mock import patch
 from weakref import WeakKeyDictionary
 
@@ -25,7 +26,7 @@ from logmq.peers.routed_appends import LeaderAppends
 from logmq.protocols.connection import ClientConnection
 from logmq.protocols.detect import Detector
 from logmq.runtime.liveness import Wait
-from logmq.runtime.sources import on_this_thread
+from logmq.runtime.sources import RANDOM, on_this_thread
 from logmq.server.connections import Waiting, load_protocols
 from logmq.storage.local.log import PartitionLog
 
@@ -38,10 +39,27 @@ _PLACE_OF_FRAME = re.compile(r'File ".*/(.*)", line \d+')
 
 
 @contextmanager
-def repeatable() -> Iterator[None]:
+def repeatable(seed: float) -> Iterator[None]:
     load_protocols()
     without_databases = patch.object(libraries, "PACKAGES", ())  # other tests may have imported them
-    with _numbered_objects(), _without_traces_of_the_machine(), without_databases, _without_garbage_collection():
+    with (
+        _own_random_numbers(seed),
+        _numbered_objects(),
+        _without_traces_of_the_machine(),
+        without_databases,
+        _without_garbage_collection(),
+    ):
+        yield
+
+
+@contextmanager
+def _own_random_numbers(seed: float) -> Iterator[None]:
+    """Threads that earlier tests have left running draw from `RANDOM` too. Its other methods build on these two."""
+    own = Random(seed)
+    with (
+        patch.object(RANDOM, "random", on_this_thread(own.random, otherwise=RANDOM.random)),
+        patch.object(RANDOM, "getrandbits", on_this_thread(own.getrandbits, otherwise=RANDOM.getrandbits)),
+    ):
         yield
 
 

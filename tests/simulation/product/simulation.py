@@ -39,7 +39,7 @@ from logmq.api.task_queue.worker import plan_work
 from logmq.api.worker.driver import Driver
 from logmq.api.worker.entry import sources_on_loop
 from logmq.config import Config
-from logmq.runtime.sources import RANDOM, on_this_thread
+from logmq.runtime.sources import on_this_thread
 
 _TIME_MAX_S = 90 * 86_400
 """Later, the loop's time would be a float that is too coarse for its timers."""
@@ -190,12 +190,11 @@ def simulate(
                 await host.start()
             await simulation.party("test").start(main(simulation))
 
-    RANDOM.seed(random.random())
     deaf_workers = patch("logmq.api.worker.entry.listening_for_signals", nullcontext)  # Ctrl-C is for the test
     no_threads = patch.object(
         SessionThread, "__init__", on_this_thread(_refuse_thread, otherwise=SessionThread.__init__)
     )
-    with services.in_use(), repeatable(), deaf_workers, no_threads:
+    with services.in_use(), repeatable(random.random()), deaf_workers, no_threads:
         scheduler.run(run(), random, expected=PowerCut)
     assert services.world.violations == []
 

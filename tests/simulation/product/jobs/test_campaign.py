@@ -6,6 +6,7 @@ import os
 import socket
 import subprocess
 import sys
+import threading
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,7 @@ from tests.simulation.seeds import at_length, fresh
 
 from logmq.api.kafka.link import release_after_fork
 from logmq.limits import JOBS_PREFETCHED_MAX
+from logmq.runtime.sources import RANDOM
 
 _COMMAND = "python -m tests.simulation.product.jobs"
 _QUICK_COUNT = 4
@@ -103,6 +105,22 @@ def test_a_seed_gives_the_same_run_in_another_process(seed: int, tmp_path: Path)
     with socket.socket() as leftover:  # as from the client of an earlier test
         release_after_fork(leftover, leftover.fileno())
         assert run_seed(seed).history.whole_story() == printed
+
+
+@pytest.mark.slow
+def test_a_seed_gives_the_same_run_beside_another_thread() -> None:
+    """A client or a broker that an earlier test has left running can draw random numbers at any time."""
+    story, has_ended = run_seed(3).history.whole_story(), threading.Event()
+
+    def draw() -> None:
+        while not has_ended.wait(0.001):
+            RANDOM.random()
+
+    threading.Thread(target=draw).start()
+    try:
+        assert run_seed(3).history.whole_story() == story
+    finally:
+        has_ended.set()
 
 
 @pytest.mark.slow

@@ -32,7 +32,7 @@ RARE_CRON = "0 0 29 2 *"
 _UUID = re.compile(r"[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}")
 _TIME = re.compile(r"\b\d{13}\b|\d{4}-\d\d-\d\d[T ][\d:.+Z]+")
 _FRAMES = re.compile(r"^  .*\n", re.MULTILINE)
-_VARYING_FIELD = re.compile(r".*(_ms|worker|size|bytes|topic_id|epoch|version)")
+_VARYING_FIELD = re.compile(r".*(_ms|worker|size|bytes|topic_id|epoch|version|taken)")
 
 
 def plain(value):

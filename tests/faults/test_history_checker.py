@@ -162,6 +162,17 @@ def test_a_good_history_has_no_anomalies() -> None:
     assert check(good()) == []
 
 
+@pytest.mark.parametrize(
+    ("offset", "kinds"), [(6, set()), (4, set()), (3, {Kind.COMMIT_LOST}), (2, {Kind.COMMIT_LOST})]
+)
+def test_a_commit_without_an_answer_may_be_stored_after_a_later_commit(offset: int, kinds: set[Kind]) -> None:
+    """The commit of 4 has had no answer, so its client may have repeated it. The commit of 2 was acknowledged."""
+    history = good()
+    history.group_events += [Commit("g", P, 6, acknowledged=False), Commit("g", P, 6, acknowledged=True)]
+    history.group_events.append(Resumption("g", P, offset))
+    assert {anomaly.kind for anomaly in check(history)} == kinds
+
+
 def test_every_kind_of_anomaly_has_a_test() -> None:
     (parameters,) = (mark.args[1] for mark in test_each_kind_of_anomaly_is_detected.pytestmark)  # type: ignore[attr-defined]
     assert {kind for _, kind in parameters} == set(Kind)

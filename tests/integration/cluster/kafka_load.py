@@ -161,12 +161,13 @@ def _stored(servers: str, partition: int) -> list[tuple[int, bytes]]:
 
 
 def _end(consumer: Consumer, place: TopicPartition) -> int:
-    """The partition's end. The client does not ask again by itself if the leader has just changed."""
+    """The partition's end. The client does not ask again by itself if the leader is changing or has just changed."""
+    leader_changes = {KafkaError.NOT_LEADER_FOR_PARTITION, KafkaError._UNKNOWN_PARTITION}
     for _ in attempts(40, failure="the partition has no leader"):
         try:
             return int(consumer.get_watermark_offsets(place, timeout=20)[1])
         except KafkaException as error:
-            if error.args[0].code() != KafkaError.NOT_LEADER_FOR_PARTITION:
+            if error.args[0].code() not in leader_changes:
                 raise
 
 

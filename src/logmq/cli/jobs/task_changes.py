@@ -9,7 +9,6 @@ from typing import Any, TypeAlias
 import click
 from msgspec.structs import replace
 
-from logmq.cli.exits import ExitCode
 from logmq.cli.jobs import group_queues, task_failures, task_outboxes
 from logmq.cli.jobs.group_queues import counted_jobs
 from logmq.cli.jobs.task_applications import application_option, suggest_or_name_others
@@ -26,7 +25,7 @@ from logmq.cli.jobs.task_selection import (
     state_choice,
 )
 from logmq.cli.options.broker import server_option
-from logmq.cli.options.parameters import F, Position, argument, ask_to_delete, stacked, yes_option
+from logmq.cli.options.parameters import F, Position, argument, ask_to_delete, confirm_or_exit, stacked, yes_option
 from logmq.cli.options.typed_names import NameOf
 from logmq.cli.output.details import local_time
 from logmq.client.address import Address
@@ -176,9 +175,8 @@ def _confirm(change: _Change, count: int) -> None:
     if not sys.stdin.isatty():
         raise click.UsageError(f"cannot ask about {counted_jobs(count)} without a terminal; pass --yes to go ahead")
     verb = "Retry" if isinstance(change, calls.TaskToRetry) else "Permanently delete"
-    if count and not click.confirm(f"{verb} {counted_jobs(count)} ({_described(change)})?", err=True):
-        click.echo("nothing was changed", err=True)
-        raise SystemExit(ExitCode.REFUSED)
+    if count:
+        confirm_or_exit(f"{verb} {counted_jobs(count)} ({_described(change)})?", "nothing was changed")
 
 
 def _described(change: _Change) -> str:

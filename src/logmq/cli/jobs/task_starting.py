@@ -18,7 +18,7 @@ from logmq.cli.jobs.group_queues import has_header, wait_timeout_option
 from logmq.cli.jobs.task_applications import application_option, require_intended_application, suggest_or_name_others
 from logmq.cli.jobs.task_selection import is_job_id, locate_job, queue_option
 from logmq.cli.options.broker import server_option
-from logmq.cli.options.parameters import OutputFormat, argument, format_option, stacked, yes_option
+from logmq.cli.options.parameters import OutputFormat, argument, confirm_or_exit, format_option, stacked, yes_option
 from logmq.cli.options.typed_names import NameOf, suggest_names
 from logmq.cli.output.terminal import print_json
 from logmq.client.address import Address
@@ -118,7 +118,7 @@ def enqueue(
     require_intended_application(server, group, name)
     has_typo = suggest_names()  # first, since the job makes its task and its queue exist
     if has_typo and not yes and sys.stdin.isatty() and sys.stderr.isatty():
-        _confirm("Enqueue the job anyway?")
+        confirm_or_exit("Enqueue the job anyway?", "nothing was enqueued")
     with client, _noting_lost_answer(group, name):
         job = task.enqueue(*args or [], **kwargs or {})
     _report(server, group, _Started(name, queue_topic(queue, group), job.id, job.uuid), **reporting)
@@ -198,14 +198,7 @@ def _confirm_without_parents(job: str, *, is_confirmed: bool) -> None:
         return
     if not sys.stdin.isatty():
         raise click.UsageError("cannot ask for confirmation without a terminal; pass --yes to go ahead")
-    _confirm("Run it again without its parents?")
-
-
-def _confirm(question: str) -> None:
-    """Ask the person at the terminal whether to go on. Raises: SystemExit: the answer is no."""
-    if not click.confirm(question, err=True):
-        click.echo("nothing was enqueued", err=True)
-        raise SystemExit(ExitCode.REFUSED)
+    confirm_or_exit("Run it again without its parents?", "nothing was enqueued")
 
 
 @contextmanager

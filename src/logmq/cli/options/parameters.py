@@ -288,6 +288,11 @@ def ask_to_delete(what: str) -> None:
     """
     if not sys.stdin.isatty():
         raise click.UsageError("cannot ask for confirmation without a terminal; pass --yes to go ahead")
-    if not click.confirm(f"Permanently delete {what}?", err=True):
-        click.echo("nothing was deleted", err=True)
+    confirm_or_exit(f"Permanently delete {what}?", "nothing was deleted")
+
+
+def confirm_or_exit(question: str, message_after_no: str) -> None:
+    """Ask the person at the terminal whether to go on. Raises: SystemExit: the answer is no."""
+    if not click.confirm(question, err=True):
+        click.echo(message_after_no, err=True)
         raise SystemExit(ExitCode.REFUSED)

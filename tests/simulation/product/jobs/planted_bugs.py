@@ -23,7 +23,7 @@ from logmq.broker.queues.core import acknowledgements
 from logmq.broker.queues.core.chains import Chains
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.gate import parent_watch
-from logmq.broker.queues.gate.conditions import Conditions
+from logmq.broker.queues.gate.conditions import GateSteps
 from logmq.broker.queues.gate.jobs import Source
 from logmq.broker.queues.lookup.originals import Original
 from logmq.broker.queues.messages import arrivals
@@ -108,13 +108,13 @@ def a_parent_that_ends_during_its_lookup_is_missed(patch: Patch) -> None:
     workers_start_s=12,
 )
 def unique_keys_are_forgotten_at_a_restart(patch: Patch) -> None:
-    load = Conditions._load
+    load = GateSteps._load
 
-    async def load_without_calls(self: Conditions) -> None:
+    async def load_without_calls(self: GateSteps) -> None:
         await load(self)
         self.uniqueness._buckets.clear()
 
-    patch.setattr(Conditions, "_load", load_without_calls)
+    patch.setattr(GateSteps, "_load", load_without_calls)
 
 
 @planted(
@@ -125,10 +125,10 @@ def unique_keys_are_forgotten_at_a_restart(patch: Patch) -> None:
 )
 def a_running_job_takes_the_unique_key_at_a_restart(patch: Patch) -> None:
     """So later calls are merged into it, although it will not see what has caused them."""
-    load, can_start = Conditions._load, Source.can_start
+    load, can_start = GateSteps._load, Source.can_start
     resumed = set()
 
-    async def load_running(self: Conditions) -> None:
+    async def load_running(self: GateSteps) -> None:
         await load(self)
         for source in self.exclusion.early:
             resumed.update((source, offset) for offset in source.jobs.running)
@@ -136,7 +136,7 @@ def a_running_job_takes_the_unique_key_at_a_restart(patch: Patch) -> None:
     def can_start_again(self: Source, offset: int, now_ms: int) -> bool:
         return ((self, offset) in resumed and offset in self.jobs.running) or can_start(self, offset, now_ms)
 
-    patch.setattr(Conditions, "_load", load_running)
+    patch.setattr(GateSteps, "_load", load_running)
     patch.setattr(Source, "can_start", can_start_again)
 
 

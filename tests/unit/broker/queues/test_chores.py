@@ -8,7 +8,7 @@ import pytest
 from tests.unit.broker.queues.rig import SingleRig, on_one_broker
 from tests.unit.broker.queues.test_gate import call, prepare, run_all
 
-from logmq.broker.queues.gate.conditions import Conditions
+from logmq.broker.queues.gate.conditions import GateSteps
 
 
 @on_one_broker
@@ -17,7 +17,7 @@ async def test_a_failure_is_logged_once_shown_and_retried(
 ) -> None:
     await prepare(rig)
     with monkeypatch.context() as patch:
-        patch.setattr(Conditions, "advance", lambda _: 1 / 0)
+        patch.setattr(GateSteps, "advance", lambda _: 1 / 0)
         await rig.send(call(1), exclusive="x")
         await asyncio.sleep(5)
 

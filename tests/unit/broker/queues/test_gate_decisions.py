@@ -294,7 +294,7 @@ async def test_ordinary_jobs_do_not_wait_for_the_gate(rig: Rig, monkeypatch: pyt
     await prepare(rig)
     await rig.send(call(1), unique="u", delay="1h")
     await rig.broker.queues.reports(GROUP)
-    monkeypatch.setattr(conditions.Conditions, "_load", lambda _: asyncio.Event().wait())
+    monkeypatch.setattr(conditions.GateSteps, "_load", lambda _: asyncio.Event().wait())
     await rig.restart()
 
     began_s = rig.clock.monotonic()

@@ -32,8 +32,7 @@ from logmq.broker.queues.state.job_list import NEVER, Columns, pack_run
 from logmq.broker.queues.state.values import JobEnd
 from logmq.errors import InvalidJobHeader
 from logmq.limits import QUEUE_RECHECK_S
-from logmq.records.job_headers import Conditions as JobConditions
-from logmq.records.job_headers import read_conditions
+from logmq.records.job_headers import Conditions, read_conditions
 from logmq.records.records import BatchRecord
 from logmq.runtime.clock import Clock
 
@@ -46,7 +45,7 @@ _DESCRIBED_COUNT_MAX = 20_000
 """Unexamined jobs that are kept as the intake has decoded them, at 500 bytes each. Further ones are read again."""
 
 
-class Conditions:
+class GateSteps:
     """What the gate has in memory. It is thrown away as a whole when jobs disappear without being named."""
 
     def __init__(self, queues: Callable[[], list[ServedQueue]], on_step: Callable[[], None], clock: Clock) -> None:
@@ -296,7 +295,7 @@ class Conditions:
                 yield pair
 
 
-def _conditions_of(source: Source, message: BatchRecord) -> JobConditions | None:
+def _conditions_of(source: Source, message: BatchRecord) -> Conditions | None:
     """Decode the conditions in a message's headers. If they are invalid, fail the job and return None.
 
     Invalid conditions get this far only if the topic's files were replaced.

@@ -13,7 +13,7 @@ from functools import partial
 
 from logmq.broker.queues.core.chores import Chore
 from logmq.broker.queues.core.queue import Queue, QueueGate
-from logmq.broker.queues.gate.conditions import Conditions
+from logmq.broker.queues.gate.conditions import GateSteps
 from logmq.broker.queues.gate.jobs import Source
 from logmq.broker.queues.messages.scanning import Message
 from logmq.broker.queues.serving.served import ServedQueue
@@ -40,7 +40,7 @@ class Gate(QueueGate):
         """`queues` returns those of the group, or none until all of them have been loaded."""
         self._all_queues = queues
         self._clock = clock
-        self._conditions: Conditions | None = None
+        self._conditions: GateSteps | None = None
         """None until a job has conditions."""
         self._gathered: dict[Queue, list[tuple[Source, list[int]]]] = {}
         """For each queue within `gathering`, the jobs that have been gated since then."""
@@ -68,10 +68,10 @@ class Gate(QueueGate):
             self._in_use()
             self._work.start()
 
-    def _in_use(self) -> Conditions:
+    def _in_use(self) -> GateSteps:
         """Return the object that tracks the conditions of jobs, and create it when the first job needs it."""
         if self._conditions is None:
-            self._conditions = Conditions(self.queues, self._announce_step, self._clock)
+            self._conditions = GateSteps(self.queues, self._announce_step, self._clock)
         return self._conditions
 
     def stop(self) -> None:

@@ -7,7 +7,6 @@ recent.py                         the newest commits, in memory for readers that
 catch_up.py                       readers that are far behind give way to commits (decision 3)
 journal.py                        one record and one sync per commit, for all logs together
 commit.py, committer.py           group commit: journal, sync, write, publish; which thread carries it out
-thread_timer.py                   whether a commit was slow because of the disk, or because the machine is busy
 checkpoint.py, checkpointer.py    where each log ended at some commit, so that journal files can be reused
 recovery/                         opening a directory
 retention.py, verify.py           finding expired segments; checking all stored data

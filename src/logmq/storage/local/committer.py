@@ -8,8 +8,8 @@ the loop receives what will be the next commit.
 A commit on the loop receives nothing meanwhile. So if several clients are appending, the loop first reads the
 requests that have already arrived, and those share the commit. The loop never waits for a request.
 
-On a busy machine, a commit also waits for a processor. That time does not count against the disk: the thread would wait
-just as long, and its two switches would add to the load.
+A disk that has stalled once is likely to stall again, however quick it is in between. So after a stall, all commits go
+to the thread for a minute.
 
 A large commit is synced by a work thread while the commit thread writes the next one to the logs: both take about as
 long, and would otherwise wait for each other.
@@ -23,6 +23,7 @@ import asyncio
 import queue
 import threading
 from collections.abc import Callable
+from math import inf
 from typing import Any, Protocol, TypeVar
 
 from msgspec import Struct
@@ -34,16 +35,17 @@ from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.storage.calls import PendingCall
 from logmq.storage.local.commit import Commits
 from logmq.storage.local.files import SyncFailed
-from logmq.storage.local.thread_timer import ThreadTimer
 from logmq.storage.waiters import set_outcome
 
 T = TypeVar("T")
 
 
 QUICK_COMMIT_S = 0.001
-"""If commits sleep or run for longer than this on average, they go to the thread."""
-WATCHED_COMMIT_COUNT = 200
-"""After a slow commit, the broker measures where the time goes for so many. A quiet machine saves the system calls."""
+"""If commits take longer than this on average, they go to the thread."""
+STALL_S = 0.25
+"""A commit that takes this long is a stall. Neither a large commit nor a busy machine usually explains so much."""
+AFTER_STALL_S = 60.0
+"""For how long after a stall no commit runs on the loop. So stalls stop the loop at most once in this time."""
 GATHERING_COMMIT_COUNT = 8
 """After a commit of several calls, so many commits first gather requests. A lone client is spared that."""
 GATHERING_TURNS_MAX = 3
@@ -101,9 +103,9 @@ class Committer:
         self._syncing: list[PendingCall] = []
         """The calls that a work thread is syncing."""
         self._average_s = 0.0
-        """How long commits take, on the loop or the thread, without what a busy machine is known to have added."""
-        self._watched_count = 0
-        """For how many more commits a timer is started."""
+        """How long commits take, on the loop or the thread."""
+        self._stalled_at = -inf
+        """When the last stall ended, on the monotonic clock."""
         self._ended = False
         self._queue: queue.SimpleQueue[list[Item] | None] = queue.SimpleQueue()  # gevent may replace it after import
         self._thread = threading.Thread(target=self._run, name="logmq-commit", daemon=True)
@@ -182,9 +184,14 @@ class Committer:
                 return False
             part_count += len(item.appends)
             size += item.size
+        if size > LOOP_COMMIT_SIZE_MAX or not self._is_disk_quick():
+            return False
         # With space in the journal's file, a commit takes one write for each log, and one sync.
-        quick = self._average_s < QUICK_COMMIT_S and self._commits.journal.has_space(part_count, size)
-        return quick and size <= LOOP_COMMIT_SIZE_MAX
+        return self._commits.journal.has_space(part_count, size)
+
+    def _is_disk_quick(self) -> bool:
+        """Whether recent commits were quick on average, and the last stall is long past."""
+        return self._average_s < QUICK_COMMIT_S and SYSTEM_CLOCK.monotonic() - self._stalled_at >= AFTER_STALL_S
 
     def _commit_here(self, calls: list[PendingCall]) -> None:
         """Carry out a commit on the loop, and answer its callers."""
@@ -295,8 +302,7 @@ class Committer:
         def synced(error: BaseException | None) -> None:
             """Let the event loop answer the callers, or wake the commit thread if the sync has failed."""
             if error is None:
-                took_s = SYSTEM_CLOCK.monotonic() - began
-                self._observe(took_s, own_s=took_s)
+                self._observe(began)
                 self._loop.call_soon_threadsafe(self._calls_done, calls)
                 self._syncing = []  # only now: at every moment these calls are either here or answered
             else:
@@ -309,29 +315,20 @@ class Committer:
     def _commit(self, calls: list[PendingCall]) -> None:
         """Write a commit, sync or publish it as the sync mode demands, and note how long that took."""
         began = SYSTEM_CLOCK.monotonic()
-        timer = ThreadTimer() if self._watched_count > 0 else None
-
         self._commits.write(calls)
         if self._sync.name == "always":
             self._commits.sync()
         elif self._sync.name == "never":
             self._commits.publish()
-        took_s = SYSTEM_CLOCK.monotonic() - began
+        self._observe(began)
 
-        own_s = took_s
-        if took_s >= QUICK_COMMIT_S:
-            self._watched_count = WATCHED_COMMIT_COUNT
-            if timer is not None:
-                running_s = timer.running_s()
-                asleep_s = took_s - running_s - timer.delay_s()
-                own_s = max(asleep_s, running_s)  # not their sum: a busy machine's cold caches double the running time
-        elif timer is not None:
-            self._watched_count -= 1
-        self._observe(took_s, own_s)
-
-    def _observe(self, took_s: float, own_s: float) -> None:
-        """Count a commit that took `took_s`. Only `own_s` of that decides where the next commits run."""
-        self._average_s += _WEIGHT * (own_s - self._average_s)
+    def _observe(self, began: float) -> None:
+        """Count a commit that has just ended. Its duration decides where the next commits run."""
+        now = SYSTEM_CLOCK.monotonic()
+        took_s = now - began
+        self._average_s += _WEIGHT * (took_s - self._average_s)
+        if took_s >= STALL_S:
+            self._stalled_at = now
         self._commits.metrics.commit_seconds.observe(took_s)
 
     def _sync_in_time(self, interval_s: float, due: float | None) -> float | None:

@@ -245,6 +245,10 @@ MISTAKES: list[tuple[bytes, bytes]] = [
     (b"WRITE t\n", b"MISSING_ARGUMENT"),
     (b"WRITE t x\n", b"BAD_LENGTH"),
     (b"WRITE t -1\n", b"BAD_LENGTH"),
+    (b"WRITE my notes\n", b"BAD_LENGTH"),
+    (b"SEND t priority=12\n", b"MISSING_ARGUMENT"),
+    (b"SEND report 2026 -- order 12\n", b"UNEXPECTED_ARGUMENT"),
+    (b"SEND t -- " + b"x" * 1_100_000 + b"\n", b"MESSAGE_TOO_LARGE"),
     (b"WRITE t 5\nhelloworld\n", b"MISSING_NEWLINE"),
     (b"WRITE t 3\nhello\n", b"MISSING_NEWLINE"),
     (b"WRITE t 3\nabc\rd\n", b"MISSING_NEWLINE"),
@@ -309,6 +313,62 @@ async def test_an_invalid_request_gets_an_error(line: bytes, code: bytes) -> Non
     assert len(first) < 600
     assert rest == b"PONG\n"
     assert not await stored(session.broker, T0)
+
+
+BODY = b"a\ndrop t\nb c"
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        b"WRITE my notes 12",
+        b"WRITE notes 12 bytes",
+        b"WRITE  12",
+        b"WRITE 12 notes",
+        b"WRITE notes length=12",
+        b"WRITE notes 12.0",
+        b"WRITE notes 000000000000000000000012",
+        b"write\tnotes\t12\r",
+        b" WRITE notes 12",
+        b"\xef\xbb\xbfWRITE notes 12",
+        b"SEND notes 12",
+        b"SEND notes length= 12",
+        b"SEND notes LENGTH=12",
+        b"SEND notes length=x length=12",
+        b"SEND report 2026 length=12",
+        b"SEND  length=12",
+    ],
+)
+async def test_the_body_of_a_malformed_line_is_skipped(line: bytes) -> None:
+    session = await _session_with_topics()
+    error, *rest = (await session.say(line + b"\n" + BODY + b"\nCONSUME t 0\n")).splitlines()
+    assert error.startswith(b"ERR ")
+    assert rest == [b"EOF"]
+
+
+@pytest.mark.parametrize(
+    ("line", "codes"),
+    [
+        (b"WRITE report 1 12", [b"UNEXPECTED_ARGUMENT"]),
+        (b"SEND notes length=1 length=12", [b"UNEXPECTED_ARGUMENT"]),
+        (b"SEND my notes -- draft length=12", [b"UNEXPECTED_ARGUMENT"]),
+        (b"WRITE " + b"n" * 5000 + b" 12", [b"LINE_TOO_LONG"]),
+        (b"SEND my:notes key=" + b"k" * 5000 + b" length=12", [b"BAD_TOPIC"]),
+        (b"SEND t key=" + b"k" * 1_100_000 + b" length=12", [b"MESSAGE_TOO_LARGE"]),
+        (b"WRITE report 0 twelve", [b"UNEXPECTED_ARGUMENT", b"MISSING_NEWLINE"]),
+    ],
+    ids=lambda value: repr(value)[:30],
+)
+async def test_a_body_of_unknown_length_ends_the_connection(line: bytes, codes: list[bytes]) -> None:
+    """The lines before it are answered, and nothing after it is executed."""
+    session = await _session_with_topics()
+    stored_answer, *errors = (await session.say(b"PRODUCE t kept\n" + line + b"\n" + BODY + b"\nPING\n")).splitlines()
+
+    assert stored_answer == b"OK 0"
+    assert [error.split()[1] for error in errors] == codes
+    assert b"closing the connection" in errors[-1]
+    assert session.transport.closed
+    assert await stored(session.broker, T0) == b"\0\0\0\4kept"
 
 
 async def test_out_of_range_names_the_range() -> None:

@@ -19,6 +19,7 @@ from logmq.protocols.text.output import TextOutput
 from logmq.protocols.text.preparing import ADMINISTRATIVE, is_prepared
 from logmq.protocols.text.requests import (
     Consume,
+    Invalid,
     ProduceMessages,
     Request,
 )
@@ -65,7 +66,7 @@ class Admission:
         """Answer a request with an error."""
         self._broker.metrics.text[request.command].failed(code_of(error))
         audit_refused(self._security.audit, self._session, request, error)
-        self._output.write(error_line(error))
+        self._output.write(error_line(error, _remark_on(request)))
 
     def refuse_unauthenticated(self, request: Request) -> None:
         """Answer each line of a request with the error that the client has to log in first."""
@@ -78,7 +79,7 @@ class Admission:
         counted = self._broker.metrics.text[request.command]
         counted.count += count
         counted.failed(code_of(error), count)
-        self._output.write(error_line(error) * count)
+        self._output.write(error_line(error, _remark_on(request)) * count)
 
     def note_refusals(self, command: str, refusals: Sequence[producing.Refusal]) -> None:
         """Count the lines that failed, and audit those that the client had no right to."""
@@ -87,3 +88,10 @@ class Admission:
             if isinstance(error, NotAuthorized):
                 for _ in range(count):
                     self._security.audit.refused(self._session, command, str(error))
+
+
+def _remark_on(request: Request) -> str:
+    """What the refusal of a request has to say besides its error."""
+    if type(request) is Invalid and request.ends_connection:
+        return "; closing the connection, because the length of the message is unknown"
+    return ""

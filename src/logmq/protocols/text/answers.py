@@ -161,12 +161,12 @@ NONE = b"NONE\n"
 END = b"END\n"
 
 
-def error_line(error: LogMQError) -> bytes:
-    """`ERR <CODE> <reason>`."""
+def error_line(error: LogMQError, remark: str = "") -> bytes:
+    """`ERR <CODE> <reason>`, followed by the remark."""
     reason = " ".join(str(error).split())
     if len(reason) > REASON_SIZE_MAX:
         reason = reason[: REASON_SIZE_MAX - 3] + "..."
-    return f"ERR {code_of(error)} {reason}\n".encode("utf-8", "backslashreplace")
+    return f"ERR {code_of(error)} {reason}{remark}\n".encode("utf-8", "backslashreplace")
 
 
 def code_of(error: LogMQError) -> str:

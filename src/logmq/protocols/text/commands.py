@@ -13,7 +13,6 @@ from typing import Any, TypeAlias
 
 from msgspec import Struct
 
-from logmq.errors import LogMQError
 from logmq.limits import PARTITION_COUNT_MAX
 from logmq.protocols.rights import Rights, needs
 from logmq.protocols.text import job_arguments
@@ -160,11 +159,7 @@ def _produce(rest: bytes) -> ProduceMessages:
 def _write(rest: bytes) -> AnnouncedWrite:
     words = split_words(rest, _usage("WRITE"), ("<topic>", "<length>"))
     length = parse_length(words[1])
-    # Even if the target is wrong, the bytes will arrive and must not be taken for commands.
-    try:
-        return AnnouncedWrite(parse_partition(words[0]), length)
-    except LogMQError as error:
-        return AnnouncedWrite(error.with_traceback(None), length)
+    return AnnouncedWrite(parse_partition(words[0]), length)
 
 
 def _consume(rest: bytes) -> Consume | ConsumeEdge | ConsumeMany:

@@ -284,6 +284,8 @@ class TextConnection(ClientConnection, asyncio.Protocol):
 
     def _dispatch(self, request: Request) -> None:
         """Answer a request, start a task that will, or hold the request back."""
+        if type(request) is Invalid and request.ends_connection:
+            self._ending = _Ending.CLOSE
         freshness = self._security.freshness
         if freshness is not None and self._must_wait_for_rules(freshness):
             self._held = request

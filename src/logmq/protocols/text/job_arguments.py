@@ -13,7 +13,6 @@ from functools import lru_cache
 from urllib.parse import unquote_to_bytes
 
 from logmq.config.quantities import parse_duration
-from logmq.errors import LogMQError
 from logmq.limits import JOB_LOCK_MAX_MS, JOBS_TAKEN_MAX
 from logmq.protocols.text.arguments import parse_group, parse_length, parse_number, parse_partition, parse_topic
 from logmq.protocols.text.errors import BadCount, BadDuration, CommandError, MissingArgument, UnexpectedArgument, show
@@ -54,14 +53,14 @@ def parse_done(usage: str, rest: bytes) -> Done:
 
 def parse_retry(usage: str, rest: bytes) -> Retry:
     """Parse the arguments of RETRY: a group, a topic, a receipt, and any delay and reason. Raises: LogMQError."""
-    head, reason = _cut_text(rest)
+    head, reason = cut_text(rest)
     (group, topic, receipt), options = _split(usage, head, _RECEIPT, {b"delay"})
     return Retry(*parse_queue(group, topic), _text(receipt), _duration(options.get(b"delay")), _text(reason or b""))
 
 
 def parse_reject(usage: str, rest: bytes) -> Reject:
     """Parse the arguments of REJECT: a group, a topic, a receipt, and any reason. Raises: LogMQError."""
-    head, reason = _cut_text(rest)
+    head, reason = cut_text(rest)
     (group, topic, receipt), _ = _split(usage, head, _RECEIPT, ())
     return Reject(*parse_queue(group, topic), _text(receipt), _text(reason or b""))
 
@@ -79,23 +78,17 @@ def parse_cancel(usage: str, rest: bytes) -> Cancel:
 
 
 def parse_send(usage: str, rest: bytes) -> Send | AnnouncedWrite:
-    """Parse the arguments of SEND, whose message follows `--` or is announced by `length=`.
-
-    Raises: LogMQError, unless the line has a valid length: its bytes must then be skipped.
-    """
-    head, message = _cut_text(rest)
+    """Parse the arguments of SEND, whose message follows `--` or is announced by `length=`. Raises: LogMQError."""
+    head, message = cut_text(rest)
     lengths = [word.removeprefix(b"length=") for word in head.split() if word.startswith(b"length=")]
     if not lengths:
         if message is None:
             raise MissingArgument("-- <message>" if head.strip() else "<topic>", usage)
         return _send(usage, head, message)
     length = parse_length(lengths[0])
-    try:
-        if message is not None:
-            raise UnexpectedArgument(b"--", usage)
-        return AnnouncedWrite(_send(usage, head, b""), length)
-    except LogMQError as error:
-        return AnnouncedWrite(error.with_traceback(None), length)
+    if message is not None:
+        raise UnexpectedArgument(b"--", usage)
+    return AnnouncedWrite(_send(usage, head, b""), length)
 
 
 def _send(usage: str, head: bytes, message: bytes) -> Send:
@@ -107,7 +100,7 @@ def _send(usage: str, head: bytes, message: bytes) -> Send:
     return Send(topic, index if b"/" in target else None, values.get(b"key"), headers, message)
 
 
-def _cut_text(rest: bytes) -> tuple[bytes, bytes | None]:
+def cut_text(rest: bytes) -> tuple[bytes, bytes | None]:
     """The line before the word `--`, and everything after it; None if there is no such word."""
     head, separator, text = rest.partition(b" -- ")
     if separator:

@@ -10,7 +10,11 @@ unfinished. One that is too long is refused as soon as that is known, and its re
     LINES --"WRITE t 5"--> BODY --5 bytes and a newline--> LINES
       |                      `--no newline---.
       `--line too long-----------------> SKIP_LINE --newline--> LINES
-      `--WRITE refused--> SKIP_BODY --all bytes--^
+      `--WRITE refused--> SKIP_BODY --its bytes and a newline--> LINES
+      |                      `--no newline---.
+      `--WRITE of unknown length refused--> LOST
+
+In LOST the parser cannot tell commands from the text of a message, so it drops all further input.
 """
 
 from __future__ import annotations
@@ -26,6 +30,7 @@ from logmq.model import TopicPartition
 from logmq.protocols.text.arguments import parse_partition
 from logmq.protocols.text.commands import parse_line
 from logmq.protocols.text.errors import LineTooLong, MessageLineTooLong, MissingNewline, UnfinishedLine
+from logmq.protocols.text.refused_lines import Body, body_after, body_after_long
 from logmq.protocols.text.requests import AnnouncedWrite, Blank, Invalid, ProduceMessages, Request, Send
 from logmq.protocols.text.runs import REACH_MIN, take_consumes, take_produces
 
@@ -35,6 +40,7 @@ class _Mode(Enum):
     BODY = "body"
     SKIP_BODY = "skip body"
     SKIP_LINE = "skip line"
+    LOST = "lost"
 
 
 _LINES = _Mode.LINES
@@ -49,7 +55,7 @@ class Parser:
 
     __slots__ = (
         "_begun_count", "_data", "_last", "_left", "_line_size_limit", "_message_size_max", "_mode", "_pending",
-        "_position", "_reach", "_single_until", "_target", "is_busy",
+        "_position", "_reach", "_single_until", "_skipped_size", "_target", "is_busy",
     )  # fmt: skip
 
     def __init__(self, message_size_max: Callable[[str], int]) -> None:
@@ -66,6 +72,8 @@ class Parser:
         """The partition or the request for the body that is being received."""
         self._left = 0
         """The size of that body; of a refused body, the bytes still to come."""
+        self._skipped_size = 0
+        """The size of the last refused body."""
         self._line_size_limit = 0
         """The size that the last long line was allowed to have."""
         self._reach = REACH_MIN
@@ -173,16 +181,17 @@ class Parser:
         start = self._position
         self._position = newline + 1
         if newline - start > COMMAND_LINE_SIZE_MAX:
-            error = self._too_long(self._data[start : start + COMMAND_LINE_SIZE_MAX], newline - start)
+            beginning = self._data[start : start + COMMAND_LINE_SIZE_MAX]
+            error = self._too_long(beginning, newline - start)
             if error is not None:
-                return Invalid(error)
+                return self._refuse(error, body_after_long(beginning))
         line = self._data[start:newline].removesuffix(b"\r")
         if not line or line.isspace():
             return _BLANK
         try:
             parsed = parse_line(line)
         except LogMQError as error:
-            return Invalid(error.with_traceback(None))  # a traceback would keep the chunk alive
+            return self._refuse(error.with_traceback(None), body_after(line))  # a traceback would keep the chunk alive
         if isinstance(parsed, AnnouncedWrite):
             return self._begin_body(parsed)
         return parsed
@@ -202,12 +211,22 @@ class Parser:
 
     def _refuse_pending(self, size: int) -> Request | None:
         assert self._pending is not None
-        error = self._too_long(bytes(self._pending[:COMMAND_LINE_SIZE_MAX]), size)
+        beginning = bytes(self._pending[:COMMAND_LINE_SIZE_MAX])
+        error = self._too_long(beginning, size)
         if error is None:
             return None
         self._pending = None
         self._mode = _Mode.SKIP_LINE
-        return Invalid(error)
+        return self._refuse(error, body_after_long(beginning))
+
+    def _refuse(self, error: LogMQError, body: int | Body) -> Invalid:
+        """Refuse a line, and make sure that the message which may follow the line is not taken for commands."""
+        if body is Body.UNKNOWN:
+            self._mode = _Mode.LOST
+        elif body is not Body.NONE:
+            self._mode = _Mode.SKIP_BODY
+            self._left = self._skipped_size = body
+        return Invalid(error, ends_connection=body is Body.UNKNOWN)
 
     def _too_long(self, head: bytes, size: int) -> LogMQError | None:
         """The error of a line of more than COMMAND_LINE_SIZE_MAX bytes, if any, by its beginning and size so far."""
@@ -229,30 +248,40 @@ class Parser:
     # -- bodies ------------------------------------------------------------------------------------------------------
 
     def _begin_body(self, announced: AnnouncedWrite) -> Request | None:
-        error = announced.target
+        limit = self._message_size_max(announced.target.topic)
+        if announced.length > limit:
+            return self._refuse(MessageTooLarge(announced.length, limit), announced.length)
+        self._target = announced.target
         self._left = announced.length
-        if not isinstance(error, LogMQError):
-            limit = self._message_size_max(error.topic)
-            if announced.length <= limit:
-                self._target = error
-                self._mode = _Mode.BODY
-                self._begun_count += 1
-                return None
-            error = MessageTooLarge(announced.length, limit)
-        self._mode = _Mode.SKIP_BODY
-        return Invalid(error)
+        self._mode = _Mode.BODY
+        self._begun_count += 1
+        return None
 
     def _next_of_body(self) -> Request | None:
         if self._mode is _Mode.BODY:
             return self._take_body()
         if self._mode is _Mode.SKIP_BODY:
+            return self._skip_body()
+        if self._mode is _Mode.SKIP_LINE:
+            self._skip_line()
+        else:
+            self._position = len(self._data)
+        return None
+
+    def _skip_body(self) -> Request | None:
+        """Skip some bytes of a refused body, or the end of its line. Returns an error if the length proves wrong."""
+        if self._left:
             skipped = min(self._left, len(self._data) - self._position)
             self._left -= skipped
             self._position += skipped
-            if self._left == 0:
-                self._mode = _Mode.SKIP_LINE
-        else:
-            self._skip_line()
+            return None
+
+        after = self._data[self._position]
+        self._position += 1
+        if after not in b"\r\n":
+            return self._refuse(MissingNewline(self._skipped_size), Body.UNKNOWN)
+        if after in b"\n":
+            self._mode = _LINES
         return None
 
     def _skip_line(self) -> None:

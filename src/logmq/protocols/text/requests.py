@@ -98,9 +98,9 @@ class Send(Request, frozen=True):
 
 
 class AnnouncedWrite(Struct, frozen=True):
-    """A WRITE, or a SEND with a length. The bytes and a newline follow, and are skipped if `target` is an error."""
+    """A WRITE, or a SEND with a length. The bytes and a newline follow."""
 
-    target: TopicPartition | Send | LogMQError
+    target: TopicPartition | Send
     length: int
 
 
@@ -339,3 +339,5 @@ class Invalid(Request, frozen=True):
 
     command = "INVALID"
     error: LogMQError
+    ends_connection: bool = False
+    """Set if nobody can tell where the next command begins."""

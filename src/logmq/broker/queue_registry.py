@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 
 import msgspec
 
+from logmq.diagnostics.callbacks import call_each
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.storage.engine import Meta
 
@@ -137,8 +138,7 @@ class QueueRegistry:
                 del index[outer]
         if topic not in self._by_topic:
             self._limits.pop(topic, None)
-        for listener in self._listeners:
-            listener()
+        call_each(self._listeners)
 
     # -- retention ---------------------------------------------------------------------------------------------------
 

@@ -13,6 +13,7 @@ from logmq.broker.applied_codecs import AppliedCodecs
 from logmq.broker.conversions import Conversions
 from logmq.config import Config, topic_settings
 from logmq.config.ignored_settings import check_names, parse_overrides
+from logmq.diagnostics.callbacks import call_each
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import (
     InternalTopic,
@@ -159,8 +160,7 @@ class Topics:
                 self.version += 1
                 self.conversions.resume(topics.values())
         if gone:
-            for listener in self._gone_listeners:
-                listener(gone)
+            call_each(self._gone_listeners, gone)
 
     def on_gone(self, listener: Callable[[set[str]], None]) -> None:
         """Call `listener` with the names of topics that another broker drops, even if they are created again."""
@@ -173,8 +173,7 @@ class Topics:
     def _announce_growth(self, topic: TopicMetadata) -> None:
         known = self.by_name.get(topic.name)
         if known is not None and known.id == topic.id and known.partition_count < topic.partition_count:
-            for listener in self._grown_listeners:
-                listener(topic, known.partition_count)
+            call_each(self._grown_listeners, topic, known.partition_count)
 
     def adopt(self, topic: TopicMetadata) -> None:
         """Take over what Meta has returned after a change of format. The caller holds `changing`."""

@@ -7,6 +7,8 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Generic, TypeVar
 
+from logmq.diagnostics.callbacks import call_each
+
 K = TypeVar("K", bound=Hashable)
 E = TypeVar("E")
 
@@ -29,8 +31,7 @@ class KeyedWaiters(Generic[K, E]):
 
     def notify(self, key: K, event: E) -> None:
         """Call the waiters of a key, the oldest first. They may remove themselves."""
-        for waiter in tuple(self.by_key.get(key, ())):
-            waiter(event)
+        call_each(tuple(self.by_key.get(key, ())), event)
 
     def wake(self: KeyedWaiters[K, None], keys: Iterable[K]) -> None:
         """Notify the waiters of several keys, if events carry no data."""

@@ -6,13 +6,11 @@ import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.callbacks import call_each
 from logmq.errors import LogMQError
 from logmq.model import TopicPartition
 
 Watcher = Callable[[TopicPartition], None]
-
-_log = logger(__name__)
 
 
 class Waiters:
@@ -96,11 +94,7 @@ class Waiters:
 
     def _call_watchers(self, partition: TopicPartition) -> None:
         """Call each watcher of a partition. An exception in a watcher is logged, and does not stop the others."""
-        for watcher in list(self._watchers.get(partition, ())):
-            try:
-                watcher(partition)
-            except Exception:  # one watcher's bug must not stop the commits
-                _log.exception("a partition's watcher failed")
+        call_each(list(self._watchers.get(partition, ())), partition)
 
 
 def set_outcome(future: asyncio.Future[Any], result: object, error: BaseException | None) -> None:

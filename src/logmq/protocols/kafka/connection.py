@@ -25,6 +25,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from logmq.config import Config
+from logmq.diagnostics.callbacks import call_each
 from logmq.diagnostics.log_relay import logger
 from logmq.limits import (
     KAFKA_RECEIVE_SILENCE_MAX_S,
@@ -298,8 +299,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
         self._cancel_blocking(_LONG_POLLS)
         self._in_flight.clear()
         self._context.broker.groups.expected.close(self._context)
-        for callback in list(self._context.on_close.values()):
-            callback(self._is_shut_down)
+        call_each(list(self._context.on_close.values()), self._is_shut_down)
         if self._quota_timer is not None:
             self._quota_timer.cancel()
 

@@ -16,6 +16,7 @@ from contextlib import suppress
 from typing import NoReturn
 
 from logmq.config import Config
+from logmq.diagnostics.callbacks import call_each
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.metrics import ClusterMetrics, StorageMetrics
 from logmq.errors import LogMQError, NotLeader, RequestError, Unavailable, UnknownPartition
@@ -199,8 +200,7 @@ class ClusterStore:
 
     def _notify_led(self, led: set[TopicPartition], lost: set[TopicPartition]) -> None:
         if led or lost:
-            for callback in self._on_led:
-                callback(led, lost)
+            call_each(self._on_led, led, lost)
 
     # -- called by the pipeline --------------------------------------------------------------------------------------
 

@@ -29,6 +29,7 @@ from typing import Any, Protocol, TypeVar
 from msgspec import Struct
 
 from logmq.config import SyncMode
+from logmq.diagnostics.callbacks import call_each
 from logmq.errors import LogMQError, Unavailable
 from logmq.limits import COMMIT_SIZE_MAX, KIB, LOOP_COMMIT_CALLS_MAX, LOOP_COMMIT_SIZE_MAX
 from logmq.runtime.clock import SYSTEM_CLOCK
@@ -156,7 +157,7 @@ class Committer:
         """Carry out the waiting items on the loop, or give them to the thread."""
         has_several = len(self._waiting) > 1  # those that join below come from the broker itself
         while self._joining and self._waiting:
-            self._joining.pop()()
+            call_each([self._joining.pop()])
         items = self._waiting
         self._waiting = []
         if not items:

@@ -45,6 +45,7 @@ from logmq.broker.queues.storing.stored_ends import (
     keys_of,
     stored_end_of,
 )
+from logmq.diagnostics.callbacks import call_each
 from logmq.errors import Damaged, LogMQError, TopicExists, UnknownTopic
 from logmq.limits import (
     JOB_RESULT_SIZE_MAX,
@@ -538,8 +539,7 @@ class Results:
             index.add(place.first_offset, keys)
             uuids += filter(None, map(itemgetter(0), keys))
 
-        for listener in self._listeners:
-            listener(uuids)
+        call_each(self._listeners, uuids)
         return Range(places[0].first_offset, places[-1].first_offset + len(batches[-1]))
 
     def _oldest(self) -> list[JobResult]:

@@ -33,6 +33,7 @@ from logmq.broker.queues.storing.rows import Scanned, changes_in, row_of
 from logmq.broker.queues.storing.snapshots import snapshot_of
 from logmq.broker.queues.storing.unstored_ends import UnstoredEnds
 from logmq.broker.tables.table import read_rows
+from logmq.diagnostics.callbacks import call_each
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import Damaged, LogMQError, Unavailable
@@ -174,8 +175,7 @@ class StateLog:
         waiting = [*(self._writing or ()), *self._waiting]
         self._writing = []
         self._waiting = []
-        for stored in waiting:
-            stored(_not_stored(_CLOSED))
+        call_each(waiting, _not_stored(_CLOSED))
 
     # -- changing ------------------------------------------------------------------------------------------------------
 
@@ -376,8 +376,7 @@ class StateLog:
             self._allow_write()
         else:
             self._recover(error)
-        for stored in waiting:
-            stored(None if error is None else _not_stored(str(error)))
+        call_each(waiting, None if error is None else _not_stored(str(error)))
 
     def _recover(self, error: LogMQError) -> None:
         """After a failed write, report the problem, drop the pending rows, and store a snapshot after a pause."""

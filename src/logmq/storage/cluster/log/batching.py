@@ -6,6 +6,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 
+from logmq.diagnostics.callbacks import call_each
 from logmq.storage.calls import PendingCall
 from logmq.storage.cluster.formats import ProducerMark
 from logmq.storage.cluster.log.plan import CommitBatch, CommitPlan
@@ -65,8 +66,7 @@ class NextBatch:
         joining = self.joining
         self.joining = []
         self.is_requested = False
-        for callback in joining:
-            callback()
+        call_each(joining)
 
     def take(self, plan: CommitPlan, name: str, now_ms: int, size_max: int) -> CommitBatch:
         """Make a batch of all changes, and of the oldest calls that fit into `size_max` bytes.

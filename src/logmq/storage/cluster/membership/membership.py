@@ -5,6 +5,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable
 
+from logmq.diagnostics.callbacks import call_each
 from logmq.errors import Unavailable
 from logmq.model import TopicPartition
 from logmq.storage.cluster.formats import SECRET, WAL, lane_of
@@ -54,8 +55,7 @@ class ClusterMembership:
 
     def tell(self) -> None:
         """Run the callbacks."""
-        for callback in self._callbacks:
-            callback()
+        call_each(self._callbacks)
 
     @property
     def node(self) -> Node:

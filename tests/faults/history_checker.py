@@ -175,8 +175,6 @@ class _Checker:
                 yield Anomaly(Kind.SKIPPED, f"{reading.consumer} was not shown {message} at {offset}")
 
     def _of_groups(self) -> Iterator[Anomaly]:
-        """librdkafka repeats an unanswered commit even after a later one, so a group may go on at such an offset."""
-        unacknowledged: dict[tuple[str, Partition], set[int]] = defaultdict(set)
         acknowledged: dict[tuple[str, Partition], int] = {}
         largest: dict[tuple[str, Partition], int] = defaultdict(int)
         sent_before_restore: set[Commit] = set()
@@ -189,12 +187,9 @@ class _Checker:
             key = (event.group, event.partition)
             if isinstance(event, Commit):
                 largest[key] = max(largest[key], event.offset)
-                if not event.acknowledged:
-                    unacknowledged[key].add(event.offset)
-                elif event not in sent_before_restore:
-                    unacknowledged[key].discard(event.offset)
+                if event.acknowledged and event not in sent_before_restore:
                     acknowledged[key] = event.offset
-            elif event.offset < acknowledged.get(key, 0) and event.offset not in unacknowledged[key]:
+            elif event.offset < acknowledged.get(key, 0):
                 yield Anomaly(Kind.COMMIT_LOST, f"{key} went on at {event.offset}, committed was {acknowledged[key]}")
             else:
                 log = self._history.logs.get(event.partition, [])

@@ -154,6 +154,7 @@ class Member:
         self._rng = rng
         self._readings: dict[Partition, Reading] = {}
         self._uncommitted: dict[Partition, int] = {}
+        self._is_committing = False
         settings = {
             "group.id": group,
             "enable.auto.commit": False,
@@ -179,6 +180,7 @@ class Member:
             self._uncommitted.pop(Partition(each.topic, each.partition), None)
 
     def _on_commit(self, error: Any, committed: list[Any]) -> None:
+        self._is_committing = False
         for each in committed:
             if error is None and each.error is None and each.offset >= 0:
                 self._note(Commit(self._group, Partition(each.topic, each.partition), each.offset, acknowledged=True))
@@ -196,8 +198,12 @@ class Member:
         return bool(records)
 
     def commit(self) -> None:
-        """Commit what it has read, without waiting for the answer."""
-        if self._uncommitted:
+        """Commit what it has read, without waiting for the answer. This does nothing while a commit is in flight.
+
+        After a broken connection, librdkafka repeats an older commit behind a newer one, which would look like a loss.
+        """
+        if self._uncommitted and not self._is_committing:
+            self._is_committing = True
             offsets, self._uncommitted = self._uncommitted, {}
             for partition, offset in offsets.items():
                 self._note(Commit(self._group, partition, offset, acknowledged=False))

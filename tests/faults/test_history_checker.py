@@ -162,11 +162,9 @@ def test_a_good_history_has_no_anomalies() -> None:
     assert check(good()) == []
 
 
-@pytest.mark.parametrize(
-    ("offset", "kinds"), [(6, set()), (4, set()), (3, {Kind.COMMIT_LOST}), (2, {Kind.COMMIT_LOST})]
-)
-def test_a_commit_without_an_answer_may_be_stored_after_a_later_commit(offset: int, kinds: set[Kind]) -> None:
-    """The commit of 4 has had no answer, so its client may have repeated it. The commit of 2 was acknowledged."""
+@pytest.mark.parametrize(("offset", "kinds"), [(6, set()), (4, {Kind.COMMIT_LOST}), (2, {Kind.COMMIT_LOST})])
+def test_a_group_never_goes_on_before_its_last_acknowledged_commit(offset: int, kinds: set[Kind]) -> None:
+    """Not even at the offset 4, whose commit has had no answer."""
     history = good()
     history.group_events += [Commit("g", P, 6, acknowledged=False), Commit("g", P, 6, acknowledged=True)]
     history.group_events.append(Resumption("g", P, offset))

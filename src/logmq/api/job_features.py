@@ -6,17 +6,15 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Protocol
 
 from logmq.client.errors import ServerError, too_old
-from logmq.records.job_headers import MAX_PER_KEY, has_conditions
+from logmq.records.job_headers import RULES
 from logmq.wire.features import Feature
 
 if TYPE_CHECKING:
     from logmq.api.session.runner import SessionThread
     from logmq.api.session.session import ClientSession
 
-_ACTIONS = {
-    Feature.JOB_CONDITIONS: "run jobs with after=, unique=, exclusive= or expires=",
-    Feature.MAX_PER_KEY: "run jobs with max_per_key=",
-}
+_FEATURES = {name: Feature(rule.feature) for name, rule in RULES.items() if rule.feature}
+"""By the name of a header, the feature that a broker needs to follow it."""
 
 
 class NewJob(Protocol):
@@ -51,15 +49,15 @@ async def refusals(session: ClientSession, jobs: Sequence[NewJob]) -> dict[int, 
     errors = {}
     for index, job in enumerate(jobs):
         if missed := lacking & _needed_by([job]):
-            errors[index] = too_old(next(action for feature, action in _ACTIONS.items() if feature in missed))
+            errors[index] = too_old(_action_of(next(feature for feature in _FEATURES.values() if feature in missed)))
     return errors
 
 
 def _needed_by(jobs: Iterable[NewJob]) -> set[Feature]:
-    needed = set()
-    for job in jobs:
-        if job.headers and has_conditions(job.headers):
-            needed.add(Feature.JOB_CONDITIONS)
-            if any(name == MAX_PER_KEY for name, _ in job.headers):
-                needed.add(Feature.MAX_PER_KEY)
-    return needed
+    return {_FEATURES[name] for job in jobs for name, _ in job.headers or () if name in _FEATURES}
+
+
+def _action_of(feature: Feature) -> str:
+    """In words, what a broker without this feature cannot do, such as "run jobs with max_per_key="."""
+    *others, last = [f"{rule.option}=" for rule in RULES.values() if rule.feature == feature and rule.option]
+    return f"run jobs with {', '.join(others)} or {last}" if others else f"run jobs with {last}"

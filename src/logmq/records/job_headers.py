@@ -21,15 +21,17 @@ expires after a duration, or it has a deduplication id and a timestamp that is f
 
 logmq-job-arrived    the time of arrival and the record's timestamp, in milliseconds, with a comma between. It applies
                      only to a record with that timestamp: a copy keeps its deadline, and a new message gets its own
+
+The table `RULES`, at the end of this module, says how each header is read, which brokers know it, and what keeps it.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 from itertools import accumulate, repeat
-from typing import NamedTuple, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 from logmq.config.quantities import parse_duration
 from logmq.errors import InvalidJobHeader
@@ -49,7 +51,6 @@ EXCLUSIVE = "logmq-job-exclusive"
 MAX_PER_KEY = "logmq-job-max-per-key"
 LINE = "logmq-job-line"
 ARRIVED = "logmq-job-arrived"
-_CONDITIONS = frozenset({EXPIRES, AFTER, EVEN_IF_FAILED, UNIQUE, EXCLUSIVE, MAX_PER_KEY, LINE})
 
 _DEAD_LETTER = "__dlq.errors.topic"
 """Every dead letter has this header. Its deduplication id is that of its job, which several groups may have failed."""
@@ -98,6 +99,27 @@ class Conditions(NamedTuple):
 
 
 NO_CONDITIONS = Conditions()
+
+
+class HeaderRule(NamedTuple):
+    """A row of `RULES`: all that the clients and the broker need to know about one job header."""
+
+    field: str = ""
+    """The field of `Conditions` that gets the header's value. Empty if the header sets no condition."""
+    parse: Callable[[str, bytes], Any] | None = None
+    """Returns the field's value for the header's name and value. Raises: InvalidJobHeader."""
+    needs: str = ""
+    """Another header, without which this header is an error."""
+    is_ignored_alone: bool = False
+    """Whether this header is ignored instead, if the header that it needs is missing."""
+    feature: str = ""
+    """What a broker announces if it follows the header (`wire/features.py`). Empty if all brokers do."""
+    option: str = ""
+    """The option of a task that an error names if the broker lacks that feature."""
+    is_copied: bool = False
+    """Whether a job that is run again keeps the header, which then describes the work and not the single job."""
+    is_key: bool = False
+    """Whether a task puts a hash of its arguments into the header."""
 
 
 def may_have_job_headers(body: bytes) -> bool:
@@ -196,11 +218,6 @@ def read_arrival(headers: Headers, timestamp_ms: int) -> int | None:
     return int(match[1]) if match and int(match[2]) == timestamp_ms else None
 
 
-def has_conditions(headers: Iterable[tuple[str, bytes | None]]) -> bool:
-    """Whether a record has any header for a condition, valid or not."""
-    return any(name in _CONDITIONS for name, _ in headers)
-
-
 def read_conditions(headers: Iterable[tuple[str, bytes | None]], due_ms: int) -> Conditions:
     """A record's conditions. A dead letter has none, whatever its job had. Raises: InvalidJobHeader."""
     values: dict[str, bytes] = {}
@@ -214,15 +231,17 @@ def read_conditions(headers: Iterable[tuple[str, bytes | None]], due_ms: int) ->
     if not values:
         return NO_CONDITIONS
 
-    return Conditions(
-        _parse_expiry(values[EXPIRES], due_ms) if EXPIRES in values else None,
-        _parse_uuids(values[AFTER]) if AFTER in values else b"",
-        _parse_flag(EVEN_IF_FAILED, values.get(EVEN_IF_FAILED, b"false")),
-        _parse_key(UNIQUE, values[UNIQUE]) if UNIQUE in values else None,
-        _parse_key(EXCLUSIVE, values[EXCLUSIVE]) if EXCLUSIVE in values else None,
-        _parse_max_per_key(values[MAX_PER_KEY], has_key=EXCLUSIVE in values) if MAX_PER_KEY in values else 1,
-        _parse_key(LINE, values[LINE]) if LINE in values and EXCLUSIVE in values else None,
-    )
+    fields = {}
+    for name, value in values.items():
+        field, parse, needs = _CONDITIONS[name]
+        if not needs or needs in values:
+            fields[field] = parse(name, value)
+        elif not RULES[name].is_ignored_alone:
+            raise InvalidJobHeader(name, value, f"the message also needs the header {needs}")
+
+    if EXPIRES in values and _is_duration(values[EXPIRES]):
+        fields["expires_ms"] += due_ms
+    return Conditions(**fields)
 
 
 def with_due_time(headers: Headers, now_ms: int) -> Headers:
@@ -261,12 +280,10 @@ def _parse_key(name: str, value: bytes | None) -> bytes:
     return value
 
 
-def _parse_max_per_key(value: bytes, *, has_key: bool) -> int:
-    if not has_key:
-        raise InvalidJobHeader(MAX_PER_KEY, value, f"the message also needs the header {EXCLUSIVE}")
+def _parse_max_per_key(name: str, value: bytes) -> int:
     if _COUNT_VALUE.fullmatch(value) and 1 <= (count := int(value)) <= JOBS_PER_KEY_MAX:
         return count
-    raise InvalidJobHeader(MAX_PER_KEY, value, f"expected a whole number from 1 to {JOBS_PER_KEY_MAX}")
+    raise InvalidJobHeader(name, value, f"expected a whole number from 1 to {JOBS_PER_KEY_MAX}")
 
 
 def _parse_flag(name: str, value: bytes) -> bool:
@@ -275,12 +292,12 @@ def _parse_flag(name: str, value: bytes) -> bool:
     return value == b"true"
 
 
-def _parse_uuids(value: bytes) -> bytes:
+def _parse_uuids(name: str, value: bytes) -> bytes:
     count = len(value) // len(_UUID_SHAPE) + 1
     if count > JOB_PARENTS_MAX:
-        raise InvalidJobHeader(AFTER, value, f"a job can run after at most {JOB_PARENTS_MAX} others")
+        raise InvalidJobHeader(name, value, f"a job can run after at most {JOB_PARENTS_MAX} others")
     if value.translate(_DIGITS_AS_ZEROS) + b"," != _UUID_SHAPE * count:
-        raise InvalidJobHeader(AFTER, value, "expected the uuids of jobs in lower case, separated by commas")
+        raise InvalidJobHeader(name, value, "expected the uuids of jobs in lower case, separated by commas")
     return value
 
 
@@ -288,8 +305,8 @@ def _is_duration(value: bytes) -> bool:
     return value[-1:].islower() and b":" not in value
 
 
-def _parse_expiry(value: bytes, due_ms: int) -> int:
-    return due_ms + _parse_duration(EXPIRES, value) if _is_duration(value) else _parse_time(EXPIRES, value)
+def _parse_expiry(name: str, value: bytes) -> int:
+    return _parse_duration(name, value) if _is_duration(value) else _parse_time(name, value)
 
 
 def _parse_priority(value: bytes) -> int:
@@ -321,3 +338,34 @@ def _parse_duration(name: str, value: bytes) -> int:
     if not 0 <= delay_ms <= JOB_DELAY_MAX_MS:
         raise InvalidJobHeader(name, value, "expected a duration with a unit, such as 500ms, 90s, 10m or 7d")
     return delay_ms
+
+
+RULES: dict[str, HeaderRule] = {
+    DUE: HeaderRule(),
+    DELAY: HeaderRule(),
+    DEDUP_ID: HeaderRule(),
+    PRIORITY: HeaderRule(is_copied=True),
+    ARRIVED: HeaderRule(),
+    AFTER: HeaderRule("after", _parse_uuids, feature="job_conditions", option="after"),
+    EVEN_IF_FAILED: HeaderRule("even_if_failed", _parse_flag, feature="job_conditions"),
+    UNIQUE: HeaderRule("unique", _parse_key, feature="job_conditions", option="unique", is_copied=True, is_key=True),
+    EXCLUSIVE: HeaderRule(
+        "exclusive", _parse_key, feature="job_conditions", option="exclusive", is_copied=True, is_key=True
+    ),
+    LINE: HeaderRule(
+        "line",
+        _parse_key,
+        needs=EXCLUSIVE,
+        is_ignored_alone=True,
+        feature="job_conditions",
+        is_copied=True,
+        is_key=True,
+    ),
+    EXPIRES: HeaderRule("expires_ms", _parse_expiry, feature="job_conditions", option="expires"),
+    MAX_PER_KEY: HeaderRule(
+        "max_per_key", _parse_max_per_key, needs=EXCLUSIVE, feature="max_per_key", option="max_per_key", is_copied=True
+    ),
+}
+"""Every job header, with the oldest features first. `read_job_headers` reads the headers that set no condition."""
+
+_CONDITIONS = {name: (rule.field, rule.parse, rule.needs) for name, rule in RULES.items() if rule.parse is not None}

@@ -13,12 +13,12 @@ import msgspec
 from msgspec import Raw, Struct
 from msgspec.structs import replace
 
-from logmq.records.job_headers import EXCLUSIVE, LINE, UNIQUE
+from logmq.records.job_headers import RULES
 from logmq.records.records import BatchRecord
 from logmq.wire.celery_messages import hides_arguments
 
 MASK = "**********"
-_KEYS = frozenset({UNIQUE, EXCLUSIVE, LINE})
+_KEYS = frozenset(name for name, rule in RULES.items() if rule.is_key)
 """These headers are hashes of the arguments, against which a guessed password could be checked."""
 
 JsonPath: TypeAlias = tuple[str | int, ...]

@@ -27,17 +27,7 @@ from logmq.wire.job_records import is_own_call, new_uuid
 from logmq.wire.jobs import JobId, JobReport
 
 _RESERVED_PREFIX = "logmq-"
-_KEPT_RESERVED = frozenset(
-    {
-        job_headers.PRIORITY,
-        job_headers.UNIQUE,
-        job_headers.EXCLUSIVE,
-        job_headers.MAX_PER_KEY,
-        job_headers.LINE,
-        NAME_HEADER,
-        TIME_HEADER,
-    }
-)
+_KEPT_RESERVED = {NAME_HEADER, TIME_HEADER} | {name for name, rule in job_headers.RULES.items() if rule.is_copied}
 """These describe the work. LogMQ's other headers belong to one job: its times, parents, ids and outbox."""
 _TRACE_HEADERS = frozenset({"traceparent", "tracestate"})
 """With these, the copy would become part of the request that has enqueued the original."""

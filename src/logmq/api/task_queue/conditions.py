@@ -40,7 +40,7 @@ Parent: TypeAlias = _HasUuid | str | UUID
 _Headers: TypeAlias = list[tuple[str, bytes | None]]
 
 
-class JobConditions(NamedTuple):
+class ConditionOptions(NamedTuple):
     """The checked options. None stands for one that was not given."""
 
     after: bytes | None = None
@@ -59,9 +59,9 @@ class JobConditions(NamedTuple):
         exclusive: KeyRule | None = None,
         expires: Duration | datetime | None = None,
         max_per_key: int | None = None,
-    ) -> JobConditions:
+    ) -> ConditionOptions:
         """A copy with the options that are given. Raises: TypeError, ValueError."""
-        changed = JobConditions(
+        changed = ConditionOptions(
             self.after if after is None else _uuids_of(after),
             self.even_if_failed if even_if_failed is None else checked(even_if_failed, bool, "even_if_failed"),
             self.unique if unique is None else _checked_rule(unique, "unique"),
@@ -106,7 +106,7 @@ class JobConditions(NamedTuple):
         return headers
 
 
-NO_CONDITIONS = JobConditions()
+NO_CONDITIONS = ConditionOptions()
 
 
 def _uuids_of(after: Parent | Iterable[Parent]) -> bytes:

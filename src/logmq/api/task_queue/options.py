@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, NoReturn, TypedDict, cast
 
 from logmq.api.arguments.values import Duration, duration_ms, with_job_headers
 from logmq.api.task_queue.applications import queue_topic
-from logmq.api.task_queue.conditions import NO_CONDITIONS, JobConditions, KeyRule
+from logmq.api.task_queue.conditions import NO_CONDITIONS, ConditionOptions, KeyRule
 from logmq.api.task_queue.conversion.annotations import signature_of
 from logmq.api.worker.rules import JobRules
 from logmq.config.groups import QUEUE_SETTINGS
@@ -113,7 +113,7 @@ class TaskOptions(NamedTuple):
     retry_on: tuple[type[Exception], ...]
     provided: frozenset[str]
     """The parameters whose default is `PROVIDED`."""
-    conditions: JobConditions
+    conditions: ConditionOptions
     is_remote: bool = False
     """Whether only the task's name is known here."""
 
@@ -161,7 +161,7 @@ def task_options(function: Callable[..., Any], given: TaskArguments, group: str 
     )
 
 
-def _conditions(given: TaskArguments) -> JobConditions:
+def _conditions(given: TaskArguments) -> ConditionOptions:
     if isinstance(expires := given.get("expires"), datetime):
         raise TypeError("expires must be a duration here; give a single job its time with using(expires=...)")
     return NO_CONDITIONS.changed(

@@ -34,7 +34,7 @@ from logmq.records.batches import CONTROL, TRANSACTIONAL, BatchHeader
 from logmq.records.markers import is_commit
 from logmq.storage.epochs import Epochs
 from logmq.storage.key_storage import KeyStorage
-from logmq.storage.member_features import MemberFeature
+from logmq.storage.member_features import AnnouncedFeature
 from logmq.storage.moved_keys import FindMovedKeys
 from logmq.storage.statistics import LogStatistics, RecoveryStatistics, StoreStatistics
 from logmq.wire.cluster_status import ClusterStatus, Overview
@@ -750,7 +750,7 @@ class Membership(Protocol):
         ...
 
     @property
-    def features(self) -> frozenset[MemberFeature]:
+    def features(self) -> frozenset[AnnouncedFeature]:
         """The features that all running brokers have."""
         ...
 

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from enum import StrEnum, auto
+from typing import TypeAlias
+
+from logmq.wire.features import Feature
 
 
 class MemberFeature(StrEnum):
-    """The names, in lower case, are stored in the announcements and must not change."""
+    """The features that only brokers ask about. Their names, in lower case, are stored and must not change."""
 
     READS_COMPACTED = auto()
     """The offsets of records in compacted logs. Other brokers count them as if none was missing."""
@@ -38,4 +41,18 @@ class MemberFeature(StrEnum):
     """Tags and cursors that say what was seen of a key in other partitions. Other brokers refuse them."""
 
 
-ALL_FEATURES = frozenset(MemberFeature)
+AnnouncedFeature: TypeAlias = MemberFeature | Feature
+
+_OLDER_NAMES: dict[Feature, MemberFeature | None] = {
+    Feature.DECODED_RECORDS: None,  # the broker that is asked does the decoding
+    Feature.JOB_RESULTS: MemberFeature.KEEPS_RESULTS,
+    Feature.JOB_CONDITIONS: MemberFeature.KEEPS_RECORDS,  # both came in the same release
+    Feature.MAX_PER_KEY: MemberFeature.KNOWS_MAX_PER_KEY,
+    Feature.CONDITIONAL_APPENDS: MemberFeature.CHECKS_CONDITIONS,
+}
+"""Brokers announce a feature for clients to each other under its own name, except for these."""
+
+NEEDED_OF_MEMBERS: dict[Feature, AnnouncedFeature | None] = {one: _OLDER_NAMES.get(one, one) for one in Feature}
+"""What all brokers of a cluster must announce before clients may use a feature."""
+
+ALL_FEATURES: frozenset[AnnouncedFeature] = frozenset([*MemberFeature, *filter(None, NEEDED_OF_MEMBERS.values())])

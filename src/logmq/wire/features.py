@@ -6,6 +6,7 @@ from that of a broker up to 0.2.1. In a cluster, a feature counts only while all
 
 Something needs a feature here if a client has to know before it acts, such as a header that an older broker would
 ignore. A new request or field needs none if an older broker refuses it, since the refusal says the same at no cost.
+A member of `Feature` is all that it takes: brokers then announce the name to each other and to their clients.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ KAFKA_PREFIX = "logmq."
 
 
 class Feature(StrEnum):
-    """Clients ignore the names that they do not know."""
+    """Clients ignore the names that they do not know. Clusters store the names, which must not change."""
 
     DECODED_RECORDS = "decoded_records"
     """Reads over HTTP can decode keys and values."""

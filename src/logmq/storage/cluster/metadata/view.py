@@ -21,7 +21,7 @@ from logmq.storage.cluster.formats import (
 )
 from logmq.storage.cluster.services.services import KVStore, StoredValue
 from logmq.storage.engine import Node
-from logmq.storage.member_features import ALL_FEATURES, MemberFeature
+from logmq.storage.member_features import ALL_FEATURES, AnnouncedFeature, MemberFeature
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +36,7 @@ class Announcement:
     """The machine that it runs on, until that is started again, and where it listens there; empty if unknown."""
     format: int = OLDEST_FORMAT
     """The newest stored format that it knows, see upgrade.py."""
-    features: frozenset[MemberFeature] = frozenset()
+    features: frozenset[AnnouncedFeature] = frozenset()
     network: str = ""
     """The broker's network namespace on its machine; empty if unknown."""
 
@@ -76,7 +76,7 @@ class ClusterView:
         return tuple(sorted(living - self.drained or living - self.stopping or living))
 
     @property
-    def features(self) -> frozenset[MemberFeature]:
+    def features(self) -> frozenset[AnnouncedFeature]:
         """The features that all living brokers have."""
         return ALL_FEATURES.intersection(*[one.features for one in self.brokers.values()])
 
@@ -125,6 +125,6 @@ def announced(stored: StoredValue) -> Announcement:
         stored.revision,
         facts.get("machine", ""),
         facts.get("format", OLDEST_FORMAT),
-        frozenset(feature for feature in MemberFeature if facts.get(feature)),
+        frozenset(feature for feature in ALL_FEATURES if facts.get(feature)),
         facts.get("network", ""),
     )

@@ -182,6 +182,13 @@ JOB_DEDUP_ID_SIZE_MAX = 256
 JOBS_PER_KEY_MAX = 10_000
 """The highest `max_per_key`: jobs with one exclusive key that run at once."""
 
+RATE_PER_KEY_MIN = 0.000_001
+RATE_PER_KEY_MAX = 1_000_000
+"""The range of `rate_per_key`, in jobs a second. The lowest rate is one job in eleven days."""
+
+DEBOUNCE_WAIT_FACTOR = 10
+"""Unless it has a `max_debounce`, a debounced job waits at most this many times its `debounce`."""
+
 JOB_PARENTS_MAX = 20_000
 """Jobs that one job can run after. Their uuids take three quarters of the usual limit on a message."""
 

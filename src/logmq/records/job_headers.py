@@ -15,6 +15,10 @@ logmq-job-unique          a key. Of the jobs of its task that have this key and 
 logmq-job-exclusive       a key. The jobs of its task that have this key run one at a time
 logmq-job-max-per-key     a number from 1 to 10,000. So many jobs with its exclusive key may run at once
 logmq-job-line            another exclusive key. The jobs with its own key count as jobs with that one
+logmq-job-rate-per-key    a number, such as 5 or 0.2. At most so many jobs with its exclusive key start each second
+logmq-job-debounce        a duration. The job is due after this time, and puts off a debounced job with its unique key
+                          until then. The broker adds `logmq-job-due`, unless the record has a due time or a delay
+logmq-job-max-debounce    a duration. Later calls put the job off until at most this long after it was sent
 
 The broker adds the last header to a job whose producer has set its timestamp, in two cases: the job is due at once and
 expires after a duration, or it has a deduplication id and a timestamp that is far from the broker's clock.
@@ -35,7 +39,16 @@ from typing import Any, NamedTuple, TypeAlias
 
 from logmq.config.quantities import parse_duration
 from logmq.errors import InvalidJobHeader
-from logmq.limits import JOB_DEDUP_ID_SIZE_MAX, JOB_DELAY_MAX_MS, JOB_PARENTS_MAX, JOB_PRIORITY_MAX, JOBS_PER_KEY_MAX
+from logmq.limits import (
+    DEBOUNCE_WAIT_FACTOR,
+    JOB_DEDUP_ID_SIZE_MAX,
+    JOB_DELAY_MAX_MS,
+    JOB_PARENTS_MAX,
+    JOB_PRIORITY_MAX,
+    JOBS_PER_KEY_MAX,
+    RATE_PER_KEY_MAX,
+    RATE_PER_KEY_MIN,
+)
 
 Headers: TypeAlias = tuple[tuple[str, bytes | None], ...]
 
@@ -50,6 +63,9 @@ UNIQUE = "logmq-job-unique"
 EXCLUSIVE = "logmq-job-exclusive"
 MAX_PER_KEY = "logmq-job-max-per-key"
 LINE = "logmq-job-line"
+RATE_PER_KEY = "logmq-job-rate-per-key"
+DEBOUNCE = "logmq-job-debounce"
+MAX_DEBOUNCE = "logmq-job-max-debounce"
 ARRIVED = "logmq-job-arrived"
 
 _DEAD_LETTER = "__dlq.errors.topic"
@@ -64,6 +80,7 @@ _UNIQUE_AS_EXCLUSIVE = re.compile(rb"%s(\x40[0-9a-f]{32})\x26%s\1" % (UNIQUE.enc
 """The two headers as a task writes them, with the lengths of the key and of the second name."""
 _PRIORITY_VALUE = re.compile(rb"[+-]?[0-9]{1,3}")
 _COUNT_VALUE = re.compile(rb"[0-9]{1,5}")
+_RATE_VALUE = re.compile(rb"[0-9]{1,20}(\.[0-9]{1,30})?([eE][+-]?[0-9]{1,3})?")
 _ARRIVAL_VALUE = re.compile(rb"([0-9]{1,15}),(-?[0-9]{1,19})")
 _UUID_SHAPE = b"00000000-0000-0000-0000-000000000000,"
 _DIGITS_AS_ZEROS = bytes.maketrans(b"123456789abcdef", b"0" * 15)
@@ -87,6 +104,11 @@ class Conditions(NamedTuple):
     exclusive: bytes | None = None
     max_per_key: int = 1
     line: bytes | None = None
+    rate_per_key: float | None = None
+    """In jobs a second."""
+    debounce_ms: int | None = None
+    max_debounce_ms: int | None = None
+    """Every job with a `debounce_ms` has this too, and it is not less."""
 
     @property
     def involve_other_jobs(self) -> bool:
@@ -142,8 +164,8 @@ def may_have_lines(body: bytes) -> bool:
 
 
 def may_have_delays(body: bytes) -> bool:
-    """A quick test of uncompressed records: False if none of them has a due time or a delay."""
-    return body.rfind(DUE.encode()) >= 0 or body.rfind(DELAY.encode()) >= 0
+    """A quick test of uncompressed records: False if none of them has a due time or a delay, or is debounced."""
+    return any(body.rfind(name.encode()) >= 0 for name in (DUE, DELAY, DEBOUNCE))
 
 
 def priorities_in(body: bytes, record_count: int) -> set[int]:
@@ -187,7 +209,7 @@ def trailing_priorities(body: bytes, record_ends: Sequence[int]) -> list[int] | 
 
 def read_job_headers(headers: Iterable[tuple[str, bytes | None]], sent_ms: int) -> tuple[int | None, bytes | None, int]:
     """A record's due time, deduplication id and priority. A delay counts from `sent_ms`. Raises: InvalidJobHeader."""
-    due_ms = dedup_id = priority = None
+    due_ms = dedup_id = priority = debounce = None
     is_dead_letter = False
     for name, value in headers:
         if name == _DEAD_LETTER:
@@ -202,14 +224,18 @@ def read_job_headers(headers: Iterable[tuple[str, bytes | None]], sent_ms: int) 
             if due_ms is not None:
                 raise InvalidJobHeader(name, value, "the message already has a due time or a delay")
             due_ms = _parse_time(name, value or b"") if name == DUE else sent_ms + _parse_duration(name, value or b"")
+        elif name == DEBOUNCE:
+            debounce = value or b""
+    if due_ms is None and debounce is not None and not is_dead_letter:
+        due_ms = sent_ms + _parse_duration(DEBOUNCE, debounce)
     return due_ms, None if is_dead_letter else dedup_id, priority or 0
 
 
 def counts_from_arrival(headers: Headers) -> bool:
-    """Whether a record has a delay, or a duration for its expiry and no due time."""
+    """Whether a record has a delay, or has no due time and is debounced or expires after a duration."""
     values = dict(headers)
-    expires_after = _is_duration(values.get(EXPIRES) or b"") and DUE not in values and _DEAD_LETTER not in values
-    return expires_after or DELAY in values
+    has_duration = DEBOUNCE in values or _is_duration(values.get(EXPIRES) or b"")
+    return DELAY in values or (has_duration and DUE not in values and _DEAD_LETTER not in values)
 
 
 def read_arrival(headers: Headers, timestamp_ms: int) -> int | None:
@@ -241,18 +267,24 @@ def read_conditions(headers: Iterable[tuple[str, bytes | None]], due_ms: int) ->
 
     if EXPIRES in values and _is_duration(values[EXPIRES]):
         fields["expires_ms"] += due_ms
+    if DEBOUNCE in values:
+        debounce_ms = fields["debounce_ms"]
+        if fields.setdefault("max_debounce_ms", debounce_ms * DEBOUNCE_WAIT_FACTOR) < debounce_ms:
+            raise InvalidJobHeader(MAX_DEBOUNCE, values[MAX_DEBOUNCE], f"it must not be less than {DEBOUNCE}")
     return Conditions(**fields)
 
 
 def with_due_time(headers: Headers, now_ms: int) -> Headers:
     """Check the job headers, and replace a delay with its due time. Raises: InvalidJobHeader.
 
-    Returns the same object if there is no delay.
+    A debounced job also gets its due time. Returns the same object if there is nothing to change.
     """
     due_ms, _, _ = read_job_headers(headers, now_ms)
     read_conditions(headers, now_ms)
-    if due_ms is None or all(name != DELAY for name, _ in headers):
+    if due_ms is None or any(name == DUE for name, _ in headers):
         return headers
+    if all(name != DELAY for name, _ in headers):
+        return (*headers, (DUE, b"%d" % due_ms))
     return tuple([(DUE, b"%d" % due_ms) if name == DELAY else (name, value) for name, value in headers])
 
 
@@ -284,6 +316,12 @@ def _parse_max_per_key(name: str, value: bytes) -> int:
     if _COUNT_VALUE.fullmatch(value) and 1 <= (count := int(value)) <= JOBS_PER_KEY_MAX:
         return count
     raise InvalidJobHeader(name, value, f"expected a whole number from 1 to {JOBS_PER_KEY_MAX}")
+
+
+def _parse_rate(name: str, value: bytes) -> float:
+    if _RATE_VALUE.fullmatch(value) and RATE_PER_KEY_MIN <= (rate := float(value)) <= RATE_PER_KEY_MAX:
+        return rate
+    raise InvalidJobHeader(name, value, f"expected jobs a second, from {RATE_PER_KEY_MIN:f} to {RATE_PER_KEY_MAX}")
 
 
 def _parse_flag(name: str, value: bytes) -> bool:
@@ -365,6 +403,11 @@ RULES: dict[str, HeaderRule] = {
     MAX_PER_KEY: HeaderRule(
         "max_per_key", _parse_max_per_key, needs=EXCLUSIVE, feature="max_per_key", option="max_per_key", is_copied=True
     ),
+    RATE_PER_KEY: HeaderRule(
+        "rate_per_key", _parse_rate, needs=EXCLUSIVE, feature="rate_per_key", option="rate_per_key", is_copied=True
+    ),
+    DEBOUNCE: HeaderRule("debounce_ms", _parse_duration, needs=UNIQUE, feature="debounce", option="debounce"),
+    MAX_DEBOUNCE: HeaderRule("max_debounce_ms", _parse_duration, needs=DEBOUNCE, feature="debounce"),
 }
 """Every job header, with the oldest features first. `read_job_headers` reads the headers that set no condition."""
 

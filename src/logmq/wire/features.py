@@ -31,3 +31,7 @@ class Feature(StrEnum):
     """Queues follow the header that lets several jobs share an exclusive key."""
     CONDITIONAL_APPENDS = "conditional_appends"
     """Appends can have a condition, also in the headers If-Match and If-None-Match."""
+    RATE_PER_KEY = "rate_per_key"
+    """Queues follow the header that limits how many jobs with an exclusive key start each second."""
+    DEBOUNCE = "debounce"
+    """Queues follow the headers by which a later call puts off a unique job."""

@@ -55,6 +55,8 @@ def test_the_reference_lists_the_features_that_the_broker_announces(broker):
         ("keeps_records", "job_conditions"),
         ("knows_max_per_key", "max_per_key"),
         ("checks_conditions", "conditional_appends"),
+        ("rate_per_key", "rate_per_key"),
+        ("debounce", "debounce"),
     ],
 )
 def test_a_feature_is_announced_only_if_all_brokers_have_it(broker, monkeypatch, ability, feature):

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.state.partition_state import PartitionState
-from logmq.records.job_headers import Conditions
+from logmq.records.job_headers import Conditions, read_job_headers
 from logmq.records.records import BatchRecord
 from logmq.wire.http.schedules import is_tick
 from logmq.wire.job_records import JobIdentity, identity_of
@@ -45,6 +45,10 @@ class Source(NamedTuple):
         """Return the time at which a job expires unless it has started."""
         return self.jobs.deadlines.deadline_ms(offset)
 
+    def was_retried(self, offset: int) -> bool:
+        """Whether a job had failed for good, and was sent back from the dead letters."""
+        return any(jobs.get(offset) for jobs in self.jobs.revived.values())
+
     def can_start(self, offset: int, now_ms: int) -> bool:
         """Whether a job waits to start from the beginning, and is not certain to expire before that."""
         if self.jobs.may_resume(offset):
@@ -79,12 +83,22 @@ class Job(Struct, eq=False, gc=False):
     line: int
     """The exclusive key whose line it shares, or `NO_KEY`."""
     is_tick: bool = False
+    latest_due_ms: int | None = None
+    """For a debounced job, the time until which later calls may put it off."""
+    retried_content: bytes | None = None
+    """For a unique job that was retried after it had failed for good, a digest of its message without its uuid."""
 
     @classmethod
     def of(cls, source: Source, message: BatchRecord, conditions: Conditions) -> Job:
         """Build the gate's description of a job from its message and its decoded conditions."""
         job = cls.of_parts(source, message.offset, message.key, identity_of(message), conditions)
         job.is_tick = is_tick(message.headers)
+        if job.call is not None and source.was_retried(job.offset):
+            job.retried_content = _digest((message.value or b"").replace((job.uuid or "").encode(), b""))
+            job.latest_due_ms = None
+        elif job.latest_due_ms is not None:  # the queue's state has the due time after the latest call
+            first_due_ms, _, _ = read_job_headers(message.headers, message.timestamp_ms)
+            job.latest_due_ms = _latest_due_ms(first_due_ms or 0, conditions)
         return job
 
     @classmethod
@@ -104,6 +118,7 @@ class Job(Struct, eq=False, gc=False):
             exclusive_key=_hash_of_key(task, conditions.exclusive),
             max_per_key=conditions.max_per_key,
             line=_hash_of_key(task, conditions.line),
+            latest_due_ms=None if conditions.debounce_ms is None else _latest_due_ms(source.due_ms(offset), conditions),
         )
 
     @property
@@ -119,6 +134,11 @@ class Job(Struct, eq=False, gc=False):
         several sites run the same schedule, each in its own queue, then each site needs all of its ticks.
         """
         return self.uuid is not None and not self.is_tick
+
+
+def _latest_due_ms(first_due_ms: int, conditions: Conditions) -> int:
+    """The end of a debounced job's longest wait, which began `debounce_ms` before the job was first due."""
+    return first_due_ms - (conditions.debounce_ms or 0) + (conditions.max_debounce_ms or 0)
 
 
 def _hash_of_key(task: str | None, key: bytes | None) -> int:

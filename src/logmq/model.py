@@ -297,6 +297,8 @@ class Bounds(Struct, frozen=True):
     hidden_at_end: int = 0
     """How many offsets directly before the last stable one hold nothing for readers, as after an aborted transaction.
     """
+    compaction_version: int = 0
+    """Changes whenever compaction may have removed records. A cache drops what it has read under another version."""
 
     @property
     def visible_end(self) -> int:

@@ -86,6 +86,13 @@ class TopicLogs:
         if self._routed is not None:
             await self._routed.refresh_bounds(partitions)
 
+    def compaction_version(self, partition: TopicPartition) -> int | None:
+        """The last known `Bounds.compaction_version`, if any. A cache notes it before the read that it will keep."""
+        try:
+            return self.records.bounds(partition).compaction_version
+        except NotLeader:
+            return None
+
     def has_one_leader(self, partitions: Iterable[TopicPartition]) -> bool:
         """Whether appends to all of these can be atomic."""
         return self._routed is None or self._routed.has_one_leader(partitions)

@@ -103,18 +103,20 @@ class Reading(Protocol):
 class ChunkCursor:
     """The chunk that a connection decoded last: the next CONSUME lines usually ask for the messages that follow in it.
 
-    Committed messages never change, so a chunk is valid as long as its log is. It is not used once the partition has
-    another log (its topic was dropped and created again) or begins after the start of the chunk (it was trimmed).
+    The chunk is not used once its messages may have been deleted: the topic was dropped and created again, trimmed or
+    compacted. Only the partition's leader notices that, so any other broker uses a chunk for a single request.
 
     A large chunk has a share of the memory in transit. Other readers wait for that share only until it is set aside.
     """
 
-    __slots__ = ("_is_set_aside", "_messages", "_partition", "_share", "_topic_id", "broker")
+    __slots__ = ("_compaction_version", "_is_set_aside", "_messages", "_partition", "_share", "_topic_id", "broker")
 
     def __init__(self, broker: BrokerCore) -> None:
         self.broker = broker
         self._partition: TopicPartition | None = None
         self._topic_id = -1
+        self._compaction_version: int | None = None
+        """That of the partition before the chunk was read."""
         self._messages: ChunkMessages | None = None
         self._share = Share(broker.transit.answers)
         self._is_set_aside = True
@@ -128,6 +130,7 @@ class ChunkCursor:
         if held is not None:
             return held
         self.forget()
+        self._compaction_version = self.broker.compaction_version(partition)
         chunk = self.broker.records.read_nowait(partition, offset, size)
         line = self._share.line
         if chunk is None or (line.is_full and not line.passes(unpacked_size(chunk))):
@@ -189,7 +192,10 @@ class ChunkCursor:
             return None
         if topic_id(self.broker.topics.get(partition.topic), partition) != self._topic_id:
             return None
-        if self.broker.records.bounds(partition).log_start_offset > held.first_offset:
+        if self._is_set_aside and not self.broker.leads_all([partition]):
+            return None
+        bounds = self.broker.records.bounds(partition)
+        if bounds.log_start_offset > held.first_offset or bounds.compaction_version != self._compaction_version:
             return None
         # After the start of the last message, the next one is in the next chunk.
         return held if held.find(offset, 1) < len(held.offsets) else None

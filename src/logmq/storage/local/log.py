@@ -309,9 +309,10 @@ class PartitionLog:
         end = self.committed.offset
         start = min(self.log_start_offset, end)
         transactions = self.transactions
+        version = self.replacements.count if self.was_compacted else 0
         if transactions is None:
-            return Bounds(start, end, end, 0)
-        return Bounds(start, end, max(start, transactions.stable_end(end)), 0, transactions.hidden_at_end(end))
+            return Bounds(start, end, end, 0, 0, version)
+        return Bounds(start, end, max(start, transactions.stable_end(end)), 0, transactions.hidden_at_end(end), version)
 
     @property
     def stable_end(self) -> int:

@@ -17,33 +17,33 @@ T = TypeVar("T")
 class Replacements:
     """The replacements of one log: made by the committing thread, noticed by any."""
 
-    __slots__ = ("_count", "_lock")
+    __slots__ = ("_lock", "count")
 
     def __init__(self) -> None:
-        self._count = 0
-        """Odd while one is being made."""
+        self.count = 0
+        """Rises before and after each replacement, so it is odd while one is being made."""
         self._lock = threading.Lock()
 
     @contextmanager
     def made(self) -> Iterator[None]:
         """Replace files and what readers know of them within this block."""
         with self._lock:
-            self._count += 1
+            self.count += 1
             try:
                 yield
             finally:
-                self._count += 1
+                self.count += 1
 
     def read_nowait(self, read: Callable[[], T]) -> T | None:
         """What `read` returns or raises; None if files were replaced meanwhile."""
-        before = self._count
+        before = self.count
         try:
             found = read()
         except Exception:
-            if before & 1 or before != self._count:
+            if before & 1 or before != self.count:
                 return None
             raise
-        return None if before & 1 or before != self._count else found
+        return None if before & 1 or before != self.count else found
 
     def read(self, read: Callable[[], T]) -> T:
         """Call `read` until no files were replaced meanwhile, and return or raise what that call does.
@@ -52,12 +52,12 @@ class Replacements:
         """
         while True:
             with self._lock:
-                before = self._count
+                before = self.count
             try:
                 found = read()
             except Exception:
-                if before == self._count:
+                if before == self.count:
                     raise
             else:
-                if before == self._count:
+                if before == self.count:
                     return found

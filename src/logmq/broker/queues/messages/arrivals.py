@@ -166,7 +166,7 @@ class TopicEnds:
         if chunk is None or chunk.first_offset != offset or chunk.next_offset != bounds.high_watermark:
             return None
 
-        window = self._reader.window_of(topic, index, chunk)
+        window = self._reader.window_of(topic, index, chunk, bounds.compaction_version)
         if (messages := window.select_ordinary()) is None or (anchor := window.anchor(len(window.offsets) - 1)) is None:
             return None
         self._reader.keep_new((topic.id, index), window, messages)

@@ -206,16 +206,21 @@ class Window:
         "_sound_counts",
         "_split",
         "chunk",
+        "compaction_version",
         "headers",
         "is_plain",
         "offsets",
         "size",
     )
 
-    def __init__(self, topic: TopicMetadata, chunk: Chunk, positions: Positions) -> None:
+    def __init__(
+        self, topic: TopicMetadata, chunk: Chunk, positions: Positions, compaction_version: int | None = None
+    ) -> None:
         """Find where the frames or batches of a chunk begin, without decoding their records."""
         self._positions = positions
         self.chunk = chunk
+        self.compaction_version = compaction_version
+        """That of the log before the chunk was read; None if it is unknown."""
         self.size = len(chunk.data)
         self.is_plain = chunk.is_plain(topic)
         self.headers = [] if self.is_plain else list(batches.headers(chunk.data))
@@ -435,6 +440,8 @@ def _split(header: BatchHeader, batch: bytes, size_max: int, positions: array[in
 
 _Source = tuple[int, int]
 """The id of a topic and the index of a partition."""
+_Origin = tuple[_Source, int | None]
+"""A partition, and the compaction version that it had before some of its messages were read."""
 
 
 class JobReader:
@@ -456,22 +463,24 @@ class JobReader:
         self._size_max = max(config.scaled(QUEUE_CACHE_SIZE), QUEUE_CACHE_SIZE // 4)  # room for a large batch
         self._latest: Window | None = None
         """The last one that was read. All queues of a topic read its new messages, one right after the other."""
-        self._latest_source: _Source | None = None
+        self._latest_origin: _Origin | None = None
         self._new = Selection(0)
         """The messages from the last `keep_new`. Queues that hand out exactly these share one copy."""
-        self._new_source: _Source | None = None
+        self._new_origin: _Origin | None = None
 
     async def read(self, topic: TopicMetadata, index: int, offset: int, size_max: int, *, uncommitted: bool) -> Window:
         """Read a chunk of a partition from an offset on, and return the window on it. Raises: as `RecordStore.read`."""
-        chunk = await read(self._logs, TopicPartition(topic.name, index), offset, size_max, uncommitted=uncommitted)
-        return self.window_of(topic, index, chunk)
+        partition = TopicPartition(topic.name, index)
+        version = self._logs.compaction_version(partition)
+        chunk = await read(self._logs, partition, offset, size_max, uncommitted=uncommitted)
+        return self.window_of(topic, index, chunk, version)
 
-    def window_of(self, topic: TopicMetadata, index: int, chunk: Chunk) -> Window:
-        """The window on a chunk that has been read from a partition."""
-        source = (topic.id, index)
-        if self._latest is None or self._latest_source != source or self._latest.chunk != chunk:
-            self._latest = Window(topic, chunk, self._positions)
-            self._latest_source = source
+    def window_of(self, topic: TopicMetadata, index: int, chunk: Chunk, version: int | None) -> Window:
+        """The window on a chunk. `version` is the compaction version that the partition had before the read."""
+        origin = ((topic.id, index), version)
+        if self._latest is None or self._latest_origin != origin or self._latest.chunk != chunk:
+            self._latest = Window(topic, chunk, self._positions, version)
+            self._latest_origin = origin
         return self._latest
 
     async def select(
@@ -486,14 +495,15 @@ class JobReader:
         Returns None unless the cache has all the messages, and they fit into `size_max` bytes.
         """
         source = (topic.id, index)
-        if offsets[0] < self._records.bounds(TopicPartition(topic.name, index)).log_start_offset:
+        bounds = self._records.bounds(TopicPartition(topic.name, index))
+        if offsets[0] < bounds.log_start_offset:
             return None  # the cache may still have what was deleted
-        if source == self._new_source and offsets == self._new.found:
+        if (source, bounds.compaction_version) == self._new_origin and offsets == self._new.found:
             return self._new if self._new.size <= size_max else None
 
         selection = Selection(size_max, needs_one=False)
         while (position := len(selection.found)) < len(offsets):
-            if (window := self._find(source, offsets[position])) is None:
+            if (window := self._find(source, offsets[position], bounds.compaction_version)) is None:
                 return None
             stop = bisect_left(offsets, window.chunk.next_offset, position)
             window.select_inline(offsets[position:stop], selection)
@@ -512,11 +522,12 @@ class JobReader:
         read_count = 0
         if not self._logs.alone:
             await self._logs.refresh_bounds([partition])
-        start = self._records.bounds(partition).log_start_offset  # the cache may still have what was deleted
+        bounds = self._records.bounds(partition)
+        start = bounds.log_start_offset  # the cache may still have what was deleted
         selection.log_start_offset = start
         while position < len(offsets) and not selection.is_full:
             offset = offsets[position]
-            window = self._find(source, offset) if offset >= start else None
+            window = self._find(source, offset, bounds.compaction_version) if offset >= start else None
             end = start
             if window is None and offset >= start:
                 if not (read_count := read_count + 1) % _READS_PER_TURN:
@@ -542,9 +553,11 @@ class JobReader:
         size_max = min(READ_SIZE, _READ_SIZE_MIN + count * _SIZE_PER_JOB)
         try:
             if self._records.is_remote:
-                chunk = await self._records.read_around(TopicPartition(topic.name, index), offset, size_max)
+                partition = TopicPartition(topic.name, index)
+                version = self._logs.compaction_version(partition)
+                chunk = await self._records.read_around(partition, offset, size_max)
                 if chunk.data and chunk.first_offset <= offset < chunk.next_offset:
-                    return self.window_of(topic, index, chunk), offset + 1
+                    return self.window_of(topic, index, chunk, version), offset + 1
             window = await self.read(topic, index, offset, size_max, uncommitted=True)
         except OffsetOutOfRange as error:
             into.log_start_offset = error.log_start_offset
@@ -556,13 +569,16 @@ class JobReader:
 
     # -- the cache ---------------------------------------------------------------------------------------------------
 
-    def _find(self, source: _Source, offset: int) -> Window | None:
-        """The cached window of a partition that has the message at this offset, if any."""
+    def _find(self, source: _Source, offset: int, version: int) -> Window | None:
+        """The cached window that has the message at this offset, unless compaction may have removed the message."""
         windows = self._windows.get(source, ())
         number = bisect_right(windows, offset, key=_first_offset) - 1
-        if number >= 0 and offset < windows[number].chunk.next_offset:
-            return windows[number]
-        return None
+        if number < 0 or offset >= windows[number].chunk.next_offset:
+            return None
+        if windows[number].compaction_version != version:
+            self._evict(windows[number])
+            return None
+        return windows[number]
 
     def keep(self, source: _Source, window: Window) -> None:
         """Cache a window, which must have all the records in its range, or note that it was used."""
@@ -580,7 +596,7 @@ class JobReader:
         """Cache the window on some messages that have just been committed. `messages` has all of them."""
         self.keep(source, window)
         self._new = messages
-        self._new_source = source
+        self._new_origin = (source, window.compaction_version)
 
     def _evict(self, window: Window) -> None:
         """Remove a window from the cache."""

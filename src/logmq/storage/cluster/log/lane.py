@@ -162,6 +162,15 @@ class LaneLog:
             return self.next_offset
         return max(self.start_offset, transactions.stable_end(self.next_offset))
 
+    @property
+    def compaction_version(self) -> int:
+        """A number that changes with each step of compaction.
+
+        A new leader counts the freed bytes from 0 again, so the stored state of the last round is a part of it.
+        """
+        state = self.compacted or Compacted()
+        return hash((state.round_ms, state.next_offset, state.expiring_from, self.freed_size))
+
     def replace(self, run: Sequence[Extent], moved: Sequence[Extent]) -> bool:
         """Replace extents of the tail by others with the same offsets; returns False if some have been trimmed."""
         first = self.find(run[0].first_offset)

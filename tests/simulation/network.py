@@ -179,10 +179,20 @@ class Network:
         After `noticed_s`, the kernels on both sides give those connections up. A proxy goes on acknowledging.
         """
         for end in self._ends:
-            if party in {end.party, end.peer.party} and end.dropped_s is None:
-                end.dropped_s = self._loop.time()
-                end.is_behind_proxy = by_proxy
-                self._loop.call_later(noticed_s, end.close, context=end.context)
+            if party in {end.party, end.peer.party}:
+                self._drop(end, noticed_s, by_proxy=by_proxy)
+
+    def drop_connections_among(self, parties: set[Party], noticed_s: float = 900) -> None:
+        """Silently drop the connections that these hosts have to each other. Their other connections keep working."""
+        for end in self._ends:
+            if {end.party, end.peer.party} <= parties:
+                self._drop(end, noticed_s, by_proxy=False)
+
+    def _drop(self, end: _PartyEnd, noticed_s: float, *, by_proxy: bool) -> None:
+        if end.dropped_s is None:
+            end.dropped_s = self._loop.time()
+            end.is_behind_proxy = by_proxy
+            self._loop.call_later(noticed_s, end.close, context=end.context)
 
     def limit_rate(self, party: Party, bytes_per_s: float) -> None:
         """From now on, all connections of a host share this rate in each direction. With 0, there is no limit."""

@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from tests.simulation.product.simulation import on_one_broker
+from tests.simulation.product.simulation import on_a_cluster, on_one_broker
 
 from logmq.errors import Unavailable
 from logmq.limits import PEER_CALL_TIME_MAX_S
@@ -79,3 +79,22 @@ async def test_a_call_on_a_slow_link_may_take_longer_than_its_timeout(simulation
     simulation.network.limit_rate(pair.answerer, 64_000)
     await pair.echo(bytes(3_000_000))
     assert simulation.now_s > 3 * PEER_CALL_TIME_MAX_S
+
+
+@on_a_cluster
+async def test_workers_that_leave_during_a_silent_drop_delay_no_job(simulation):
+    """Their takes were forwarded, and the coordinator notices neither the drop nor the cancellations."""
+    take = "/groups/g/queues/t/take?timeout_ms=20000"
+    await simulation.http("POST", "/topics/t/records", {"value": "first"})
+    await simulation.http("POST", f"{take}&lock_ms=3600000")
+    leaving = [asyncio.create_task(simulation.http("POST", take)) for _ in range(6)]
+    await asyncio.sleep(0.5)
+
+    simulation.network.drop_connections_among({host.party for host in simulation.hosts})
+    for worker in leaving:
+        worker.cancel()
+    await asyncio.sleep(6)
+
+    await simulation.http("POST", "/topics/t/records", {"value": "second"})
+    jobs = (await simulation.http("POST", take)).json["jobs"]
+    assert [job["attempt"] for job in jobs] == [1]

@@ -195,6 +195,37 @@ async def test_a_forwarded_take_whose_connection_has_dropped_passes_its_job_on(
     await asyncio.gather(*lost, return_exceptions=True)
 
 
+@pytest.mark.parametrize("id", [0, 7])
+@on_a_cluster
+async def test_a_forwarded_take_that_ends_after_a_silent_drop_keeps_no_job(
+    rig: Rig, id: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The cancellation never reaches the take that waits at the coordinator. The worker then uses its id again."""
+    await rig.create()
+    await rig.take()
+    send = Router.send
+    lost = []
+
+    async def drop_silently(router: Router, node: Any, rpc: Any, request: Any) -> Any:
+        if rpc.procedure.name != "queues.take":
+            return await send(router, node, rpc, request)
+        monkeypatch.undo()
+        lost.append(asyncio.create_task(send(router, node, rpc, request)))
+        return await asyncio.Future()
+
+    monkeypatch.setattr(Router, "send", drop_silently)
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(rig.take(id=id, wait_ms=1_800), 0.3)
+    await asyncio.sleep(0.3)
+
+    current = asyncio.create_task(rig.take(id=id, wait_ms=1_500))
+    await asyncio.sleep(0.3)
+    await rig.send(b"a")
+    assert [(job.value, job.attempt) for job in await current] == [(b"a", 1)]
+    assert await asyncio.gather(*lost) == [[]]
+    assert await rig.take() == []
+
+
 @pytest.mark.parametrize("fault", ["cancelled", "lost"])
 @on_a_cluster
 async def test_jobs_that_are_lost_between_brokers_do_not_wait_for_their_locks(

@@ -86,6 +86,8 @@ class QueueCoordinator:
         """The polls whose requests are waiting. A repeated one is in no queue's `take_count`."""
         self._given_up: OrderedDict[tuple[str, int], None] = OrderedDict()
         """The groups and ids of the latest takes that workers have named as unanswered. A stream's start is a take."""
+        self._running_takes = KeyedWaiters[tuple[str, int], None]()
+        """By group and id. A take is notified if the broker that has forwarded it no longer waits for the answer."""
         self._is_loaded = False
         self._changing = asyncio.Lock()
         """Held while a queue is created, deleted or registered again."""
@@ -620,18 +622,31 @@ class QueueCoordinator:
         """Lock and read jobs for a worker, waiting up to `wait_ms` for the first. Raises: as `open`.
 
         A worker that has lost its connection names its unanswered takes in the next take, which may overtake them. So a
-        take that has been named by the time it ends gives its jobs back, since nobody would receive them.
+        take that has been named or abandoned by the time it ends gives its jobs back, since nobody would receive them.
         """
         if request.names_unanswered:
             self._note_given_up(group, [ids.start for ids in request.unanswered_ids()])
             self._end_lost_streams(group, request)
-            self.return_unanswered(group, request.topics, request.unanswered_ids())
+            self._return_unanswered(group, request.topics, request.unanswered_ids())
 
-        taken = await self._take_or_wait(group, request)
-        if (group, request.id) in self._given_up:
-            self.return_unanswered(group, request.topics, [range(request.id, request.id + 1)])
-            return []
-        return taken
+        key = group, request.id
+        with self._running_takes.waiting([key]) as abandoned:
+            taken = await self._take_or_wait(group, request)
+        if not (abandoned.done() or key in self._given_up):
+            return taken
+
+        for one in taken:  # not by the take's id, which a later take may have too
+            self.apply(group, "", one.returns(), [])
+        self._wake_queues(group, request.topics)
+        return []
+
+    def abandon_take(self, group: str, topics: Collection[str], request_id: int) -> None:
+        """Give back the jobs of a take whose answer nobody waits for, also those that the take has yet to lock.
+
+        After a silent drop between two brokers, such a take is still waiting here. The id may be used again.
+        """
+        self._running_takes.notify((group, request_id), None)
+        self._return_unanswered(group, topics, [range(request_id, request_id + 1)])
 
     def _note_given_up(self, group: str, request_ids: list[int]) -> None:
         """Remember the takes that a worker no longer waits for, and forget the oldest of them beyond the limit."""
@@ -726,11 +741,17 @@ class QueueCoordinator:
                 if demand.request.worker == request.worker and any(demand.request_id in ids for ids in lost):
                     demand.end()
 
-    def return_unanswered(self, group: str, topics: Collection[str], request_ids: Sequence[range]) -> None:
+    def _return_unanswered(self, group: str, topics: Collection[str], request_ids: Sequence[range]) -> None:
         """Give back the jobs of these requests, whose answers never reached their worker."""
         for served in self.of_group(group):
             if served.queue.state.topic in topics:
                 served.queue.return_unanswered(request_ids)
+        self._wake_queues(group, topics)
+
+    def _wake_queues(self, group: str, topics: Collection[str]) -> None:
+        """Let the next request in the line of each of these queues look for jobs."""
+        for served in self.of_group(group):
+            if served.queue.state.topic in topics:
                 served.queue.wake()
 
     async def _take_ready(self, queues: list[ServedQueue], request: TakeRequest) -> list[Taken]:

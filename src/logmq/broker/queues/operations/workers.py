@@ -130,9 +130,9 @@ class WorkerOperations:
     async def _take_in_cluster(self, group: str, request: TakeRequest) -> list[Taken]:
         """Make a take at the group's coordinator, and repeat it while the coordinator is unavailable.
 
-        An attempt that fails or is cancelled may have locked jobs, which are returned, also by a new coordinator. A
-        failed attempt may also still be waiting there, so the next attempt names it as unanswered. An id that came from
-        the worker is not named, since the worker may use that id again.
+        An attempt that fails or is cancelled is abandoned: its jobs are returned, also by a new coordinator. A failed
+        attempt may also arrive there late, so the next attempt names it as unanswered. An id that came from the worker
+        is not named, since the worker may use that id again.
         """
         router = self.coordinators.router
         clock = self._context.clock
@@ -160,7 +160,7 @@ class WorkerOperations:
 
     @routed("queues.return_unanswered")
     async def _return_unanswered(self, group: str, topics: list[str], request_id: int) -> None:
-        self.coordinators.of(group).return_unanswered(group, set(topics), [range(request_id, request_id + 1)])
+        self.coordinators.of(group).abandon_take(group, set(topics), request_id)
 
     @routed("queues.take", once=True)
     async def _take(self, group: str, request: TakeRequest) -> list[Taken]:

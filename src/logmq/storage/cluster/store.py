@@ -322,10 +322,11 @@ class ClusterStore:
         """The partition's current start and end, from the state of its lane."""
         log = self.partitions.log(self.partitions.find(partition))
         end, transactions = log.next_offset, log.producers.transactions
+        version = 0 if log.compacted is None else log.compaction_version
         # Always epoch 0: a new leader has everything that readers saw, so consumers need not check for a fork.
         if transactions is None:
-            return Bounds(log.start_offset, end, end, 0)
-        return Bounds(log.start_offset, end, log.stable_end, 0, transactions.hidden_at_end(end))
+            return Bounds(log.start_offset, end, end, 0, 0, version)
+        return Bounds(log.start_offset, end, log.stable_end, 0, transactions.hidden_at_end(end), version)
 
     def undecided(self, partition: TopicPartition) -> Mapping[int, int]:
         """The first offset of each undecided transaction in a partition, by producer id."""
@@ -411,6 +412,9 @@ class ClusterStore:
     def has_waiting_appends(self) -> bool:
         """Whether the pipeline has accepted an append that it has not answered yet."""
         return self.pipeline.unanswered.count > 0
+
+    async def sync_acknowledged(self, partitions: Iterable[TopicPartition]) -> None:
+        """Do nothing: in a cluster, readers see a record as soon as it is acknowledged."""
 
     def linger_left_s(self) -> float:
         """For how long an append that is made now would wait for others, before its commit begins."""

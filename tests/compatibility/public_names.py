@@ -8,15 +8,18 @@ command, call, metric or the like, and after a colon its flags, parameters or la
 
 from __future__ import annotations
 
-import inspect
+import json
+import os
 import re
+import subprocess
+import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from docs.generated import command_contexts
+from tests.compatibility.python_names import PACKAGES, python_names
 from tests.needs import ROOT
 
-import logmq
 from logmq.config import SETTINGS
 from logmq.protocols.http.description.openapi import openapi_of
 from logmq.protocols.http.metrics.families import ALL_FAMILIES
@@ -52,6 +55,13 @@ def removed_names(directory: Path) -> set[str]:
     return names_in(directory) - names_in(ROOT)
 
 
+def python_names_in(checkout: Path) -> set[str]:
+    """The Python names and their parameters in the code of a checkout, whatever its record has."""
+    command = [sys.executable, "-P", Path(__file__).with_name("python_names.py")]
+    names = json.loads(subprocess.check_output(command, env=os.environ | {"PYTHONPATH": str(checkout / "src")}))
+    return {*names, *(f"{name}: {part}" for name, parts in names.items() for part in parts)}
+
+
 def in_the_code() -> dict[str, list[str]]:
     return {name: list(parts) for name, parts in _names()}
 
@@ -69,11 +79,7 @@ def _names() -> Iterator[tuple[str, Iterable[str]]]:
         yield name, family.labels
     yield "settings", SETTINGS
 
-    for name in logmq.__all__:
-        yield f"logmq.{name}", []
-        for method, function in inspect.getmembers(getattr(logmq, name), inspect.isfunction):
-            if not method.startswith("_") and function.__module__.startswith("logmq"):
-                yield f"logmq.{name}.{method}", list(inspect.signature(function).parameters)[1:]
+    yield from python_names(PACKAGES)
 
 
 if __name__ == "__main__":

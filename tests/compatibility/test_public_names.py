@@ -3,8 +3,10 @@
 import pytest
 from tests.compatibility import public_names
 from tests.compatibility.previous_release import check_out, releases
-from tests.compatibility.public_names import removed_names
+from tests.compatibility.public_names import python_names_in, removed_names
 from tests.needs import ROOT
+
+import logmq
 
 
 def test_the_record_has_exactly_the_names_that_exist():
@@ -16,6 +18,46 @@ def test_the_record_has_exactly_the_names_that_exist():
 def test_every_name_of_a_release_still_exists(commit, tmp_path):
     check_out(commit, tmp_path, "docs", "tests", ":!*.py", ":!*.png")
     assert removed_names(tmp_path) == set()
+
+
+@pytest.fixture(scope="module")
+def python_names_of_today():
+    return python_names_in(ROOT)
+
+
+@pytest.mark.slow
+@pytest.mark.needs("git-history")
+@pytest.mark.parametrize("commit", releases())
+def test_every_python_name_in_the_code_of_a_release_still_exists(commit, tmp_path, python_names_of_today):
+    check_out(commit, tmp_path, "src")
+    assert python_names_in(tmp_path) - python_names_of_today == set()
+
+
+def test_constructors_functions_and_attributes_are_names_too(tmp_path):
+    package = tmp_path / "src" / "logmq"
+    package.mkdir(parents=True)
+    (package / "__init__.py").write_text(
+        "__all__ = ['Thing', 'connect']\n"
+        "def connect(server): ...\n"
+        "class Base:\n"
+        "    def __init__(self, log, _hold): ...\n"
+        "class Thing(Base):\n"
+        "    size: int\n"
+        "    name = property()\n"
+        "    @classmethod\n"
+        "    def of(cls, text): ...\n"
+    )
+    expected = ["connect", "connect: server", "Thing", "Thing: log", "Thing.size", "Thing.name", "Thing.of"]
+    assert python_names_in(tmp_path) == {f"logmq.{name}" for name in [*expected, "Thing.of: text"]}
+
+
+@pytest.mark.parametrize(("kind", "client"), [(logmq.Task, logmq.Client), (logmq.AsyncTask, logmq.AsyncClient)])
+def test_a_task_takes_its_client_by_either_name(kind, client):
+    mq = client("127.0.0.1:1")  # it connects only when it is used
+    assert kind(log=mq, function=lambda: 1, arguments={"name": "old"}).name == "old"
+    assert kind(client=mq, function=lambda: 1, arguments={"name": "new"}).name == "new"
+    with pytest.raises(TypeError, match="takes one client"):
+        kind(mq, lambda: 1, {}, log=mq)
 
 
 def test_a_name_from_the_pages_of_a_release_is_missed(tmp_path):

@@ -479,6 +479,14 @@ class LogStore(LedRecords, Inspectable, Protocol):
         """Whether an append has been accepted that is not committed yet."""
         ...
 
+    async def sync_acknowledged(self, partitions: Iterable[TopicPartition]) -> None:
+        """Let readers see all that was acknowledged in these partitions. Unknown partitions are ignored.
+
+        With a sync interval, readers see a record only after the next sync, so this may have to sync early.
+        Raises: Unavailable.
+        """
+        ...
+
     def linger_left_s(self) -> float:
         """For how long an append that is made now would wait for others, before its commit begins."""
         ...

@@ -82,7 +82,7 @@ class Batches:
     def choose(self, index: int, ready: dict[int, int], count: int) -> Batch:
         """Up to `count` of these jobs and their followers, the oldest first. Empty if the first cannot be in a batch.
 
-        `ready` has the used attempts of the most urgent jobs that can start, by their ascending offsets.
+        `ready` has the used attempts of the most urgent jobs that can start, in the order in which they start.
         """
         if self.failures.is_pacing:
             ready = self._while_pacing(index, count) or ready
@@ -94,6 +94,10 @@ class Batches:
             return Batch(dict.fromkeys(ready, 1), {})
 
         batch = Batch({}, {})
+        if jobs.conditional.get(next(iter(ready))):
+            return batch
+        if jobs.conditional.count:  # without the jobs that take turns, the offsets ascend, as the heap requires
+            ready = {offset: tried for offset, tried in ready.items() if not jobs.conditional.get(offset)}
         heap: list[tuple[int, int, int | None]] = [(offset, tried, None) for offset, tried in ready.items()]
         lines: dict[int, Iterator[int]] = {}  # the followers of the last chosen job of each key
         priority = jobs.priorities.priority_of(next(iter(ready)))
@@ -137,6 +141,7 @@ class Batches:
         """The limits of the most urgent jobs that can start in a batch, by their ascending offsets."""
         offsets, attempts = self._state.partitions[index].most_urgent()[1].front(_PROBED_JOBS_MAX)
         tried = dict(zip(offsets, attempts, strict=True))
+        offsets.sort()
         if self._chains.orders is not None:
             del offsets[bisect_left(offsets, self._chains.known_end(index)) :]
             offsets = sorted(set(offsets).difference(self._chains.followers(index, offsets)))

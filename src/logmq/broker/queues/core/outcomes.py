@@ -86,11 +86,15 @@ class Outcomes:
         Jobs that the lock no longer holds are left alone. The `reason` is kept only if there is a delay.
         """
         ready_ms = self._clock.now_ms() + delay_ms if delay_ms else lock.started_ms
-        jobs = Columns()
-        for offset in self._drop_cancelled(lock, sorted(lock.attempts.keys() & offsets)):
-            jobs.append(offset, ready_ms, lock.attempts[offset] - 1)
-        if not jobs.offsets:
+        if not (returned := self._drop_cancelled(lock, sorted(lock.attempts.keys() & offsets))):
             return
+
+        partition = self._state.partitions[lock.partition]
+        in_turn = set(partition.cleared.taking_turns(returned) if self._state.has_turns and not delay_ms else ())
+        turn_ms = min(ready_ms, partition.turn_times_ms()[0] - 1)  # their turn had come, so they go to the front again
+        jobs = Columns()
+        for offset in returned:
+            jobs.append(offset, turn_ms if offset in in_turn else ready_ms, lock.attempts[offset] - 1)
 
         reason = shortened(reason, JOB_SNOOZE_REASONS_KEPT_MAX) if delay_ms else ""
         self._apply(Requeued(self._state.number, lock.partition, jobs.pack(), bool(delay_ms), snooze_reason=reason))

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Protocol
@@ -112,6 +111,12 @@ def _free_in_turns(parts: list[Any]) -> None:
     if len(parts) > 1:
         parts.pop()
         asyncio.get_running_loop().call_soon(_free_in_turns, parts)
+
+
+def _keep_while(is_kept: Callable[[int], bool], offsets: list[int], attempts: list[int]) -> None:
+    """Cut the offsets and the attempts of some jobs off before the first offset for which `is_kept` is false."""
+    count = len(list(itertools.takewhile(is_kept, offsets)))
+    del offsets[count:], attempts[count:]
 
 
 class QueueGate(Protocol):
@@ -812,8 +817,8 @@ class Queue:
     def _choose_jobs(self, index: int, count: int, *, is_batch: bool = False) -> tuple[list[int], list[int]]:
         """The offsets and the used attempts of up to `count` of a partition's most urgent jobs that can start now.
 
-        If the queue runs keys in order, jobs are left out until the keys before them have been read, and ready jobs
-        that turn out to be behind another job with their key are blocked.
+        The jobs are in the order in which they start. If the queue runs keys in order, jobs are left out until the keys
+        before them have been read, and ready jobs that turn out to be behind another job with their key are blocked.
         """
         jobs = self.state.partitions[index]
         count_max = min(count, self.eligible_count(jobs, is_batch=is_batch))
@@ -821,16 +826,13 @@ class Queue:
             return [], []
         _, ready = jobs.most_urgent()
         offsets, attempts = ready.front(count_max)
-        if self.chains.orders is not None and self.chains.block_followers(index, offsets):
-            further = ready.offsets_in(offsets[-1] + 1, NEVER, JOBS_PER_STEP)
-            self.chains.block_followers(index, further)
-            last_checked = (further or offsets)[-1]
+        if self.chains.orders is not None and self.chains.block_followers(index, sorted(offsets)):
+            checked, _ = ready.front(count_max + JOBS_PER_STEP)
+            self.chains.block_followers(index, sorted(checked))
             offsets, attempts = ready.front(count_max)
-            count = bisect_right(offsets, last_checked)
-            del offsets[count:], attempts[count:]
+            _keep_while(set(checked).__contains__, offsets, attempts)
         if self.settings.is_ordered:
-            count = bisect_left(offsets, self.chains.known_end(index))
-            del offsets[count:], attempts[count:]
+            _keep_while(self.chains.known_end(index).__gt__, offsets, attempts)
         return offsets, attempts
 
     def lock_jobs(self, index: int, request: TakeRequest, credit: int) -> Lock | None:
@@ -848,9 +850,9 @@ class Queue:
                     break
         if not offsets:
             return None
-        started = dict.fromkeys(offsets, 1)
+        started = dict.fromkeys(sorted(offsets), 1)
         if any(attempts):
-            started = {offset: tried + 1 for offset, tried in zip(offsets, attempts, strict=True)}
+            started = {offset: tried + 1 for offset, tried in sorted(zip(offsets, attempts, strict=True))}
         lock = self._new_lock(index, request, request.id, credit, started)
         self._undelivered.add(lock)
         self.apply(Locked(self.state.number, lock))
@@ -1019,7 +1021,7 @@ class Queue:
         """Whether keys have to be read before any job of these partitions can be handed out."""
         if not self.lacks_keys:
             return False
-        if self.state.has_priorities:  # the most urgent job may be anywhere
+        if self.state.has_priorities or self.state.has_turns:  # the next job may be anywhere
             return True
         for index, jobs in self.state.partitions.items():
             is_wanted = partitions is None or index in partitions

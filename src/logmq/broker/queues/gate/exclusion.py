@@ -247,7 +247,8 @@ class Exclusion:
         """Let a gated job hold its key, if it has a key, and add the job to those that `_release` makes ready."""
         tried = source.jobs.gated.attempts_of(offset)
         if tried is not None and (key == NO_KEY or self._lines.add(_holder(key, source, offset))):
-            self._admitted[source].append((offset, self._clock.now_ms(), tried))
+            _, last_turn_ms = source.jobs.turn_times_ms()  # the date may have been set back
+            self._admitted[source].append((offset, max(self._clock.now_ms(), last_turn_ms), tried))
 
     def _release(self) -> None:
         """Make the admitted jobs ready."""

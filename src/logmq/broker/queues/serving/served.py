@@ -552,7 +552,10 @@ class ServedQueue:
         queue.topic()  # it may have been replaced while it was read
         if selection.found == list(lock.attempts):
             return selection
-        queue.outcomes.give_back(lock, lock.attempts.keys() - selection.found)  # their followers go with them
+        unsent = lock.attempts.keys() - selection.found
+        queue.outcomes.give_back(lock, unsent)  # their followers go with them
+        if selection.is_full and not lock.keeps_attempts:
+            queue.state.partitions[lock.partition].note_unsent(len(unsent))
         if len(lock.attempts) < len(selection.found):
             queue.outcomes.give_back(lock, list(lock.attempts))
             return Selection(0)

@@ -47,7 +47,7 @@ class UnknownTasks:
         step_count = count
         while jobs.ready.count:
             offsets, _ = jobs.most_urgent()[1].front(min(step_count, JOBS_PER_STEP))
-            messages = await queue.context.reader.select(topic, index, offsets, READ_SIZE)
+            messages = await queue.context.reader.select(topic, index, sorted(offsets), READ_SIZE)
             queue.topic()  # it may have been replaced while it was read
             unfit = queue.parking.unfit_for(profile, index, messages)
             queue.parking.park(index, unfit)

@@ -9,6 +9,7 @@ runs.py              bookmarks, and the counts of a job's earlier runs
 summary.py           what the attempts add up to, by task, release, cause and minute
 job_list.py          millions of jobs in little memory
 ranked_list.py       ready jobs by priority
+level.py             the order in which the ready jobs of one priority start
 zones.py             the priorities of the messages that were searched
 dedup_ids.py         the deduplication ids that were seen lately
 """

@@ -62,6 +62,10 @@ class ExclusiveKeys(KeyHashes):
         """How many jobs may hold the key of a job in this list, once that job has started."""
         return self.attempts_of(offset) or 0
 
+    def taking_turns(self, offsets: list[int]) -> list[int]:
+        """The jobs at these ascending offsets whose `max_per_key` is above 1, so that their keys have no order."""
+        return [offset for offset, _, max_per_key in self.get_many(offsets).entries() if max_per_key > 1]
+
 
 class Deadlines(DueList):
     """The value is the time at which a job expires."""

@@ -16,7 +16,7 @@ import struct
 import sys
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence, Set
 from heapq import heappop, heappush
 from itertools import count
 from operator import attrgetter
@@ -66,6 +66,16 @@ class Columns:
     def at(self, indexes: Sequence[int]) -> Columns:
         """The jobs that have these indexes, in the same order."""
         return Columns(*[_picked(column, indexes) for column in (self.offsets, self.values, self.attempts)])
+
+    def split(self, offsets: Set[int]) -> tuple[Columns, Columns]:
+        """The jobs at these offsets, which must all be among these jobs, and the other jobs. Either may be `self`."""
+        if not offsets:
+            return Columns(), self
+        if len(offsets) == len(self.offsets):
+            return self, Columns()
+        chosen = [index for index, offset in enumerate(self.offsets) if offset in offsets]
+        others = [index for index, offset in enumerate(self.offsets) if offset not in offsets]
+        return self.at(chosen), self.at(others)
 
     def extend(self, other: Columns, start: int = 0, stop: int | None = None) -> Columns:
         """Add a slice of other jobs after these, and return these."""
@@ -152,8 +162,16 @@ class JobList:
 
     def lowest_value(self) -> int:
         """The lowest value; NEVER if there is none."""
+        return self.lowest_value_from(0)
+
+    def lowest_value_from(self, start: int) -> int:
+        """The lowest value among the jobs from the offset `start` on; NEVER if there is none."""
+        number = bisect_left(self._firsts, start)
         lowest = NEVER
-        for block in sorted(self._blocks, key=attrgetter("wake")):
+        if number:
+            block = self._blocks[number - 1]
+            lowest = min(block.values[bisect_left(block.offsets, start) :], default=NEVER)
+        for block in sorted(self._blocks[number:], key=attrgetter("wake")):
             if block.wake >= lowest:
                 break
             block.wake = min(block.values)

@@ -13,6 +13,7 @@ from typing import TypeAlias
 
 from logmq.broker.queues.state.facts import JobFacts, Lifetime
 from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, JobList
+from logmq.broker.queues.state.level import Level
 from logmq.broker.queues.state.ranked_list import RankedList
 from logmq.broker.queues.state.values import Anchor, Destination, Failure, Lock, ParkingKey, Range
 from logmq.broker.queues.state.zones import Zone, append_zone, zones_within
@@ -110,18 +111,31 @@ class PartitionState(JobFacts):
         """Whether any unfinished job was sent back from the dead letters."""
         return any(jobs.count for jobs in self.revived.values())
 
-    def most_urgent(self) -> tuple[int, JobList]:
-        """The highest priority of the ready jobs, of which there must be some, and the jobs that have it."""
+    def rank(self) -> None:
+        """Let priorities and turns decide the order of the ready jobs from now on."""
+        if isinstance(self.ready, JobList):
+            self.ready = RankedList(self.ready, self)
+
+    def turn_times_ms(self) -> tuple[int, int]:
+        """The earliest and the latest time of the ready jobs that take turns; NEVER and 0 if there are none."""
+        return (NEVER, 0) if isinstance(self.ready, JobList) else self.ready.turn_times_ms()
+
+    def most_urgent(self) -> tuple[int, JobList | Level]:
+        """The highest priority of the ready jobs, of which there must be some, and the jobs that have it.
+
+        Their `front` is in the order in which they start, so its offsets need not ascend.
+        """
         if isinstance(self.ready, JobList):
             return (0, self.ready)
         return self.ready.top()
 
     def has_ready_before(self, priority: int, offset: int, count: int) -> bool:
         """Whether at least `count` ready jobs would start before a job with this priority and offset."""
-        levels = {0: self.ready} if isinstance(self.ready, JobList) else self.ready.levels()
+        levels = {0: Level(self.ready)} if isinstance(self.ready, JobList) else self.ready.levels()
         count -= sum([jobs.count for level, jobs in levels.items() if level > priority])
         if count > 0 and priority in levels:
-            count -= len(levels[priority].offsets_in(0, offset, count))
+            count -= len(levels[priority].by_offset.offsets_in(0, offset, count))
+            count -= levels[priority].in_turn.count_in(0, offset)
         return count <= 0
 
     def state_of(self, offset: int) -> JobState | None:
@@ -285,6 +299,11 @@ class PartitionState(JobFacts):
         self.ready.add(due)
         return len(due.offsets)
 
+    def note_unsent(self, count: int) -> None:
+        """Note that the last so many jobs of a new lock are ready again, since a response had no room for them."""
+        if count and isinstance(self.ready, RankedList) and self.ready.count:
+            self.ready.top()[1].unsent_count = count
+
     def block(self, offsets: Iterable[int]) -> bool:
         """Move the ready jobs among `offsets` to `blocked`, to wait for their keys. Returns whether there were any."""
         blocked = self.ready.pop(offsets)
@@ -303,7 +322,7 @@ class PartitionState(JobFacts):
     def park(self, key: ParkingKey, offsets: list[int]) -> list[int]:
         """Move the ready jobs among `offsets` to the parked jobs with this key, and return their offsets."""
         if key not in self.parked:
-            self.parked[key] = RankedList(JobList(), self.priorities)
+            self.parked[key] = RankedList(JobList(), self)
         jobs = self.ready.pop(offsets)
         self.parked[key].add(jobs)
         return jobs.offsets.tolist()
@@ -317,7 +336,7 @@ class PartitionState(JobFacts):
         parked = self.parked[key]
         while count and parked.count:
             offsets, _ = parked.top()[1].front(count)
-            self.ready.add(parked.pop(offsets))
+            self.ready.add(parked.pop(sorted(offsets)))
             count -= len(offsets)
 
     def set_aside(self, offsets: list[int]) -> None:

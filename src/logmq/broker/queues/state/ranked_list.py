@@ -1,7 +1,7 @@
-"""The ready jobs of a partition that has priorities: one `JobList` for each priority in use.
+"""The ready jobs of a partition in which some jobs have priorities or take turns: one `Level` for each priority in use.
 
-A partition starts with a plain `JobList`, which becomes the list for priority 0 when the first job with another
-priority is read. So a queue without priorities runs none of this code.
+A partition starts with a plain `JobList`, which becomes part of the level for priority 0 when the first such job is
+read. So a queue without them runs none of this code.
 """
 
 from __future__ import annotations
@@ -11,28 +11,30 @@ from collections.abc import Iterable, Iterator, Mapping
 from heapq import merge
 from itertools import chain, repeat
 
-from logmq.broker.queues.state.fact_lists import Priorities
+from logmq.broker.queues.state.facts import JobFacts
 from logmq.broker.queues.state.job_list import NEVER, Columns, Entry, JobList
+from logmq.broker.queues.state.level import Level
 
 
 class RankedList:
     """Has the methods of `JobList` that ready jobs need. A job's priority must not change while it is in the list."""
 
-    __slots__ = ("_levels", "_priorities", "count")
+    __slots__ = ("_keys", "_levels", "_priorities", "count")
 
-    def __init__(self, normal: JobList, priorities: Priorities) -> None:
-        """`normal` has the jobs with priority 0, and `priorities` the priority of any other job."""
+    def __init__(self, normal: JobList, facts: JobFacts) -> None:
+        """The jobs in `normal` have priority 0, and take no turns. `facts` decide the place of any other job."""
         self.count = normal.count
-        self._priorities = priorities
-        self._levels: defaultdict[int, JobList] = defaultdict(JobList, {0: normal} if normal.count else {})
+        self._priorities = facts.priorities
+        self._keys = facts.cleared
+        self._levels: defaultdict[int, Level] = defaultdict(Level, {0: Level(normal)} if normal.count else {})
         """None of them is empty."""
 
-    def top(self) -> tuple[int, JobList]:
+    def top(self) -> tuple[int, Level]:
         """The highest priority and its jobs. The list must not be empty."""
         priority = max(self._levels)
         return priority, self._levels[priority]
 
-    def levels(self) -> Mapping[int, JobList]:
+    def levels(self) -> Mapping[int, Level]:
         """The jobs of each priority."""
         return self._levels
 
@@ -40,33 +42,42 @@ class RankedList:
         """How many jobs have each priority."""
         return {priority: level.count for priority, level in self._levels.items()}
 
+    def turn_times_ms(self) -> tuple[int, int]:
+        """The earliest and the latest time of the jobs that take turns; NEVER and 0 if there are none."""
+        levels = [level for level in self._levels.values() if level.in_turn.count]
+        return min(map(Level.first_turn_ms, levels), default=NEVER), max(map(Level.last_turn_ms, levels), default=0)
+
+    def _lists(self) -> list[JobList]:
+        """All jobs, in lists that are not empty."""
+        return [jobs for level in self._levels.values() for jobs in (level.by_offset, level.in_turn) if jobs.count]
+
     # -- reading -----------------------------------------------------------------------------------------------------
 
     def first_offset(self, start: int = 0) -> int:
         """The lowest offset from `start` on; NEVER if there is none."""
-        return min([level.first_offset(start) for level in self._levels.values()], default=NEVER)
+        return min([jobs.first_offset(start) for jobs in self._lists()], default=NEVER)
 
     def lowest_value(self) -> int:
         """The lowest value; NEVER if there is none."""
-        return min([level.lowest_value() for level in self._levels.values()], default=NEVER)
+        return min([jobs.lowest_value() for jobs in self._lists()], default=NEVER)
 
     def offsets_in(self, start: int, end: int, count_max: int = NEVER) -> list[int]:
         """The first offsets in `[start, end)`."""
         offsets: list[int] = []
-        for level in self._levels.values():
-            offsets = sorted(offsets + level.offsets_in(start, end, count_max))[:count_max]
+        for jobs in self._lists():
+            offsets = sorted(offsets + jobs.offsets_in(start, end, count_max))[:count_max]
             if offsets and len(offsets) == count_max:
                 end = offsets[-1] + 1
         return offsets
 
     def offsets_before(self, end: int, count_max: int) -> list[int]:
         """The last offsets before `end` in all priorities, in descending order, and at most `count_max`."""
-        offsets = [offset for jobs in self.levels().values() for offset in jobs.offsets_before(end, count_max)]
+        offsets = [offset for jobs in self._lists() for offset in jobs.offsets_before(end, count_max)]
         return sorted(offsets, reverse=True)[:count_max]
 
     def entries(self, start: int = 0) -> Iterator[Entry]:
         """The jobs from the offset `start` on, in the order of their offsets. The list must not change meanwhile."""
-        return merge(*[level.entries(start) for level in self._levels.values()])
+        return merge(*[jobs.entries(start) for jobs in self._lists()])
 
     def get(self, offset: int) -> Entry | None:
         """The job with this offset, if the list has it."""
@@ -74,26 +85,34 @@ class RankedList:
         return None if level is None else level.get(offset)
 
     def attempts_of(self, offset: int) -> int | None:
-        """The attempts of the job with this offset, if the list of its priority has the job."""
-        level = self._levels.get(self._priorities.priority_of(offset))
-        return None if level is None else level.attempts_of(offset)
+        """The attempts of the job with this offset, if the list has it."""
+        entry = self.get(offset)
+        return None if entry is None else entry[2]
 
     def packed(self) -> Iterator[bytes]:
         """The jobs of all priorities, packed in pieces to be stored. `JobList.packed` says how long they are valid."""
-        return chain(*[level.packed() for level in self._levels.values()])
+        return chain(*[jobs.packed() for jobs in self._lists()])
 
     # -- changing ----------------------------------------------------------------------------------------------------
 
     def add(self, jobs: Columns) -> None:
         """Add jobs that the list does not have."""
+        self.count += len(jobs.offsets)
+        in_turn = set(self._keys.taking_turns(jobs.offsets.tolist())) if self._keys.count else set()
+        turns, others = jobs.split(in_turn)
+        for priority, some in self._by_priority(turns):
+            self._levels[priority].add_in_turn(some)
+        for priority, some in self._by_priority(others):
+            self._levels[priority].by_offset.add(some)
+
+    def _by_priority(self, jobs: Columns) -> list[tuple[int, Columns]]:
+        """Each priority that these jobs have, with its jobs."""
         offsets = jobs.offsets
         if not offsets:
-            return
-        self.count += len(offsets)
-        ranked_count = self._priorities.count_in(offsets[0], offsets[-1] + 1)
+            return []
+        ranked_count = self._priorities.count and self._priorities.count_in(offsets[0], offsets[-1] + 1)
         if not ranked_count:
-            self._levels[0].add(jobs)
-            return
+            return [(0, jobs)]
 
         priorities: Iterable[int] = map(self._priorities.priority_of, offsets)
         if ranked_count <= len(offsets):  # they are neighbors, as when they have just been read
@@ -101,12 +120,7 @@ class RankedList:
         indexes: defaultdict[int, list[int]] = defaultdict(list)
         for index, priority in enumerate(priorities):
             indexes[priority].append(index)
-
-        by_priority = jobs.at(list(chain.from_iterable(indexes.values())))
-        start = 0
-        for priority, some in indexes.items():
-            self._levels[priority].add(by_priority, start, start + len(some))
-            start += len(some)
+        return [(priority, jobs.at(some)) for priority, some in indexes.items()]
 
     def add_packed(self, packed: bytes) -> None:
         """Add jobs that the list does not have, and that are packed as they are stored."""
@@ -115,14 +129,24 @@ class RankedList:
     def put(self, offset: int, value: int, attempts: int) -> None:
         """Add a job that the list does not have."""
         self.count += 1
-        self._levels[self._priorities.priority_of(offset)].put(offset, value, attempts)
+        level = self._levels[self._priorities.priority_of(offset)]
+        if self._keys.count and self._keys.taking_turns([offset]):
+            level.add_in_turn(Columns.of([(offset, value, attempts)]))
+        else:
+            level.by_offset.put(offset, value, attempts)
 
     def remove(self, offsets: list[int]) -> list[int]:
         """Remove jobs, and return the offsets of those that the list does not have."""
         parts: defaultdict[int, list[int]] = defaultdict(list)
-        for offset in offsets:
-            parts[self._priorities.priority_of(offset)].append(offset)
-        missing = [offset for priority, part in parts.items() for offset in self._levels[priority].remove(part)]
+        if self._priorities.count:
+            for offset in offsets:
+                parts[self._priorities.priority_of(offset)].append(offset)
+        else:
+            parts[0] = offsets
+
+        missing = []
+        for priority, part in parts.items():
+            missing += self._levels[priority].remove(part) if priority in self._levels else part
         self.count -= len(offsets) - len(missing)
         self._drop_empty(parts)
         return sorted(missing)
@@ -142,5 +166,5 @@ class RankedList:
 
     def _drop_empty(self, priorities: Iterable[int]) -> None:
         for priority in priorities:
-            if not self._levels[priority].count:
+            if priority in self._levels and not self._levels[priority].count:
                 del self._levels[priority]

@@ -37,9 +37,8 @@ from logmq.broker.queues.state.changes import (
     Sought,
 )
 from logmq.broker.queues.state.dedup_ids import DedupIds
-from logmq.broker.queues.state.job_list import NEVER, Columns, JobList
+from logmq.broker.queues.state.job_list import NEVER, Columns
 from logmq.broker.queues.state.partition_state import PartitionState
-from logmq.broker.queues.state.ranked_list import RankedList
 from logmq.broker.queues.state.summary import Summary, SummaryUpdate
 from logmq.broker.queues.state.values import Block, Ending, JobResult, Lock, Move, Place, Range, SettingsCopy
 from logmq.limits import JOB_ENDINGS_KEPT_MAX, JOB_ERRORS_KEPT_MAX, JOB_SNOOZE_REASONS_KEPT_MAX
@@ -67,6 +66,8 @@ class QueueState:
         """When it last handed out a job."""
         self.has_priorities = False
         """Whether any job has had one since the queue was loaded."""
+        self.has_turns = False
+        """Whether any job has had a `max_per_key` above 1 since then. Such jobs take turns (level.py)."""
         self.move: Move | None = None
         self.settings: SettingsCopy | None = None
         self.tokens = list(created.tokens)
@@ -272,6 +273,10 @@ class QueueState:
             jobs.fact(name).update_packed(packed)
         if jobs.dead_priorities.count:  # they may be sent back
             self._rank(jobs)
+        cleared = change.facts.get("cleared")
+        if isinstance(cleared, bytes) and max(Columns.unpack(cleared).attempts, default=0) > 1:
+            self.has_turns = True
+            jobs.rank()
 
     def _add_endings(self, endings: list[Ending]) -> None:
         """Remember how attempts have failed, and forget the oldest beyond `JOB_ENDINGS_KEPT_MAX`."""
@@ -322,8 +327,7 @@ class QueueState:
     def _rank(self, jobs: PartitionState) -> None:
         """Keep the ready jobs of a partition by priority from now on."""
         self.has_priorities = True
-        if isinstance(jobs.ready, JobList):
-            jobs.ready = RankedList(jobs.ready, jobs.priorities)
+        jobs.rank()
 
     def _note_error(self, id: JobId, error: str, *, is_crash: bool) -> None:
         """Remember why a job's last attempt has failed, and forget the oldest error beyond `JOB_ERRORS_KEPT_MAX`."""

@@ -1,0 +1,164 @@
+"""The ready jobs of a partition that have one priority, and the order in which they start.
+
+Most jobs start in the order of their offsets. A job whose key admits several jobs at once *takes turns* instead: it
+starts after the jobs that were ready before it. Otherwise each job of a long backlog would be older than the jobs of
+all other keys by the time it got its key, and would go first.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
+from itertools import accumulate, chain, islice
+
+from logmq.broker.queues.state.job_list import NEVER, Columns, Entry, JobList
+
+_BLOCK_COUNT = 512
+
+
+class Level:
+    """The value of each job is the time since which it has been ready."""
+
+    __slots__ = ("_turns", "by_offset", "in_turn", "unsent_count")
+
+    def __init__(self, by_offset: JobList | None = None) -> None:
+        self.by_offset = by_offset or JobList()
+        """The jobs that start in the order of their offsets."""
+        self.in_turn = JobList()
+        """The jobs that take turns. Only the methods of this class may change this list."""
+        self.unsent_count = NEVER
+        """If jobs have come back because a response was full, their number, which limits `front` until a turn ends.
+
+        A response is filled in the order of offsets. Later turns may have lower offsets, and would otherwise push the
+        same job out of each response."""
+        self._turns = _Turns()
+
+    @property
+    def count(self) -> int:
+        """How many jobs the level has."""
+        return self.by_offset.count + self.in_turn.count
+
+    def get(self, offset: int) -> Entry | None:
+        """The job with this offset, if the level has it."""
+        return self.by_offset.get(offset) or self.in_turn.get(offset)
+
+    def front(self, count_max: int) -> tuple[list[int], list[int]]:
+        """The offsets and attempts of the next jobs, in the order in which they start."""
+        if not self.in_turn.count:
+            return self.by_offset.front(count_max)
+        count_max = min(count_max, self.unsent_count)
+        turns = self._turns.entries()
+        jobs = list(islice(self._merged(turns, count_max) if self.by_offset.count else turns, count_max))
+        return [offset for offset, _, _ in jobs], [attempts for _, _, attempts in jobs]
+
+    def _merged(self, turns: Iterator[Entry], count_max: int) -> Iterator[Entry]:
+        """Yield each job that takes turns as soon as all other jobs that were ready before it have been yielded.
+
+        Only the first `count_max` jobs of the result are in the right order.
+        """
+        offsets, _ = self.by_offset.front(count_max)
+        end = offsets[-1] + 1
+        others = self.by_offset.between(0, end)
+        # For each of the others, the earliest time among that job and all that are behind it. These times ascend.
+        behind_ms = self.by_offset.lowest_value_from(end)
+        earliest_ms = list(accumulate(reversed(others.values), min, initial=behind_ms))[:0:-1]
+
+        entries = others.entries()
+        yielded_count = 0
+        for job in turns:
+            earlier_count = bisect_right(earliest_ms, job[1])
+            yield from islice(entries, earlier_count - yielded_count)
+            yielded_count = earlier_count
+            yield job
+        yield from entries
+
+    def first_turn_ms(self) -> int:
+        """Since when the job has been ready whose turn is next. Some job must take turns."""
+        return self._turns.blocks[0].values[0]
+
+    def last_turn_ms(self) -> int:
+        """Since when the job has been ready whose turn is last. Some job must take turns."""
+        return self._turns.blocks[-1].values[-1]
+
+    def add_in_turn(self, jobs: Columns) -> None:
+        """Add jobs that take turns. Each goes behind the jobs that have been ready for as long, or for longer."""
+        self.in_turn.add(jobs)
+        for job in jobs.entries():
+            self._turns.add(job)
+
+    def remove(self, offsets: list[int]) -> list[int]:
+        """Remove jobs, and return the offsets of those that the level does not have."""
+        missing = []
+        for offset in self.by_offset.remove(offsets):
+            if (job := self.in_turn.pop_one(offset)) is None:
+                missing.append(offset)
+            else:
+                self._turns.remove(job)
+                self.unsent_count = NEVER
+        return missing
+
+    def remove_range(self, start: int, end: int) -> None:
+        """Remove the jobs with offsets in `[start, end)`."""
+        self.by_offset.remove_range(start, end)
+        self.in_turn.remove_range(start, end)
+        if self.in_turn.count:
+            self._turns.remove_range(start, end)
+        else:
+            self._turns = _Turns()
+
+
+class _Turns:
+    """Jobs in the order of their times. Jobs with the same time are in the order in which they were added."""
+
+    __slots__ = ("blocks",)
+
+    def __init__(self) -> None:
+        self.blocks: list[Columns] = []
+        """None of them is empty. Unlike those of a `JobList`, their values ascend, and not their offsets."""
+
+    def entries(self) -> Iterator[Entry]:
+        return chain.from_iterable(map(Columns.entries, self.blocks))
+
+    def add(self, job: Entry) -> None:
+        offset, time_ms, attempts = job
+        blocks = self.blocks
+        if not blocks:
+            blocks.append(Columns.of([job]))
+            return
+
+        number = min(bisect_right(blocks, time_ms, key=_last_time), len(blocks) - 1)
+        block = blocks[number]
+        index = bisect_right(block.values, time_ms)
+        block.offsets.insert(index, offset)
+        block.values.insert(index, time_ms)
+        block.attempts.insert(index, attempts)
+        if len(block.offsets) >= 2 * _BLOCK_COUNT:
+            blocks.insert(number + 1, Columns().extend(block, _BLOCK_COUNT))
+            block.delete(_BLOCK_COUNT, len(block.offsets))
+
+    def remove(self, job: Entry) -> None:
+        offset, time_ms, _ = job
+        blocks = self.blocks
+        number = bisect_left(blocks, time_ms, key=_last_time)
+        while offset not in blocks[number].offsets:  # the jobs of one millisecond may fill several blocks
+            number += 1
+
+        block = blocks[number]
+        index = block.offsets.index(offset)
+        block.delete(index, index + 1)
+        if not block.offsets:
+            del blocks[number]
+
+    def remove_range(self, start: int, end: int) -> None:
+        self.blocks = [kept for block in self.blocks if (kept := _without(block, start, end)).offsets]
+
+
+def _last_time(block: Columns) -> int:
+    return block.values[-1]
+
+
+def _without(block: Columns, start: int, end: int) -> Columns:
+    """The jobs of a block whose offsets are not in `[start, end)`."""
+    if min(block.offsets) >= end or max(block.offsets) < start:
+        return block
+    return block.at([index for index, offset in enumerate(block.offsets) if not start <= offset < end])

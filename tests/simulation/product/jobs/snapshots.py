@@ -48,7 +48,7 @@ def checking_snapshots(history: History) -> AbstractContextManager[object]:
 def _contents(state: QueueState) -> dict[str, object]:
     """A copy of every field that is not empty, so that a new field is compared unless it is left out here."""
     fields = vars(state).copy()
-    del fields["has_priorities"]  # since the queue was loaded
+    del fields["has_priorities"], fields["has_turns"]  # since the queue was loaded
     for index, jobs in fields.pop("partitions").items():
         fields |= {f"{name} of partition {index}": value for name, value in _fields_of(jobs).items() if value}
 

@@ -77,6 +77,7 @@ _CHOSEN = {
     "broker.queues.state.dedup_ids._OLDEST_COUNT": [1],
     "broker.queues.state.dedup_ids._SHARD_COUNT": [1],
     "broker.queues.state.job_list._BLOCK_COUNT": [2],
+    "broker.queues.state.level._BLOCK_COUNT": [1, 2],
     "broker.queues.state.job_list._PACKED_BLOCKS": [2],
     "broker.queues.state.state.JOB_ERRORS_KEPT_MAX": [1],
     "broker.queues.state.state._TOKEN_RANGES_MAX": [2],

@@ -43,6 +43,10 @@ class TopicLogs:
         """The records of partitions that this broker leads; for any other the result is NotLeader."""
         self.store: Inspectable = store
         """Statistics and health of this broker's own store."""
+        self.has_sync_interval = self.alone and topics.config.sync.interval_ms is not None
+        """Whether records are acknowledged before readers can see them."""
+        self.sync_acknowledged = store.sync_acknowledged
+        """Call it before judging a position that a client may have from a receipt, or acting on all records."""
         self.key_storage = store.key_storage
         """For the indexes of the partitions that this broker leads."""
         self.epochs = store.epochs

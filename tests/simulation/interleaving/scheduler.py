@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import Executor, Future
 from contextlib import contextmanager
+from math import inf
 from random import Random
 from types import SimpleNamespace
 from typing import Any
@@ -71,6 +72,7 @@ class _LoopCommitter(Committer):
         self._queue.put(None)
         self._thread.join()
         self._given: list[Any] = []
+        self._sync_timer: asyncio.TimerHandle | None = None
         self._queue = SimpleNamespace(put=self._give, empty=lambda: True)
 
     def _may_commit_here(self, items: list[Any]) -> bool:
@@ -85,10 +87,18 @@ class _LoopCommitter(Committer):
     def _commit_given(self) -> None:
         items, self._given = self._given, []
         self._carry_out(items)
+        if self._sync.interval_ms is not None and self._sync_timer is None and self._commits.unsynced:
+            self._sync_timer = self._loop.call_later(self._sync.interval_ms / 1000, self._sync_after_interval)
+
+    def _sync_after_interval(self) -> None:
+        self._sync_timer = None
+        self._sync_in_time(0, due=-inf)
 
     async def close(self) -> None:
         self._hand_over()
         self._commit_given()
+        if self._sync_timer is not None:
+            self._sync_timer.cancel()
         await super().close()
 
 

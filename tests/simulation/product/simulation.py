@@ -133,12 +133,12 @@ class Simulation:
         if driver.error is not None:
             raise driver.error
 
-    async def http(self, method: str, target: str, body: Any = None) -> Response:
+    async def http(self, method: str, target: str, body: Any = None, headers: dict[str, str] | None = None) -> Response:
         """Make a request to any of the brokers, on a connection of its own. Raises: ConnectionError."""
         content = b"" if body is None else json.dumps(body).encode()
-        headers = {"Host": "localhost", "Content-Type": "application/json", "Content-Length": str(len(content))}
+        usual = {"Host": "localhost", "Content-Type": "application/json", "Content-Length": str(len(content))}
         http = h11.Connection(h11.CLIENT)
-        request = h11.Request(method=method, target=target, headers=list(headers.items()))
+        request = h11.Request(method=method, target=target, headers=list((usual | (headers or {})).items()))
 
         reader, writer = await asyncio.open_connection(self.random.choice(self.hosts).name, PORT)
         try:

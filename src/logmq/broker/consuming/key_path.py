@@ -76,6 +76,7 @@ class KeyPath:
 
         Raises: Conflict, if that record was lost or overtaken; and as `page`.
         """
+        await self._logs.sync_acknowledged([TopicPartition(self._topic.name, last.partition)])
         # Begin at that record itself: the next offset may belong to a much later part of the history.
         page = await self.page(None, Place(last.partition, last.offset), count + 1, size)
         await self.check_seen(last)

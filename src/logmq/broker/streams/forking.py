@@ -60,7 +60,9 @@ async def branch_of(streams: Streams, request: ForkSpec, content_type: str | Non
     if content_type is not None and media_type(content_type) != media_type(source.row.content_type):
         raise OtherType("source", source.row.content_type)
     streams.check_not_lost(source, request.offset or 0, request.epoch)
-    bounds = streams.logs.records.bounds(TopicPartition(source.name, 0))
+    partition = TopicPartition(source.name, 0)
+    await streams.logs.sync_acknowledged([partition])
+    bounds = streams.logs.records.bounds(partition)
     end = bounds.last_stable_offset if request.offset is None else request.offset - source.row.base
     if end > bounds.last_stable_offset:
         raise ForkBeyondEnd

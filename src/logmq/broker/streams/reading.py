@@ -37,6 +37,9 @@ async def read(streams: Streams, stream: DurableStream, offset: int, size_max: i
     Raises: UnknownStream, OffsetGone, Damaged.
     """
     topic, partition, records = streams.topic(stream), TopicPartition(stream.name, 0), streams.logs.records
+    is_closed = stream.row.closed
+    if is_closed:  # the reader is about to be told that nothing follows
+        await streams.logs.sync_acknowledged([partition])
     await streams.logs.refresh_bounds([partition])
     values: list[bytes | None] = []
     size, at = 0, offset - stream.row.base
@@ -57,7 +60,7 @@ async def read(streams: Streams, stream: DurableStream, offset: int, size_max: i
     finally:
         share.release()
     up_to_date = at >= records.bounds(partition).last_stable_offset
-    next_offset, closed = max(at + stream.row.base, offset), up_to_date and stream.row.closed
+    next_offset, closed = max(at + stream.row.base, offset), up_to_date and is_closed
     return StreamChunk(values, next_offset, up_to_date, closed, streams.epoch_at(stream, next_offset))
 
 

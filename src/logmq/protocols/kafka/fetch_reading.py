@@ -199,6 +199,9 @@ async def _read(
         broker.check_leader(requested.partition)
         check_epoch(requested.epoch, broker.epochs.current)
         if requested.offset > bounds.high_watermark:
+            await broker.sync_acknowledged([requested.partition])
+            bounds = broker.records.bounds(requested.partition)
+        if requested.offset > bounds.high_watermark:
             # This raises if a missing object may have such records, so that the consumer waits and is not reset.
             broker.led.read_nowait(requested.partition, requested.offset, 1)
         if not bounds.log_start_offset <= requested.offset <= bounds.high_watermark:

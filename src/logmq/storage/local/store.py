@@ -207,6 +207,14 @@ class LocalStore:
         """Whether an append has been accepted that is not committed yet."""
         return self._waiting_calls > 0
 
+    async def sync_acknowledged(self, partitions: Iterable[TopicPartition]) -> None:
+        """Sync now if readers cannot see all records of these partitions because the sync interval has not passed."""
+        if self._config.sync.interval_ms is None:
+            return
+        logs = filter(None, map(self._logs.get, partitions))
+        if any(log.committed.offset < log.tail.offset for log in logs):
+            await self._job(self._commits.sync)
+
     def linger_left_s(self) -> float:
         """Always 0: a single broker does not wait for more appends before it commits."""
         return 0

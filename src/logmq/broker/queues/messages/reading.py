@@ -522,6 +522,8 @@ class JobReader:
         read_count = 0
         if not self._logs.alone:
             await self._logs.refresh_bounds([partition])
+        elif self._logs.has_sync_interval and offsets and offsets[-1] >= self._records.bounds(partition).high_watermark:
+            await self._logs.sync_acknowledged([partition])  # such as a result or a dead letter that was just stored
         bounds = self._records.bounds(partition)
         start = bounds.log_start_offset  # the cache may still have what was deleted
         selection.log_start_offset = start

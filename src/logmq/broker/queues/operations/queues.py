@@ -566,6 +566,7 @@ class Queues:
         Raises: GroupHasMembers (jobs are running or workers waiting), UnknownPartition, OffsetOutOfRange; as `open`.
         """
         await self.preconditions.prepare(group, [topic])
+        await self._logs.sync_acknowledged(TopicPartition(topic, index) for index in offsets)
         await self._seek(group, topic, dict(offsets), is_kafka)
 
     @routed("queues.seek", once=True)

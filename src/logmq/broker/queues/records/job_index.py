@@ -162,6 +162,7 @@ class JobIndex:
     async def catch_up(self, start: int = 0) -> None:
         """Index the log up to its end. Nobody will look for messages before `start`. Raises: LogMQError."""
         async with self._following:
+            await self._logs.sync_acknowledged([self._partition])
             await self._logs.refresh_bounds([self._partition])
             bounds = self._logs.records.bounds(self._partition)
             self._fit_to(bounds.log_start_offset, bounds.high_watermark)

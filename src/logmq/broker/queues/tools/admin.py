@@ -16,6 +16,8 @@ async def bring_up_to_date(served: ServedQueue, *, reads_ahead: bool = True) -> 
     """Do the background work that is due, so that counts are exact. Raises: UnknownTopic, Unavailable."""
     if served.queue.awaits_topic:
         return
+    if (logs := served.queue.context.logs).has_sync_interval:
+        await logs.sync_acknowledged(served.queue.topic().partitions())
     served.queue.advance()
     if reads_ahead:
         await served.intake.read_ahead()

@@ -280,6 +280,7 @@ async def _queue_starts(context: HttpContext, name: str) -> Offsets:
 async def _target(context: HttpContext, partition: TopicPartition, text: str) -> int:
     """The requested offset, or the nearest one from which the partition can be read."""
     context.broker.topics.check_partition(partition)
+    await context.broker.sync_acknowledged([partition])
     offset = await resolve_offset(context, partition, text, "to")
     bounds = context.broker.records.bounds(partition)
     return min(max(offset, bounds.log_start_offset), bounds.last_stable_offset)

@@ -259,6 +259,7 @@ async def download_record(request: Request) -> Response:
     partition = TopicPartition(request.path_params["topic"], query.partition)
     context.broker.topics.check_partition(partition)
     offset = _offset_in(request.path_params["offset"])
+    await context.broker.sync_acknowledged([partition])
     try:
         with Share(context.broker.transit.answers) as share:
             await wait_to_read(context.broker, share, partition, offset, 1)

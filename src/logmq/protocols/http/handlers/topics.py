@@ -115,7 +115,9 @@ async def drop_topic(request: Request) -> Response:
 async def empty_topic(request: Request) -> Response:
     """Delete the records that a topic has now. Groups continue with those that come later."""
     broker = context_of(request).broker
-    for snapshot in await topic_snapshots(broker, broker.topics.get(request.path_params["topic"])):
+    topic = broker.topics.get(request.path_params["topic"])
+    await broker.sync_acknowledged(topic.partitions())
+    for snapshot in await topic_snapshots(broker, topic):
         await broker.trim(snapshot.partition, snapshot.bounds.last_stable_offset)
     return Response(status_code=204)
 

@@ -62,6 +62,8 @@ async def _list_offset(
     code, offset, timestamp, epoch = ErrorCode.none, -1, -1, -1
     try:
         context.access.require(Operation.DESCRIBE, ResourceType.TOPIC, topic)
+        if context.broker.has_sync_interval:  # clients compare their receipts with the end, or read up to it
+            await context.broker.sync_acknowledged([partition])
         bounds = context.broker.records.bounds(partition)
         context.broker.check_leader(partition)
         check_epoch(getattr(requested, "current_leader_epoch", -1), context.broker.epochs.current)

@@ -149,6 +149,7 @@ async def _alter_topic(group: str, wanted: requests.AlteredShareTopic, context: 
 async def _start_of(topic: TopicMetadata, partition: TopicPartition, offset: int, context: KafkaContext) -> int:
     """The queue's offset for the one that a Kafka client names. Raises: OffsetOutOfRange, Unavailable."""
     broker = context.broker
+    await broker.sync_acknowledged([partition])
     await broker.refresh_bounds([partition])
     bounds = broker.records.bounds(partition)
     if not 0 <= offset <= bounds.high_watermark:

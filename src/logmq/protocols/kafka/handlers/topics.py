@@ -281,6 +281,7 @@ async def _trim(partition: TopicPartition, offset: int, context: KafkaContext) -
     if topic.settings.cleanup_policy == "compact":
         raise ApiError(ErrorCode.policy_violation, "cleanup.policy does not allow deleting records")
     context.broker.check_leader(partition)
+    await context.broker.sync_acknowledged([partition])
     bounds = context.broker.records.bounds(partition)
     end = bounds.high_watermark
     if offset != _HIGH_WATERMARK and not 0 <= offset <= end:

@@ -24,6 +24,10 @@ def test_lines_are_a_sorted_set_of_rows(monkeypatch: pytest.MonkeyPatch, seed: i
             places = sorted(random.sample(range(20), 3))
             lines.add_many(key, places)
             rows.update((key, one) for one in places)
+        elif action < 0.5:
+            some = [(key, place) for place in sorted(random.sample(range(20), 3))]
+            lines.add_rows(some)
+            rows.update(some)
         else:
             assert lines.discard(row) == (row in rows)
             rows.discard(row)

@@ -86,6 +86,18 @@ class KeyLines:
         for place in places:
             self.add((key, place))
 
+    def add_rows(self, rows: list[Row]) -> None:
+        """Insert ascending rows: as one slice, unless something lies between them."""
+        if len(rows) > 1:
+            number, index, _ = self._find(rows[0])
+            if self._find(rows[-1]) == (number, index, False):
+                for column, values in zip(self._blocks[number], zip(*rows, strict=True), strict=True):
+                    column[index:index] = array("Q", values)
+                self._split(number)
+                return
+        for row in rows:
+            self.add(row)
+
     def discard(self, row: Row) -> bool:
         """Remove a row. Returns whether it was there."""
         number, index, is_there = self._find(row)

@@ -1,7 +1,8 @@
 """The last conditions: a job waits until it is due, and then until there is room behind its exclusive key.
 
 All of this follows from the state: a cleared job holds its key unless it is gated, and the place of a gated one is its
-due time. So a key is held by a job and never outlives it, whatever happens to a worker or to the broker.
+due time. So a key is held by a job and never outlives it, whatever happens to a worker or to the broker. A job that
+has used an attempt can be gated too (`Outcomes.retry`). Its place is ahead of all jobs that have used none.
 
 The key for which a job waits is that of its line, which is its *own key* unless shared_lines.py says otherwise.
 """
@@ -12,6 +13,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import count, takewhile
+from typing import TypeAlias
 
 from logmq.broker.queues.core.key_lines import KeyLines, Row
 from logmq.broker.queues.core.queue import Queue
@@ -24,11 +26,19 @@ from logmq.runtime.turns import in_turns
 
 _ROW_WIDTH = 5
 _HOLDING = 0
-_WAITING = 1
-"""The place of a job that waits is this plus its due time."""
+_RETRYING = 1 << 61
+_UNSTARTED = 1 << 62
+"""The place of a job that waits is one of these two plus its due time."""
+_WAITING = _RETRYING
+"""The lowest of those places."""
 _SORTED_COUNT = 10_000
 """So many jobs that have become due together are put in order before the first of them gets its key."""
-_JOBS_PER_TURN = 250
+_JOBS_PER_TURN = 500
+
+_Due: TypeAlias = tuple[int, int, int]
+"""A job that has become due: its due time, the number of its source, and its offset."""
+_Arrival: TypeAlias = tuple[Row, int, int]
+"""A job that asks for a key: its row in the line, its attempts, and its `max_per_key`."""
 
 
 class Exclusion:
@@ -37,11 +47,11 @@ class Exclusion:
     def __init__(self, clock: Clock) -> None:
         self.early: dict[Source, DueList] = {}
         """The jobs that are not in a line yet, with their due times."""
+        self.in_line = defaultdict[Source, JobList](JobList)
+        """The jobs that are due and wait in a line, as `PartitionState.gated` had them when they joined it."""
         self._clock = clock
         self._lines = KeyLines(_ROW_WIDTH)
-        """A key, a place, a turn, the number of a source, and an offset. The turn orders jobs of one millisecond."""
-        self._turns = defaultdict[Source, JobList](JobList)
-        """The turns of the jobs that wait in a line."""
+        """A key, a place, a turn, the number of a source, and an offset. Jobs that join together share a turn."""
         self._next_turns = count(1)
         self._contended: dict[int, None] = {}
         """The keys that have more than holders in their lines."""
@@ -53,31 +63,34 @@ class Exclusion:
         self._moving: tuple[int, ...] = ()
         """The two lines between which jobs are being moved. They admit no job meanwhile."""
         self._sources: dict[int, Source] = {}
-        self._freed: list[int] = []
-        self._admitted = defaultdict[Source, list[Entry]](list)
-        """The newly admitted jobs of each source. Like `_freed`, it is empty between the calls that apply changes."""
+        self._freed: dict[int, None] = {}
+        self._admitted = defaultdict[Source, dict[int, int]](dict)
+        """The attempts of the newly admitted jobs. Like `_freed`, it is empty between the calls that apply changes."""
 
     def close(self) -> None:
         """Drop the lines and the waiting jobs, so that their memory is freed."""
         self.early.clear()
         self._contended.clear()
-        self._turns.clear()
+        self.in_line.clear()
         self._shared = SharedLines()
         self._lines = KeyLines(_ROW_WIDTH)
 
     def add(self, source: Source, cleared: Columns) -> None:
         """Accept cleared jobs, given as rows of `PartitionState.cleared`, or note their new due times.
 
-        Jobs that are still gated wait in `early` until they are due. The others are entered as holders of their keys.
+        Jobs that are still gated wait in `early` until they are due. If they have held their keys, or a place in line,
+        those go to the next jobs. The other jobs are entered as holders of their keys.
         """
         self._sources[source.number] = source
+        gated = source.jobs.gated.get_many(cleared.offsets.tolist())
+        self._withdraw(source, gated)
+
         if source.jobs.lines.count:
             for offset, own_key, _ in cleared.entries():
                 if (named := source.jobs.lines.key_of(offset)) is not None:
                     self._shared.assign(own_key, source, offset, named)
                     self._note_unmoved(own_key)
 
-        gated = source.jobs.gated.get_many(cleared.offsets.tolist())
         self.early.setdefault(source, DueList()).update(gated)
         if len(gated.offsets) < len(cleared.offsets):
             waiting = set(gated.offsets)
@@ -86,6 +99,14 @@ class Exclusion:
                     self._lines.add(_holder(self._shared.line_of_job(own_key, source, offset), source, offset))
                     if self._shared.line_of_key(own_key) != own_key:
                         self._note_unmoved(own_key)
+        self.pass_keys_on()
+
+    def _withdraw(self, source: Source, gated: Columns) -> None:
+        """Take those of these gated jobs out of their lines that have come back to the gate, or have new due times."""
+        returned = [offset for offset, _, attempts in gated.entries() if attempts] if any(gated.attempts) else []
+        put_off = self.in_line[source].get_many(gated.offsets.tolist()).offsets
+        for offset, own_key in source.jobs.cleared.keys_of(sorted({*returned, *put_off})):
+            self._take_out(self._shared.line_of_job(own_key, source, offset), source, offset)
 
     def remove(self, source: Source, offsets: list[int]) -> None:
         """Take jobs that are about to end out of their lines, and free the keys that they hold.
@@ -95,23 +116,35 @@ class Exclusion:
         if source in self.early:
             self.early[source].remove(offsets)
         self._unlendable.clear()
-        turns = self._turns[source]
         for offset, own_key in source.jobs.cleared.keys_of(offsets):
-            key = self._shared.remove(own_key, source, offset)
-            if key in self._contended:  # also if it has only waited: the next job may have a higher limit
-                self._freed.append(key)
-            if turns.count and (waiting := turns.get(offset)) is not None:
-                _, turn, _ = waiting
-                self._leave((key, _WAITING + source.due_ms(offset), turn, source.number, offset))
-            if key != NO_KEY:
-                self._lines.discard(_holder(key, source, offset))
+            self._take_out(self._shared.remove(own_key, source, offset), source, offset)
+
+    def _take_out(self, key: int, source: Source, offset: int) -> None:
+        """Remove a job from the line for a key, whether the job holds the key or waits for it."""
+        if key == NO_KEY:
+            return
+        was_holder = self._lines.discard(_holder(key, source, offset))
+        waiting = None if was_holder else self.in_line[source].pop_one(offset)
+        if (was_holder or waiting) and key in self._contended:
+            self._freed[key] = None  # also if it has only waited: the next job may have a higher limit
+        if waiting is None:
+            return
+
+        # The job's turn is not kept, but is one of the few with which jobs have joined at its place.
+        _, due_ms, attempts = waiting
+        place = _place(due_ms, attempts)
+        turn = 0
+        while not self._lines.discard((key, place, turn, source.number, offset)):
+            following = self._lines.first_from((key, place, turn + 1))
+            assert following is not None
+            turn = following[2]
 
     def pass_keys_on(self) -> None:
-        """Release the jobs for which `remove` has made room."""
-        if self._freed:
-            while self._freed:
-                self._admit_from_line(self._freed.pop())
-            self._release()
+        """Release the jobs for which others have made room."""
+        while self._freed:
+            key, _ = self._freed.popitem()
+            self._admit_from_line(key)
+        self._release()
 
     def holder_before(self, source: Source, offset: int) -> tuple[Source, int] | None:
         """Return the source and offset of a job that holds the exclusive key for which the given job waits.
@@ -141,16 +174,11 @@ class Exclusion:
         while self.due_ms() <= now_ms:
             due = self._pop_due(now_ms)
             async for start in in_turns(range(0, len(due), _JOBS_PER_TURN), 1):
-                for due_ms, number, offset in due[start : start + _JOBS_PER_TURN]:
-                    self._line_up(self._sources[number], offset, due_ms)
-                self._release()
+                self._line_up(due[start : start + _JOBS_PER_TURN])
 
-    def _pop_due(self, now_ms: int) -> list[tuple[int, int, int]]:
-        """Remove about `_SORTED_COUNT` due jobs at most from `early`, and return them with the earliest first.
-
-        Each job is a tuple of its due time, the number of its source, and its offset.
-        """
-        due: list[tuple[int, int, int]] = []
+    def _pop_due(self, now_ms: int) -> list[_Due]:
+        """Remove about `_SORTED_COUNT` due jobs at most from `early`, and return them with the earliest first."""
+        due: list[_Due] = []
         sources = [source for source, early in self.early.items() if early.wake_ms() <= now_ms]
         while sources and len(due) < _SORTED_COUNT:
             source = min(sources, key=lambda one: self.early[one].wake_ms())
@@ -160,33 +188,65 @@ class Exclusion:
                 sources.remove(source)
         return sorted(due)
 
-    def _line_up(self, source: Source, offset: int, due_ms: int) -> None:
-        """Admit a job that has become due if it has no key or its key has room. Otherwise put the job in line."""
-        own_key = source.jobs.cleared.key_of(offset)
-        if own_key is None or not _is_still_waiting(source, offset, due_ms):
-            return
-        limit = source.jobs.cleared.max_per_key_of(offset)
-        key = self._shared.assign(own_key, source, offset)
-        if key == NO_KEY or (key not in self._contended and self._holder_count(key) < limit):
-            self._admit(key, source, offset)
-        else:
-            self._join(key, source, offset, due_ms)
-            if limit > 1:
-                self._admit_from_line(key)
+    def _line_up(self, due: list[_Due]) -> None:
+        """Release the due jobs that have no key, or whose keys have room. Put the others in line, key by key."""
+        joined = defaultdict[int, list[Entry]](list)
+        for key, arrivals in self._arrivals(due).items():
+            arrivals.sort()
+            if key in self._contended:
+                self._freed[key] = None  # one of them may be the first in line, and have a higher limit
+            else:
+                del arrivals[: self._admit_first(key, arrivals)]
+            if arrivals:
+                self._join(key, [row for row, _, _ in arrivals])
+                for (_, place, _, number, offset), attempts, _ in arrivals:
+                    joined[number].append((offset, place % _RETRYING, attempts))
 
-    def _join(self, key: int, source: Source, offset: int, due_ms: int) -> None:
-        """Put a job into the line for a key, behind the jobs that were due earlier or at the same time."""
+        for number, jobs in joined.items():
+            self.in_line[self._sources[number]].add(Columns.of(sorted(jobs)))
+        self.pass_keys_on()
+
+    def _arrivals(self, due: list[_Due]) -> dict[int, list[_Arrival]]:
+        """Group due jobs by the keys of their lines. Jobs that have ended or were put off meanwhile are left out."""
+        by_source = defaultdict[int, dict[int, int]](dict)
+        for due_ms, number, offset in due:
+            by_source[number][offset] = due_ms
+
         turn = next(self._next_turns)
-        self._turns[source].pop_one(offset)
-        self._turns[source].put(offset, turn, 0)
-        self._lines.add((key, _WAITING + due_ms, turn, source.number, offset))
+        arrivals = defaultdict[int, list[_Arrival]](list)
+        for number, times_ms in by_source.items():
+            source = self._sources[number]
+            offsets = sorted(times_ms)
+            keys = {offset: (key, limit) for offset, key, limit in source.jobs.cleared.get_many(offsets).entries()}
+            for offset in self.in_line[source].get_many(offsets).offsets:
+                keys.pop(offset, None)
+            for offset, due_ms, attempts in source.jobs.gated.get_many(offsets).entries():
+                if due_ms == times_ms[offset] and offset in keys:
+                    key, limit = keys[offset]
+                    if self._shared.count:
+                        key = self._shared.assign(key, source, offset)
+                    arrivals[key].append(((key, _place(due_ms, attempts), turn, number, offset), attempts, limit))
+        return arrivals
+
+    def _admit_first(self, key: int, arrivals: list[_Arrival]) -> int:
+        """Admit the first of some jobs while their key has room, and return their number. No job may be in its line."""
+        holder_count = self._holder_count(key)
+        for admitted_count, (row, attempts, limit) in enumerate(arrivals):
+            if key != NO_KEY and holder_count + admitted_count >= limit:
+                return admitted_count
+            self._admit(row, attempts)
+        return len(arrivals)
+
+    def _join(self, key: int, rows: list[Row]) -> None:
+        """Add the ascending rows of waiting jobs to the line for a key. The caller adds the jobs to `in_line`."""
+        self._lines.add_rows(rows)
         self._contended[key] = None
         self._unlendable.discard(key)
 
     def _leave(self, row: Row) -> None:
         """Remove the row of a waiting job from its line."""
         source, offset = self._job_in(row)
-        self._turns[source].pop_one(offset)
+        self.in_line[source].pop_one(offset)
         self._lines.discard(row)
 
     # -- sharing a line ------------------------------------------------------------------------------------------------
@@ -214,7 +274,7 @@ class Exclusion:
 
         self._contended.update(dict.fromkeys(keys))
         self._unlendable.clear()
-        self._freed += keys
+        self._freed.update(dict.fromkeys(keys))
         self.pass_keys_on()
 
     # -- getting a key -------------------------------------------------------------------------------------------------
@@ -234,27 +294,42 @@ class Exclusion:
         """
         if key in self._moving:
             return
+        holder_count = self._holder_count(key)
         while (row := self._lines.first_from((key, _WAITING))) is not None:
-            source, offset = self._job_in(row)
-            if _is_still_waiting(source, offset, row[1] - _WAITING):
-                if self._holder_count(key) >= source.jobs.cleared.max_per_key_of(offset):
+            if (waiting := self._still_waiting(row)) is not None:
+                attempts, limit = waiting
+                if holder_count >= limit:
                     return
-                self._admit(key, source, offset)
+                self._admit(row, attempts)
+                holder_count += 1
             self._leave(row)
         self._contended.pop(key, None)
 
-    def _admit(self, key: int, source: Source, offset: int) -> None:
-        """Let a gated job hold its key, if it has a key, and add the job to those that `_release` makes ready."""
-        tried = source.jobs.gated.attempts_of(offset)
-        if tried is not None and (key == NO_KEY or self._lines.add(_holder(key, source, offset))):
-            _, last_turn_ms = source.jobs.turn_times_ms()  # the date may have been set back
-            self._admitted[source].append((offset, max(self._clock.now_ms(), last_turn_ms), tried))
+    def _still_waiting(self, row: Row) -> tuple[int, int] | None:
+        """Return the attempts and the `max_per_key` of the job in a row; None if the job has been put off since."""
+        source, offset = self._job_in(row)
+        jobs = source.jobs
+        if (gated := jobs.gated.get(offset)) is None or not (limit := jobs.cleared.max_per_key_of(offset)):
+            return None
+        _, due_ms, attempts = gated
+        return (attempts, limit) if _place(due_ms, attempts) == row[1] else None
+
+    def _admit(self, row: Row, attempts: int) -> None:
+        """Let the gated job in a row hold its key, if it has a key, and add it to those that `_release` makes ready."""
+        key, _, _, number, offset = row
+        if key != NO_KEY:
+            self._lines.add((key, _HOLDING, 0, number, offset))
+        self._admitted[self._sources[number]][offset] = attempts
 
     def _release(self) -> None:
-        """Make the admitted jobs ready."""
+        """Make the admitted jobs ready. The time that is stored for them decides their turns (state/level.py)."""
         while self._admitted:
-            (queue, index), entries = self._admitted.popitem()
-            queue.apply(Requeued(queue.state.number, index, Columns.of(sorted(entries)).pack(), is_delayed=False))
+            source, attempts = self._admitted.popitem()
+            _, last_turn_ms = source.jobs.turn_times_ms()
+            now_ms = max(self._clock.now_ms(), last_turn_ms)  # the date may have been set back
+            jobs = Columns.of([(offset, now_ms, attempts[offset]) for offset in sorted(attempts)])
+            queue, index = source
+            queue.apply(Requeued(queue.state.number, index, jobs.pack(), is_delayed=False))
             queue.wake()
 
     # -- lending a key -------------------------------------------------------------------------------------------------
@@ -286,19 +361,19 @@ class Exclusion:
             if key in self._moving:
                 return
             other, offset = self._job_in(row)
-            is_waiting = _is_still_waiting(other, offset, row[1] - _WAITING)
-            if is_waiting and not other.queue.chains.is_follower(other.partition, offset):
+            waiting = self._still_waiting(row)
+            if waiting is not None and not other.queue.chains.is_follower(other.partition, offset):
                 self._unlendable.discard(key)
-                max_per_key = other.jobs.cleared.max_per_key_of(offset)  # it may be lower than that of the holders
+                attempts, max_per_key = waiting  # its limit may be lower than that of the holders
                 needed_count = max(1, self._holder_count(key) - max_per_key + 1)
                 if needed_count > len(holders):
                     return
-                self._lend(key, [holders.pop() for _ in range(needed_count)], row)
+                self._lend(key, [holders.pop() for _ in range(needed_count)], row, attempts)
                 if not holders:
                     return
             yield
 
-    def _lend(self, key: int, holders: list[tuple[Source, int]], row: Row) -> None:
+    def _lend(self, key: int, holders: list[tuple[Source, int]], row: Row, attempts: int) -> None:
         """Take a key from blocked holders, and give it to the waiting job in `row`.
 
         The former holders go to the front of the key's line. Nothing happens if any of them is no longer blocked.
@@ -306,22 +381,24 @@ class Exclusion:
         blocked = [(source, entry) for source, offset in holders if (entry := source.jobs.blocked.get(offset))]
         if len(blocked) < len(holders):
             return
-        front_ms = (self._lines.first_from((key, _WAITING)) or row)[1] - _WAITING
+        fronts = [self._lines.first_from((key, place)) or row for place in (_RETRYING, _UNSTARTED)]
+        front_ms = min([front[1] % _RETRYING for front in fronts])
         for source, offset in holders:
             self._lines.discard(_holder(key, source, offset))
         self._leave(row)
-        self._admit(key, *self._job_in(row))
+        self._admit(row, attempts)
         self._release()
-        for number, (source, (offset, _, attempts)) in enumerate(blocked, 1):
-            self._send_back(key, source, (offset, max(0, front_ms - number), attempts))
+        for number, (source, (offset, _, used)) in enumerate(blocked, 1):
+            self._send_back(key, source, (offset, max(0, front_ms - number), used))
 
     def _send_back(self, key: int, source: Source, job: Entry) -> None:
         """Return a former holder to the gate, and put it in line at once, so that no other job overtakes it."""
-        offset, due_ms, _ = job
+        offset, due_ms, attempts = job
         queue, index = source
         queue.apply(Requeued(queue.state.number, index, Columns.of([job]).pack(), is_delayed=True, is_gated=True))
         self.early[source].remove([offset])
-        self._join(key, source, offset, due_ms)
+        self._join(key, [(key, _place(due_ms, attempts), next(self._next_turns), source.number, offset)])
+        self.in_line[source].put(*job)
 
     def _rows_from(self, start: Row) -> Iterator[Row]:
         """Yield the rows of a line from `start` on. The line may change between two rows."""
@@ -335,10 +412,6 @@ def _holder(key: int, source: Source, offset: int) -> Row:
     return key, _HOLDING, 0, source.number, offset
 
 
-def _is_still_waiting(source: Source, offset: int, due_ms: int) -> bool:
-    """Whether a cleared job is still at the gate with this due time, and so has not been released or ended."""
-    jobs = source.jobs
-    if (gated := jobs.gated.get(offset)) is None:
-        return False
-    _, gated_until_ms, _ = gated
-    return gated_until_ms == due_ms and jobs.cleared.get(offset) is not None
+def _place(due_ms: int, attempts: int) -> int:
+    """Return the place in line of a job with this due time and this many used attempts."""
+    return (_RETRYING if attempts else _UNSTARTED) + due_ms

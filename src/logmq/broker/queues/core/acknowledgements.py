@@ -25,11 +25,14 @@ from logmq.wire.job_refusals import refusal_in
 from logmq.wire.jobs import Ack, JobId, JobState, Outcome, Run, RunReport
 
 
-def acknowledge(queue: Queue, worker: str, ack: Ack, results: Mapping[int, bytes] | None = None) -> None:
+def acknowledge(
+    queue: Queue, worker: str, ack: Ack, results: Mapping[int, bytes] | None = None, *, has_left: bool = False
+) -> None:
     """Check that a worker holds the jobs of an acknowledgement, and apply its outcome to the queue.
 
     The changes are in force at once, but the caller has to wait until they are stored. A repeated RETRY, REJECT or
     RETURN does nothing. If one DONE stands for several acknowledgements with results, `results` has those, by offset.
+    With `has_left`, the broker speaks for a worker that is gone, and that may still be running the jobs.
 
     Raises: UnknownJob, LockLost, JobFinished, InvalidJobRequest; WrongJobState, for PROGRESS or a resumable SAVE of a
     cancelled job; Throttled, for DONE, REJECT or SAVE.
@@ -52,10 +55,12 @@ def acknowledge(queue: Queue, worker: str, ack: Ack, results: Mapping[int, bytes
         queue.followers.check_turn(ack)
         if ack.outcome not in {Outcome.DONE, Outcome.EXTEND}:
             queue.followers.recall(ack.partition, ack.offsets)  # also those of jobs that will not wait again
-    _apply(queue, ack, held, results)
+    _apply(queue, ack, held, results, has_left=has_left)
 
 
-def _apply(queue: Queue, ack: Ack, held: dict[Lock, list[int]], results: Mapping[int, bytes] | None) -> None:
+def _apply(
+    queue: Queue, ack: Ack, held: dict[Lock, list[int]], results: Mapping[int, bytes] | None, *, has_left: bool
+) -> None:
     """Apply an acknowledgement's outcome to the jobs of each lock, and wake workers for any jobs that can start."""
     outcomes = queue.outcomes
     for lock, offsets in held.items():
@@ -68,7 +73,8 @@ def _apply(queue: Queue, ack: Ack, held: dict[Lock, list[int]], results: Mapping
         elif ack.outcome is Outcome.RETRY:
             _note_refusal(queue, ack)
             now_ms = queue.context.clock.now_ms()
-            outcomes.retry(lock, offsets, ack.reason or "released by the worker", ack.duration_ms, now_ms)
+            reason = ack.reason or "released by the worker"
+            outcomes.retry(lock, offsets, reason, ack.duration_ms, now_ms, has_stopped=not has_left)
             outcomes.note_ending(lock, offsets, ack.outcome if ack.token else None)  # see `release_worker`
         elif ack.outcome is Outcome.REJECT:
             outcomes.reject(lock, offsets, ack.reason or "rejected by the worker")
@@ -136,7 +142,7 @@ def release_worker(
     for lock in queue.state.locks():
         offsets = lock.by_worker().get(worker)
         if offsets and lock.token <= token_max and (partitions is None or (topic, lock.partition) in partitions):
-            acknowledge(queue, worker, Ack(topic, lock.partition, offsets, outcome, reason=reason))
+            acknowledge(queue, worker, Ack(topic, lock.partition, offsets, outcome, reason=reason), has_left=True)
 
 
 def note_runs(queue: Queue, report: RunReport) -> None:

@@ -124,10 +124,13 @@ class Chains:
                     yield from [offset for offset in later if self._holds_up(other, own.hash_of(offset), end)]
 
     def _holds_up(self, index: int, hashed: int | None, end: int) -> bool:
-        """Whether a key has a job before `end` in a partition. One at the gate may be waiting for the later job."""
+        """Whether a key has a job before `end` in a partition.
+
+        A job at the gate does not count unless it has used an attempt, since it may be waiting for the later job.
+        """
         assert self.orders is not None
         first = None if hashed is None else self.orders[index].first_of(hashed)
-        return first is not None and first < end and not self._state.partitions[index].gated.get(first)
+        return first is not None and first < end and self._state.partitions[index].gated.attempts_of(first) != 0
 
     def _has_read(self, ends: Sequence[int]) -> bool:
         partitions = self._state.partitions

@@ -74,7 +74,7 @@ class Outcomes:
     def reject(self, lock: Lock, offsets: list[int], reason: str) -> None:
         """Fail running jobs without another attempt. In a queue that never skips a job, retry them instead."""
         if self._settings().never_skips:
-            self.retry(lock, offsets, reason, None, self._clock.now_ms())
+            self.retry(lock, offsets, reason, None, self._clock.now_ms(), has_stopped=True)
             return
         self._count_attempts(lock, offsets, self._clock.now_ms())
         if rejected := self._drop_cancelled(lock, offsets):
@@ -100,12 +100,21 @@ class Outcomes:
         self._apply(Requeued(self._state.number, lock.partition, jobs.pack(), bool(delay_ms), snooze_reason=reason))
 
     def retry(
-        self, lock: Lock, offsets: list[int], reason: str, delay_ms: int | None, failed_ms: int, is_crash: bool = False
+        self,
+        lock: Lock,
+        offsets: list[int],
+        reason: str,
+        delay_ms: int | None,
+        failed_ms: int,
+        *,
+        is_crash: bool = False,
+        has_stopped: bool = False,
     ) -> None:
         """End the failed attempts of running jobs, and schedule their next attempts. Jobs with none left fail.
 
         The next attempt is due `delay_ms` after `failed_ms`, or with None after the group's back-off. `is_crash` says
-        that the lock has expired.
+        that the lock has expired. `has_stopped` says that the worker itself has reported the failure, so that the jobs
+        no longer run. Those whose keys have no order then wait at the gate, and leave their places to other jobs.
         """
         self._count_attempts(lock, offsets, failed_ms)
         settings = self._settings()
@@ -130,13 +139,21 @@ class Outcomes:
                 jobs.append(offset, failed_ms + retry.delay_ms, attempts)
         if exhausted:
             self._fail(lock, exhausted, self._with_hint(lock, exhausted, reason) if is_crash else reason)
-        if jobs.offsets:
-            is_delayed = max(jobs.values) > failed_ms
-            error = shortened(reason, 1)
-            self.records.store(
-                self.records.of_attempts(lock, jobs.offsets, "retried", shortened(reason, len(jobs.offsets)))
-            )
-            self._apply(Requeued(self._state.number, lock.partition, jobs.pack(), is_delayed, error, is_crash))
+        if not jobs.offsets:
+            return
+
+        error = shortened(reason, 1)
+        self.records.store(
+            self.records.of_attempts(lock, jobs.offsets, "retried", shortened(reason, len(jobs.offsets)))
+        )
+        backing_off = [offset for offset, due_ms, _ in jobs.entries() if due_ms > failed_ms]
+        keys = self._state.partitions[lock.partition].cleared
+        gated, others = jobs.split(set(keys.taking_turns(backing_off) if has_stopped else ()))
+        if others.offsets:
+            is_delayed = max(others.values) > failed_ms
+            self._apply(Requeued(self._state.number, lock.partition, others.pack(), is_delayed, error, is_crash))
+        if gated.offsets:
+            self._apply(Requeued(self._state.number, lock.partition, gated.pack(), True, error, is_gated=True))
 
     def _with_hint(self, lock: Lock, offsets: list[int], reason: str) -> str:
         """Add a hint about the option `resumable` to the reason for a crash, if that option would have saved the jobs.

@@ -296,13 +296,20 @@ def _may_step_aside(facts: Facts, child: Job, other: Job) -> bool:
 def exclusive_jobs_keep_their_order(facts: Facts) -> Findings:
     """Within a queue, they run in the order in which they became due. (jobs/order-and-limits.md)
 
-    A job starts only when all but `max_per_key` - 1 of those before it have ended. Key order can make a job lend its
-    key to another. (reference/jobs.md#conditions)
+    A job starts only when all but `max_per_key` - 1 of those before it have ended, or have left their places after a
+    failure. Key order can make a job lend its key to another. (reference/jobs.md#conditions)
     """
     for job in facts.jobs:
         ahead = [one for one in facts.jobs if _is_ahead_in_line(facts, one, job) and _overtakes(facts, job, one)]
+        ahead = [one for one in ahead if job.runs[0].started_s < _leaves_place_s(facts, one)]
         if len(ahead) >= job.call.max_per_key:
             yield f"{job} has overtaken {ahead}, with the same exclusive key", [*ahead, job]
+
+
+def _leaves_place_s(facts: Facts, job: Job) -> float:
+    """From when on a worker may have reported a failure that frees the job's place. No snooze or lost lock does."""
+    failed = [run for run in job.runs if run.outcome == "raise" or facts.may_have_timed_out(run)]
+    return min([run.ended_s for run in failed if job.call.max_per_key > 1], default=inf)
 
 
 def _is_ahead_in_line(facts: Facts, first: Job, second: Job) -> bool:

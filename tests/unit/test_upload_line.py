@@ -106,6 +106,38 @@ async def test_slow_uploads_leave_half_of_the_spare_memory_to_quick_uploads(tran
     assert quick.received_size == quick.size
 
 
+@pytest.mark.parametrize("quick_size", [MIB, 6 * MIB, SPARE_SIZE, 16 * MIB])
+@pytest.mark.parametrize("slow_size", [MIB, 2 * MIB, 4 * MIB, 8 * MIB, 16 * MIB])
+async def test_slow_uploads_of_any_size_never_hold_up_quick_uploads(transit, time, slow_size, quick_size):
+    """Two quick uploads come together, at each stage of the slow uploads."""
+    slow = begun(transit, slow_size, 40)
+    for second in range(60):
+        time.advance(1)
+        for client in slow:
+            client.send(50_000)
+        if second % 10:
+            continue
+
+        quick = begun(transit, quick_size, 2)
+        for _ in range(2 * quick_size // MIB + 2):
+            for client in quick:
+                client.send(MIB)
+            await turns(2)
+        assert [client.received_size for client in quick] == [quick_size] * 2
+
+
+async def test_uploads_that_begin_quickly_and_then_crawl_are_bounded(transit, time):
+    begun(transit, 10 * MIB, 2)
+    clients = []
+    for _ in range(30):
+        clients.append(Client(transit, 8 * MIB))
+        clients[-1].send(6 * MIB)
+        time.advance(10)
+        for client in clients:
+            client.send(KIB)
+    assert transit.size <= LINE_SIZE + SPARE_SIZE + 8 * MIB
+
+
 @pytest.mark.parametrize(("size", "rate"), [(9 * MIB, 20 * MIB), (MIB, 2 * MIB)])
 async def test_an_upload_at_an_ordinary_rate_is_not_paused_for_taking_long(transit, time, size, rate):
     begun(transit, 10 * MIB, 2)

@@ -277,6 +277,8 @@ class UploadLine(Line):
         self._overtaking: dict[Upload, _Overtaking] = {}
         self._finishing: Upload | None = None
         """The one slow upload that may exceed their half, or they could fill it with parts and all be paused."""
+        self._exceeding: set[Upload] = set()
+        """The quick uploads that may go on although the spare memory is full."""
 
     def overtake(self, upload: Upload) -> bool:
         """Charge a waiting upload for what has arrived, and return whether it may read on."""
@@ -301,6 +303,7 @@ class UploadLine(Line):
     def stop_overtaking(self, upload: Upload) -> None:
         """Free the spare memory of an upload, and let paused uploads use it."""
         self.paused.pop(upload, None)
+        self._exceeding.discard(upload)
         if (overtaking := self._overtaking.pop(upload, None)) is None:
             return
         self._charge(overtaking, 0)
@@ -328,22 +331,31 @@ class UploadLine(Line):
         self.transit.count(growth)
 
     def _make_room(self, upload: Upload, used_size: int) -> bool:
-        """Whether all of an upload would fit into the spare memory, of which slow uploads get only about half."""
+        """Whether an upload may read on while `used_size` bytes of the spare memory are in use."""
         overtaking = self._overtaking.get(upload)
-        needed_size = used_size + upload.expected_size - (0 if overtaking is None else overtaking.size)
         if overtaking is not None and overtaking.is_slow:
-            if needed_size <= self._spare_size // 2:
-                return True
-            if self._finishing is None and needed_size <= self._spare_size * 3 // 4:
-                self._finishing = upload
-            return self._finishing is upload and needed_size <= self._spare_size
-        if needed_size <= self._spare_size:
+            return self._make_room_for_slow(upload, used_size + upload.expected_size - overtaking.size)
+        return self._make_room_for_quick(upload, used_size)
+
+    def _make_room_for_slow(self, upload: Upload, needed_size: int) -> bool:
+        """Whether all of a slow upload would fit into the spare memory, of which slow uploads get only about half."""
+        if needed_size <= self._spare_size // 2:
+            return True
+        if self._finishing is None and needed_size <= self._spare_size * 3 // 4:
+            self._finishing = upload
+        return self._finishing is upload and needed_size <= self._spare_size
+
+    def _make_room_for_quick(self, upload: Upload, used_size: int) -> bool:
+        """Whether spare memory is left, or else whether this quick upload may exceed that memory in order to finish."""
+        if used_size <= self._spare_size:
+            self._exceeding.clear()
             return True
 
-        # Uploads of twice its size never keep an upload out. Those that exceed the limit in this way halve in size
-        # from one to the next, so together they are less than twice the largest request.
-        others = (other for other in self._overtaking if other is not upload)
-        return all(other.size_max >= 2 * upload.size_max for other in others)
+        # The uploads that exceed the limit halve in size from one to the next, so together they are less than twice
+        # the largest request.
+        if all(other.size_max >= 2 * upload.size_max for other in self._exceeding):
+            self._exceeding.add(upload)
+        return upload in self._exceeding
 
 
 class _Overtaking:

@@ -16,7 +16,7 @@ Closing a socket with unread input resets the connection, and the client loses a
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from enum import Enum, auto
 from math import inf
 from typing import Any, cast
@@ -24,7 +24,7 @@ from typing import Any, cast
 from logmq.config import Config
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import RetriableError
-from logmq.limits import LOGIN_TIME_MAX_S
+from logmq.limits import LOGIN_TIME_MAX_S, TRANSIT_SMALL_SIZE
 from logmq.protocols.client_identity import client_name
 from logmq.runtime.background import shielded
 from logmq.runtime.transit import Share, Transit
@@ -145,6 +145,31 @@ class ClientConnection(asyncio.BaseProtocol):
             self._lost.set_result(None)
 
     # -- pausing -----------------------------------------------------------------------------------------------------
+
+    def write_pieces(self, pieces: Sequence[bytes]) -> None:
+        """Write a response that may be large, so that only the bytes that the kernel has yet to take stay in memory.
+
+        uvloop keeps everything that one call has written until its last byte is sent, but reports only the rest. So the
+        transport gets small copies, until it has to keep one.
+        """
+        transport = self.transport
+        if sum(map(len, pieces)) <= TRANSIT_SMALL_SIZE:
+            transport.write(b"".join(pieces))
+            return
+
+        parts = _small_parts(pieces)
+        for part in parts:
+            transport.write(part)
+            if transport.is_closing():
+                return
+            if transport.get_write_buffer_size():
+                break
+        if rest := list(parts):
+            transport.writelines(rest)
+
+        if self._is_stuck:  # `pause_writing` has seen only the first parts
+            self._unread_size = transport.get_write_buffer_size()
+            self._unread.hold_for_client(self._unread_size)
 
     def pause_reading(self) -> None:
         """Read nothing until `resume_reading`."""
@@ -298,3 +323,21 @@ class ClientConnection(asyncio.BaseProtocol):
     def _may_be_sending(self) -> bool:
         """Whether more bytes may be on their way from the client."""
         return self._now() - self._heard_at <= _SILENCE_S
+
+
+def _small_parts(pieces: Sequence[bytes]) -> Iterator[bytes]:
+    """The bytes of the pieces, in parts of `TRANSIT_SMALL_SIZE` that keep no larger piece in memory."""
+    views: list[memoryview] = []
+    room_size = TRANSIT_SMALL_SIZE
+    for piece in pieces:
+        rest = memoryview(piece)
+        while len(rest) >= room_size:
+            yield b"".join([*views, rest[:room_size]])
+            rest = rest[room_size:]
+            views = []
+            room_size = TRANSIT_SMALL_SIZE
+        views.append(rest)
+        room_size -= len(rest)
+
+    if room_size < TRANSIT_SMALL_SIZE:
+        yield b"".join(views)

@@ -511,9 +511,11 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             if outlet.held and not may_be_held:
                 outlet.flush()
             if isinstance(response, list):
-                self.transport.writelines(response)
+                self.write_pieces(response)
             elif may_be_held:
                 outlet.write_soon(response)
+            elif len(response) > TRANSIT_SMALL_SIZE:
+                self.write_pieces([response])
             else:
                 self.transport.write(response)
             if frame.key in _LOGINS:
@@ -522,7 +524,11 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
 
     def _send(self, data: bytes) -> None:
         """Write bytes to the client, unless the connection is closing."""
-        if not self.transport.is_closing():
+        if self.transport.is_closing():
+            return
+        if len(data) > TRANSIT_SMALL_SIZE:
+            self.write_pieces([data])
+        else:
             self.transport.write(data)
 
     def _check_login(self) -> None:

@@ -1,4 +1,4 @@
-"""Packs the response to a Fetch request by hand. Its records are passed to the transport as they were read.
+"""Packs the response to a Fetch request by hand. Its records are passed to the connection as they were read.
 
 throttle time i32 | error i16, session id i32 (v7+) | topics array: name (id from v13 on)
   | partitions array: index i32 | error i16 | high watermark i64 | last stable offset i64
@@ -55,7 +55,7 @@ def pack(
     tags: bytes = NO_TAGS,
     session_id: int = NO_SESSION,
 ) -> list[bytes]:
-    """The response in the request's version, in pieces, so that the records are not copied."""
+    """The response in the request's version, in pieces, so that the records are not copied here."""
     version = frame.version
     flexible = version >= FLEXIBLE_SINCE
     parts = [b"", _I32.pack(throttle_time_ms)]

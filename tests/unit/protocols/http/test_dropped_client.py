@@ -12,7 +12,7 @@ from logmq.protocols.http.connection.turns import Turn
 def test_an_answer_to_it_is_discarded() -> None:
     class Dropped(asyncio.Protocol):
         def connection_made(self, transport):
-            self.turn = Turn(transport, transport.close)
+            self.turn = Turn(transport, transport.writelines, transport.close)
             self.accepting.cancel()
 
     async def answer(accepted: socket.socket) -> None:

@@ -235,7 +235,7 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
                 self._running = self.cycle
             if not self.parser.should_keep_alive():
                 self.cycle.keep_alive = False
-            turn = Turn(self.transport, self._close)
+            turn = Turn(self.transport, self.write_pieces, self._close)
             self.cycle.transport = cast(asyncio.Transport, turn)
             if self.scope["http_version"] == "1.0":
                 use_http_1_0(self.cycle)

@@ -57,10 +57,13 @@ class Turn:
     small request, and wakes the client only once.
     """
 
-    __slots__ = ("_end", "_expects_body", "_head", "_transport")
+    __slots__ = ("_end", "_expects_body", "_head", "_transport", "_write_pieces")
 
-    def __init__(self, transport: asyncio.Transport, end: Callable[[], None]) -> None:
+    def __init__(
+        self, transport: asyncio.Transport, write_pieces: Callable[[list[bytes]], None], end: Callable[[], None]
+    ) -> None:
         self._transport = transport
+        self._write_pieces = write_pieces
         self._end = end
         self._expects_body = False
         self._head = b""
@@ -75,14 +78,14 @@ class Turn:
             self._expects_body = False
             self._head = data
             return
-        if self._head:
-            data, self._head = self._head + data, b""
+        pieces = [self._head, data]
+        self._head = b""
         if self._transport.is_closing():
             return
         # If the task that accepts a client is cancelled, uvloop closes the transport without calling
         # `connection_lost` or changing `is_closing`, and raises for a write.
         with suppress(RuntimeError):
-            self._transport.write(data)
+            self._write_pieces(pieces)
 
     def is_closing(self) -> bool:
         """Whether nothing more can be written."""

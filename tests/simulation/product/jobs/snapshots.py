@@ -20,7 +20,7 @@ from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.storing import state_log
 
-_STORED_AS_READY = ("ready", "blocked", "unreadable", "parked")
+_STORED_AS_READY = ("ready", "blocked", "paced", "unreadable", "parked")
 
 
 def checking_snapshots(history: History) -> AbstractContextManager[object]:

@@ -23,6 +23,7 @@ What it keeps beside its state:
     parking.py            keeps jobs from the workers whose code cannot run them
     refusals.py           what workers have said that they cannot run
     rate.py               limits the jobs that start per second
+    key_rates.py          does so for each exclusive key
     chores.py             background work whose failure is noticed
     holds.py              keeps retention and compaction from deleting unfinished jobs
 

@@ -20,6 +20,7 @@ from logmq.broker.queues.core.chores import Chore
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.demand import Demand, RegisteredDemands
 from logmq.broker.queues.core.followers import Followers
+from logmq.broker.queues.core.key_rates import KeyRates
 from logmq.broker.queues.core.outcomes import Outcomes
 from logmq.broker.queues.core.owner import StateOwner
 from logmq.broker.queues.core.parking import JobsByKey, Parking
@@ -86,6 +87,8 @@ _BLOCK_WEIGHT = 16
 """Searching a block of delayed jobs takes as long as making this many jobs ready."""
 _LOCK_WEIGHT = 10
 """Ending a lock takes as long as retrying this many of its jobs."""
+_PACING_WEIGHT = 4
+"""Pacing a job takes as long as making this many jobs ready."""
 _SUSPECT_ATTEMPTS = 2
 _LASTING_PROBLEMS = frozenset({"damage", "dead letters", "lost letters", "results", "conditions"})
 """The problems that end when their cause is removed. The others report an event, and stay until a restart."""
@@ -121,6 +124,9 @@ def _keep_while(is_kept: Callable[[int], bool], offsets: list[int], attempts: li
 
 class QueueGate(Protocol):
     """What a queue and its parts need of the gate of their group. `Gate` builds on queues, so they cannot import it."""
+
+    rates: KeyRates
+    """The rates of the group's exclusive keys."""
 
     def gathering(self, queue: Queue) -> AbstractContextManager[None]:
         """Within a block, collect the jobs that a queue gates, and examine them only at the block's end.
@@ -370,6 +376,8 @@ class Queue:
             self._expire_locks()
         if self._due_ms != NEVER and not self._is_promoting and self.has_due_jobs:
             self._promote()
+        if self.gate.rates.has_lines:
+            self.gate.rates.advance()
 
     def _adopt_rate(self) -> None:
         """Create, replace or remove the limiter for starts of jobs, so that it matches the setting `rate_max`."""
@@ -817,14 +825,27 @@ class Queue:
     def _choose_jobs(self, index: int, count: int, *, is_batch: bool = False) -> tuple[list[int], list[int]]:
         """The offsets and the used attempts of up to `count` of a partition's most urgent jobs that can start now.
 
-        The jobs are in the order in which they start. If the queue runs keys in order, jobs are left out until the keys
-        before them have been read, and ready jobs that turn out to be behind another job with their key are blocked.
+        The jobs are in the order in which they start. Ready jobs whose keys are at their rate limits are paced. If that
+        takes too long, no jobs are returned, and another call goes on.
         """
         jobs = self.state.partitions[index]
         count_max = min(count, self.eligible_count(jobs, is_batch=is_batch))
-        if count_max <= 0 or not jobs.ready.count:
-            return [], []
-        _, ready = jobs.most_urgent()
+        budget = JOBS_PER_STEP
+        while count_max > 0 and jobs.ready.count and budget > 0:
+            offsets, attempts = self._front_in_key_order(index, count_max)
+            paced_count = jobs.paced.count
+            if not (jobs.start_intervals.count and self.gate.rates.hold_back(jobs, offsets, self.wake)):
+                return offsets, attempts
+            budget -= _PACING_WEIGHT * (jobs.paced.count - paced_count) + len(offsets)
+        return [], []
+
+    def _front_in_key_order(self, index: int, count_max: int) -> tuple[list[int], list[int]]:
+        """The offsets and the used attempts of the next ready jobs of a partition, of which there must be some.
+
+        If the queue runs keys in order, jobs are left out until the keys before them have been read, and ready jobs
+        that turn out to be behind another job with their key are blocked.
+        """
+        _, ready = self.state.partitions[index].most_urgent()
         offsets, attempts = ready.front(count_max)
         if self.chains.orders is not None and self.chains.block_followers(index, sorted(offsets)):
             checked, _ = ready.front(count_max + JOBS_PER_STEP)
@@ -838,8 +859,8 @@ class Queue:
     def lock_jobs(self, index: int, request: TakeRequest, credit: int) -> Lock | None:
         """Lock up to `credit` of a partition's next jobs for a request. Returns None if there are none to lock.
 
-        A suspect is locked only alone, for a request that has no other job yet. If this returns None after blocking
-        jobs that wait for their keys, another call may find more. The lock cannot expire before `deliver` is called.
+        A suspect is locked only alone, for a request that has no other job yet. If this returns None after blocking or
+        pacing jobs, another call may find more. The lock cannot expire before `deliver` is called.
         """
         offsets, attempts = self.next_jobs(index, credit)
         if any(attempts):
@@ -923,13 +944,15 @@ class Queue:
         self._start_lock(lock)
 
     def _new_lock(self, index: int, request: TakeRequest, id: int, credit: int, attempts: dict[int, int]) -> Lock:
-        """Create a lock with a new token for these jobs, and count them against the rate limit.
+        """Create a lock with a new token for these jobs, and count them against the rate limits.
 
         `id` is the request's present id, and `credit` is how many jobs the request still lacks. The caller applies the
         change `Locked`.
         """
         if self._rate is not None:
             self._rate.spend(len(attempts))
+        if (jobs := self.state.partitions[index]).start_intervals.count:
+            self.gate.rates.spend(jobs, attempts)
         self._token += 1
         duration_ms = request.lock_ms or self.settings.lock_ms
         lock = Lock(index, self._token, request.worker, request.is_kafka, self._clock.now_ms(), duration_ms, attempts)
@@ -988,6 +1011,7 @@ class Queue:
         """Undo a lock from `lock_jobs`, and park those of its jobs that its worker cannot run."""
         if self._rate is not None:
             self._rate.refund(len(lock.attempts))
+        self.gate.rates.refund(self.state.partitions[lock.partition], lock.attempts)
         self.outcomes.give_back(lock, list(lock.attempts))
         self.parking.park(lock.partition, unfit)
 

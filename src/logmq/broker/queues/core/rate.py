@@ -7,7 +7,7 @@ from math import ceil
 
 from logmq.runtime.pacing import TokenBucket
 
-_BURST_S = 0.05
+BURST_S = 0.05
 """The bucket holds the tokens of this time, or one if that is more. That makes up for late timers and workers."""
 _ROUNDING = 1e-6
 
@@ -22,7 +22,7 @@ class StartRate:
     def __init__(self, per_second: float, now_s: float, idle_s: float) -> None:
         """`idle_s` is the time since the queue last started a job."""
         self.per_second = per_second
-        self._bucket = TokenBucket(per_second, max(1.0, per_second * _BURST_S), now_s)
+        self._bucket = TokenBucket(per_second, max(1.0, per_second * BURST_S), now_s)
         self._bucket.tokens = min(self._bucket.capacity, max(0.0, idle_s) * per_second)
         self._batches: deque[tuple[float, int]] = deque()
         """When each batch of the last second has started, and its number of jobs."""

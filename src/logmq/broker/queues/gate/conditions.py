@@ -28,6 +28,7 @@ from logmq.broker.queues.gate.uniqueness import Scope, Uniqueness
 from logmq.broker.queues.messages.scanning import Message
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.changes import FactsSet, Requeued
+from logmq.broker.queues.state.fact_lists import StartIntervals
 from logmq.broker.queues.state.job_list import NEVER, Columns, pack_run
 from logmq.broker.queues.state.values import JobEnd
 from logmq.errors import InvalidJobHeader
@@ -246,8 +247,9 @@ class GateSteps:
                 [(job.offset, short_hash(job.call), 0) for job in some if job.call and job in mergeable]
             )
             lines = Columns.of([(job.offset, job.line, 0) for job in some if job.line != NO_KEY])
-            facts = {"cleared": cleared.pack(), "unique_keys": unique.pack(), "lines": lines.pack()}
-            queue.apply(FactsSet(queue.state.number, index, facts))
+            rates = Columns.of([StartIntervals.entry(job.offset, job.rate_per_key) for job in some if job.rate_per_key])
+            facts = {"cleared": cleared, "unique_keys": unique, "lines": lines, "start_intervals": rates}
+            queue.apply(FactsSet(queue.state.number, index, {name: jobs.pack() for name, jobs in facts.items()}))
             self.uniqueness.add(source, unique)
             self.exclusion.add(source, cleared)
             self._count_as_due_now(

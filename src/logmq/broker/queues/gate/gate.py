@@ -12,6 +12,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 
 from logmq.broker.queues.core.chores import Chore
+from logmq.broker.queues.core.key_rates import KeyRates
 from logmq.broker.queues.core.queue import Queue, QueueGate
 from logmq.broker.queues.gate.conditions import GateSteps
 from logmq.broker.queues.gate.jobs import Source
@@ -38,6 +39,7 @@ class Gate(QueueGate):
 
     def __init__(self, group: str, queues: Callable[[], list[ServedQueue]], clock: Clock, problems: Problems) -> None:
         """`queues` returns those of the group, or none until all of them have been loaded."""
+        self.rates = KeyRates(clock)
         self._all_queues = queues
         self._clock = clock
         self._conditions: GateSteps | None = None
@@ -63,7 +65,11 @@ class Gate(QueueGate):
 
     def restart(self) -> None:
         """Start again from the states of the group's queues, after one was closed or all have been loaded."""
-        self.stop()
+        self._forget_conditions()
+        if self.queues():
+            self.rates.empty_lines()
+        else:
+            self.rates.close()
         if any(jobs.conditional.count for jobs in self._partitions()):
             self._in_use()
             self._work.start()
@@ -76,6 +82,11 @@ class Gate(QueueGate):
 
     def stop(self) -> None:
         """Forget the conditions of all jobs, and stop the background work. The jobs stay gated in their queues."""
+        self._forget_conditions()
+        self.rates.close()
+
+    def _forget_conditions(self) -> None:
+        """Drop all that the steps of the gate have in memory, and stop their work."""
         self._work.cancel()
         self._resolving.cancel()
         if self._timer is not None:

@@ -82,6 +82,7 @@ class Job(Struct, eq=False, gc=False):
     max_per_key: int
     line: int
     """The exclusive key whose line it shares, or `NO_KEY`."""
+    rate_per_key: float | None
     is_tick: bool = False
     latest_due_ms: int | None = None
     """For a debounced job, the time until which later calls may put it off."""
@@ -118,6 +119,7 @@ class Job(Struct, eq=False, gc=False):
             exclusive_key=_hash_of_key(task, conditions.exclusive),
             max_per_key=conditions.max_per_key,
             line=_hash_of_key(task, conditions.line),
+            rate_per_key=conditions.rate_per_key,
             latest_due_ms=None if conditions.debounce_ms is None else _latest_due_ms(source.due_ms(offset), conditions),
         )
 

@@ -57,6 +57,8 @@ def _own_obstacle(queue: Queue, id: JobId) -> str:
         return "its message cannot be read"
     if jobs.blocked.get(id.offset) or queue.chains.is_follower(*id):
         return "an earlier job with the same key has not ended"
+    if jobs.paced.get(id.offset):
+        return f"its key is at its rate limit ({1 / jobs.start_intervals.interval_s(id.offset):.3g} per second)"
     return ""
 
 

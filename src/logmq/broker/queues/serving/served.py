@@ -385,7 +385,7 @@ class ServedQueue:
             if lock is None:
                 if jobs.ready.count in {0, ready_count}:
                     return
-                await asyncio.sleep(0)  # it has blocked jobs that wait for their keys, and there may be more
+                await asyncio.sleep(0)  # it has blocked or paced jobs, and there may be more
                 continue
             handout.locks.append((queue, lock))
             commit = None if queue.context.logs.alone else self._commit_if_last(lock, handout)
@@ -553,6 +553,7 @@ class ServedQueue:
         if selection.found == list(lock.attempts):
             return selection
         unsent = lock.attempts.keys() - selection.found
+        queue.gate.rates.refund(queue.state.partitions[lock.partition], unsent)
         queue.outcomes.give_back(lock, unsent)  # their followers go with them
         if selection.is_full and not lock.keeps_attempts:
             queue.state.partitions[lock.partition].note_unsent(len(unsent))

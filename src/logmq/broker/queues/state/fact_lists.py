@@ -7,10 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import repeat
+from math import ceil
 from typing import NamedTuple
 
 from logmq.broker.queues.state.job_list import NEVER, DueList, Entry, JobList
 from logmq.broker.queues.state.runs import Returns, Setbacks
+
+_MICROSECONDS = 1_000_000
 
 
 class Priorities(JobList):
@@ -65,6 +68,22 @@ class ExclusiveKeys(KeyHashes):
     def taking_turns(self, offsets: list[int]) -> list[int]:
         """The jobs at these ascending offsets whose `max_per_key` is above 1, so that their keys have no order."""
         return [offset for offset, _, max_per_key in self.get_many(offsets).entries() if max_per_key > 1]
+
+
+class StartIntervals(JobList):
+    """The value is the time in microseconds for which a job's start keeps other jobs with its key from starting."""
+
+    __slots__ = ()
+
+    @staticmethod
+    def entry(offset: int, rate_per_key: float) -> Entry:
+        """Make the entry for a job with this rate, in jobs a second."""
+        return offset, ceil(_MICROSECONDS / rate_per_key), 0
+
+    def interval_s(self, offset: int) -> float:
+        """A job's interval in seconds; 0 if the job has no rate."""
+        entry = self.get(offset)
+        return 0 if entry is None else entry[1] / _MICROSECONDS
 
 
 class Deadlines(DueList):

@@ -19,6 +19,7 @@ from logmq.broker.queues.state.fact_lists import (
     Priorities,
     ReturnCounts,
     SetbackCounts,
+    StartIntervals,
 )
 from logmq.broker.queues.state.job_list import DueList, JobList
 from logmq.broker.queues.state.runs import Bookmarks
@@ -94,6 +95,9 @@ class JobFacts:
 
     lines: Annotated[KeyHashes, Fact(Lifetime.UNTIL_FAILED)]
     """The jobs in `cleared` that name the line of another exclusive key, each with the hash of that key."""
+
+    start_intervals: Annotated[StartIntervals, Fact(Lifetime.UNTIL_FAILED)]
+    """The jobs in `cleared` that have a `rate_per_key` (core/key_rates.py)."""
 
     deadlines: Annotated[Deadlines, Fact(Lifetime.UNTIL_BURIED)]
     """When jobs expire, unless they have started."""

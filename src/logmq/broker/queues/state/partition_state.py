@@ -40,6 +40,7 @@ class PartitionState(JobFacts):
         "failed",
         "gaps",
         "gated",
+        "paced",
         "parked",
         "ready",
         "revived",
@@ -61,6 +62,8 @@ class PartitionState(JobFacts):
         """The ready jobs, with the time since which each has been ready."""
         self.blocked = JobList()
         """Ready, but behind another job with the same key."""
+        self.paced = JobList()
+        """Ready, but the rate of their exclusive keys allows no start yet."""
         self.unreadable = JobList()
         """Ready, but their messages are damaged, or behind an open transaction."""
         self.parked: dict[ParkingKey, RankedList] = {}
@@ -84,7 +87,7 @@ class PartitionState(JobFacts):
     @property
     def due(self) -> tuple[Jobs, ...]:
         """The lists of jobs that are shown as ready."""
-        return self.ready, self.blocked, self.unreadable, *self.parked.values()
+        return self.ready, self.blocked, self.paced, self.unreadable, *self.parked.values()
 
     @property
     def waiting(self) -> tuple[Jobs, ...]:
@@ -318,6 +321,14 @@ class PartitionState(JobFacts):
         """Make one job ready if it is blocked. This is quicker than `unblock`."""
         if (entry := self.blocked.pop_one(offset)) is not None:
             self.ready.put(*entry)
+
+    def pace(self, offset: int) -> None:
+        """Move a ready job to `paced`."""
+        self.paced.add(self.ready.pop([offset]))
+
+    def unpace(self, offset: int) -> None:
+        """Make a paced job ready."""
+        self.ready.add(self.paced.pop([offset]))
 
     def park(self, key: ParkingKey, offsets: list[int]) -> list[int]:
         """Move the ready jobs among `offsets` to the parked jobs with this key, and return their offsets."""

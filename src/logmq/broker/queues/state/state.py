@@ -1,7 +1,8 @@
 """The durable state of a queue, and the effect of each change on it. This module does no I/O and reads no clock.
 
 Some moves of jobs are not stored, because they follow from the time and from the messages: from `delayed` to `ready`,
-between `ready`, `blocked`, `parked` and `unreadable`, and between a dead-letter topic and its `lost` counterpart.
+between `ready`, `blocked`, `paced`, `parked` and `unreadable`, and between a dead-letter topic and its `lost`
+counterpart.
 """
 
 from __future__ import annotations

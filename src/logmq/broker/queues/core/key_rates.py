@@ -1,0 +1,216 @@
+"""Limits how many jobs with one exclusive key start per second (`rate_per_key`), in all queues of a group.
+
+    ready --- a worker would get the job before its key allows a start --> paced
+          <-- the key allows a start, and the job is first in its line ----
+
+A job starts when it is handed out, so that is when it is checked. The limit then holds however the job has become
+ready, and jobs that have gathered while the workers were busy cannot start together. A paced job holds its key and is
+shown as ready. Only its interval is stored, so after a restart each key allows its first start at once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Iterator
+from heapq import heappop, heappush
+from itertools import count
+from math import inf
+from typing import NamedTuple
+
+from logmq.broker.queues.core.rate import BURST_S
+from logmq.broker.queues.state.partition_state import PartitionState
+from logmq.runtime.clock import Clock
+
+_KEYS_PER_TURN = 500
+_TIMER_MAX_S = 1.0
+_RECHECK_MIN_S = 0.005
+"""The shortest time for which a key is remembered after its line has released a job, so that a worker can take it."""
+_ROUNDING_S = 1e-6
+
+
+class _Rank(NamedTuple):
+    """The order of the jobs in a key's line, with the lowest first."""
+
+    negated_priority: int
+    is_unstarted: bool
+    ready_ms: int
+    offset: int
+
+
+class _Paced(NamedTuple):
+    """A job in a key's line. It may have left the partition's `paced` since, by being cancelled or by expiring."""
+
+    rank: _Rank
+    number: int
+    """Keeps the remaining fields from being compared."""
+    interval_s: float
+    jobs: PartitionState
+    wake: Callable[[], None]
+
+
+class KeyRates:
+    """The keys of one group that have started a job within its interval. Not thread-safe."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._allowed_s: dict[int, float] = {}
+        """For each key, from when on it allows its next start."""
+        self._lines: dict[int, list[_Paced]] = {}
+        """For each key with paced jobs, a heap of them."""
+        self._checks: list[tuple[float, int]] = []
+        """A heap with one item for each key in `_allowed_s`: when to release its next job, or to forget the key."""
+        self._numbers = count()
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_s = inf
+
+    @property
+    def has_lines(self) -> bool:
+        """False only if no job is paced."""
+        return bool(self._lines)
+
+    def hold_back(self, jobs: PartitionState, offsets: list[int], wake: Callable[[], None]) -> bool:
+        """Pace those of a partition's next ready jobs that may not start now. Returns whether there were any.
+
+        `offsets` are in the order in which the jobs would start. `wake` is called when a paced job is ready again.
+        """
+        now_s = self._clock.monotonic()
+        allowed_s: dict[int, float] = {}  # as it will be once the jobs so far have started
+        paced_count = jobs.paced.count
+        for offset, key, interval_s in _limited(jobs, offsets):
+            next_s = allowed_s.get(key) or self._allowed_s.get(key)
+            first = self._first_in_line(key)
+            rank = _rank_of(jobs, offset)
+            if _is_too_early(next_s, now_s) or (first is not None and first.rank < rank):
+                self._watch(key, now_s)
+                heappush(self._lines.setdefault(key, []), _Paced(rank, next(self._numbers), interval_s, jobs, wake))
+                jobs.pace(offset)
+            else:
+                allowed_s[key] = _after_start(next_s, now_s, interval_s)
+        return jobs.paced.count > paced_count
+
+    def spend(self, jobs: PartitionState, offsets: Iterable[int]) -> None:
+        """Note that these jobs of a partition start now."""
+        now_s = self._clock.monotonic()
+        for _, key, interval_s in _limited(jobs, offsets):
+            next_s = _after_start(self._allowed_s.get(key), now_s, interval_s)
+            self._watch(key, next_s)
+            self._allowed_s[key] = next_s
+
+    def refund(self, jobs: PartitionState, offsets: Iterable[int]) -> None:
+        """Note that jobs for which `spend` has just been called do not reach their worker after all."""
+        for _, key, interval_s in _limited(jobs, offsets):
+            if key in self._allowed_s:
+                self._allowed_s[key] -= interval_s
+
+    def empty_lines(self) -> None:
+        """Make all paced jobs ready, so that nothing refers to a queue that has closed. Takes will pace them again."""
+        partitions = {paced.jobs: paced.wake for line in self._lines.values() for paced in line}
+        self._lines.clear()
+        for jobs, wake in partitions.items():
+            jobs.ready.add(jobs.paced.pop_range(0))
+            wake()
+
+    def close(self) -> None:
+        """Forget all keys, and stop the timer."""
+        self.empty_lines()
+        self._allowed_s.clear()
+        self._checks.clear()
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer, self._timer_s = None, inf
+
+    # -- time ----------------------------------------------------------------------------------------------------------
+
+    def advance(self) -> None:
+        """Make the jobs ready whose keys now allow a start, and forget the idle keys. The timer calls this too."""
+        now_s = self._clock.monotonic()
+        wakes: dict[Callable[[], None], None] = {}
+        for _ in range(_KEYS_PER_TURN):
+            if not self._checks or _is_too_early(self._checks[0][0], now_s):
+                break
+            _, key = heappop(self._checks)
+            if _is_too_early(self._allowed_s[key], now_s):
+                heappush(self._checks, (self._allowed_s[key], key))
+            elif self._first_in_line(key) is None:
+                del self._allowed_s[key]
+            else:
+                wakes |= self._release(key, now_s)
+        self._set_timer()
+        for wake in wakes:
+            wake()
+
+    def _release(self, key: int, now_s: float) -> dict[Callable[[], None], None]:
+        """Make as many jobs of a line ready as may start now, and return the functions that wake their workers.
+
+        The next job does not wait until these have started, since their queue may be paused or have no worker.
+        """
+        wakes: dict[Callable[[], None], None] = {}
+        next_s = self._allowed_s[key]
+        while not _is_too_early(next_s, now_s) and (first := self._first_in_line(key)) is not None:
+            first.jobs.unpace(first.rank.offset)
+            next_s = _after_start(next_s, now_s, first.interval_s)
+            wakes[first.wake] = None
+        heappush(self._checks, (max(next_s, now_s + _RECHECK_MIN_S), key))
+        return wakes
+
+    def _first_in_line(self, key: int) -> _Paced | None:
+        """The next paced job of a key. Jobs before it that are no longer paced are dropped, as is an empty line."""
+        if (line := self._lines.get(key)) is None:
+            return None
+        while line:
+            if line[0].jobs.paced.get(line[0].rank.offset):
+                return line[0]
+            heappop(line)
+        del self._lines[key]
+        return None
+
+    def _watch(self, key: int, check_s: float) -> None:
+        """Begin to remember a key, unless it is known. It is first checked at the time `check_s`."""
+        if key not in self._allowed_s:
+            self._allowed_s[key] = self._clock.monotonic()
+            heappush(self._checks, (check_s, key))
+            self._set_timer()
+
+    def _set_timer(self) -> None:
+        """Make the timer run by the time of the next check."""
+        if self._checks and self._checks[0][0] < self._timer_s:
+            if self._timer is not None:
+                self._timer.cancel()
+            now_s = self._clock.monotonic()
+            self._timer_s = min(self._checks[0][0], now_s + _TIMER_MAX_S)
+            self._timer = asyncio.get_running_loop().call_later(max(0.0, self._timer_s - now_s), self._on_timer)
+
+    def _on_timer(self) -> None:
+        self._timer, self._timer_s = None, inf
+        self.advance()
+
+
+def _limited(jobs: PartitionState, offsets: Iterable[int]) -> Iterator[tuple[int, int, float]]:
+    """Yield the offset, the key and the interval of each of these jobs that has a rate."""
+    for offset in offsets:
+        interval_s = jobs.start_intervals.interval_s(offset)
+        if interval_s and (key := jobs.lines.key_of(offset) or jobs.cleared.key_of(offset)):
+            yield offset, key, interval_s
+
+
+def _rank_of(jobs: PartitionState, offset: int) -> _Rank:
+    """The place that a ready job would have in the line of its key."""
+    entry = jobs.ready.get(offset)
+    assert entry is not None
+    _, ready_ms, attempts = entry
+    return _Rank(-jobs.priorities.priority_of(offset), not attempts, ready_ms, offset)
+
+
+def _is_too_early(allowed_s: float | None, now_s: float) -> bool:
+    return allowed_s is not None and now_s + _ROUNDING_S < allowed_s
+
+
+def _after_start(allowed_s: float | None, now_s: float, interval_s: float) -> float:
+    """From when on a key allows its next start, if a job starts now that was allowed from `allowed_s` on.
+
+    With an interval below `BURST_S`, a late start is made up for, as with the limit of a queue. An idle key, whose
+    `allowed_s` is None, has nothing to make up for.
+    """
+    if allowed_s is None:
+        return now_s + interval_s
+    return max(allowed_s + interval_s, now_s + interval_s - max(0.0, BURST_S - interval_s))

@@ -230,6 +230,9 @@ class Log(ABC):
           one. `True` makes the arguments the key. It can also be a string, or a function that takes the `TaskCall`.
         - `exclusive` takes the same values, and runs the jobs of each key one at a time without merging them.
         - `max_per_key` lets so many jobs with the same `exclusive` key run at once; 1 by default.
+        - `rate_per_key` starts at most so many jobs a second for each `exclusive` key, evenly and across all workers.
+        - `debounce` merges calls with equal arguments, and runs them once, so many seconds after the last call.
+        - `max_debounce` is the longest such wait since the first call; ten times `debounce` by default.
         - `priority` is from -100 to 100, as in `Topic.send`.
         - `cron` with `timezone`, or `every`, runs it regularly, without arguments, as in `Topic.schedule`.
         - `keep_result=False` does not store the return value.

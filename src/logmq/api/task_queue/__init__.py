@@ -48,7 +48,7 @@ options.py         the arguments of the decorator
 
 One call:
 
-conditions.py      `after`, `unique`, `exclusive`, `max_per_key` and `expires`, as job headers
+conditions.py      `after`, `unique`, `exclusive`, `expires` and the options that refine them, as job headers
 middleware.py      `Middleware`, the application's code around enqueueing and running, and its `TaskCall`
 signature.py       checks and converts arguments and return values
 keys.py            the keys for `unique` and `exclusive`

@@ -22,7 +22,11 @@ JOB_METHODS = {
     "ready": "job.status().state",
     "revoke": "job.cancel()",
 }
-_OPTIONS = {"countdown": "task.using(delay=...)", "eta": "task.using(due=...)"}
+_OPTIONS = {
+    "countdown": "task.using(delay=...)",
+    "eta": "task.using(due=...)",
+    "rate_limit": '@mq.task(exclusive="all", max_per_key=100, rate_per_key=5) for 5 jobs a second across all workers',
+}
 
 
 def no_such_attribute(owner: object, name: str, equivalents: Mapping[str, str]) -> AttributeError:

@@ -1,4 +1,4 @@
-"""The options that keep a job from starting: `after`, `unique`, `exclusive` with `max_per_key`, and `expires`.
+"""The options that keep a job from starting: `after`, `unique`, `exclusive`, `expires`, and those that refine them.
 
 They become job headers (records/job_headers.py), and the broker decides on them. So they cannot race, and hold for the
 workers of every release.
@@ -16,7 +16,7 @@ from logmq.api.arguments.values import Duration, duration_ms, milliseconds
 from logmq.api.task_queue.keys import Key, key_of
 from logmq.api.task_queue.signature import TaskSignature
 from logmq.diagnostics.log_relay import logger
-from logmq.limits import JOB_DELAY_MAX_MS, JOB_PARENTS_MAX, JOBS_PER_KEY_MAX
+from logmq.limits import JOB_DELAY_MAX_MS, JOB_PARENTS_MAX, JOBS_PER_KEY_MAX, RATE_PER_KEY_MAX, RATE_PER_KEY_MIN
 from logmq.records import job_headers
 from logmq.values.arguments import check_count, checked
 from logmq.wire.job_records import as_uuid
@@ -49,6 +49,10 @@ class ConditionOptions(NamedTuple):
     exclusive: KeyRule | None = None
     expires: bytes | None = None
     max_per_key: int = 1
+    rate_per_key: float | None = None
+    debounce_ms: int | None = None
+    """With 0, the jobs are unique and are not debounced."""
+    max_debounce_ms: int | None = None
 
     def changed(
         self,
@@ -59,8 +63,13 @@ class ConditionOptions(NamedTuple):
         exclusive: KeyRule | None = None,
         expires: Duration | datetime | None = None,
         max_per_key: int | None = None,
+        rate_per_key: float | None = None,
+        debounce: Duration | None = None,
+        max_debounce: Duration | None = None,
     ) -> ConditionOptions:
         """A copy with the options that are given. Raises: TypeError, ValueError."""
+        if debounce is not None and unique is None and not self.unique:
+            unique = True
         changed = ConditionOptions(
             self.after if after is None else _uuids_of(after),
             self.even_if_failed if even_if_failed is None else checked(even_if_failed, bool, "even_if_failed"),
@@ -68,9 +77,19 @@ class ConditionOptions(NamedTuple):
             self.exclusive if exclusive is None else _checked_rule(exclusive, "exclusive"),
             self.expires if expires is None else _expiry_of(expires),
             self.max_per_key if max_per_key is None else _checked_max_per_key(max_per_key),
+            self.rate_per_key if rate_per_key is None else _checked_rate(rate_per_key),
+            self.debounce_ms if debounce is None else duration_ms(debounce, "debounce", 0, JOB_DELAY_MAX_MS),
+            self.max_debounce_ms
+            if max_debounce is None
+            else duration_ms(max_debounce, "max_debounce", 0, JOB_DELAY_MAX_MS),
         )
-        if max_per_key is not None and not changed.exclusive:
-            raise ValueError("max_per_key needs exclusive, which gives each job its key")
+        for option, given in (("max_per_key", max_per_key), ("rate_per_key", rate_per_key)):
+            if given is not None and not changed.exclusive:
+                raise ValueError(f"{option} needs exclusive, which gives each job its key")
+        if max_debounce is not None and changed.debounce_ms is None:
+            raise ValueError("max_debounce needs debounce")
+        if changed.debounce_ms:
+            _check_debounced(changed, changed.debounce_ms)
         if changed.unique and changed.max_per_key > 1:
             raise ValueError("a unique task cannot have a max_per_key above 1, since equal calls would run at once")
         return changed
@@ -94,7 +113,7 @@ class ConditionOptions(NamedTuple):
             headers.append((job_headers.EXPIRES, self.expires))
 
         if self.unique is True and call.headers:
-            _warn_once_of_headers(call.task)
+            _warn_once_of_headers(call.task, is_debounced=bool(self.debounce_ms))
         unique = _key_of(self.unique, call, stored)
         exclusive = unique if self.exclusive is None else _key_of(self.exclusive, call, stored)
         keys = [(job_headers.UNIQUE, unique), (job_headers.EXCLUSIVE, exclusive)]
@@ -103,6 +122,12 @@ class ConditionOptions(NamedTuple):
             headers.append((job_headers.LINE, exclusive.line))
         if self.exclusive and self.max_per_key > 1:
             headers.append((job_headers.MAX_PER_KEY, b"%d" % self.max_per_key))
+        if self.exclusive and self.rate_per_key is not None:
+            headers.append((job_headers.RATE_PER_KEY, (b"%r" % self.rate_per_key).removesuffix(b".0")))
+        if self.debounce_ms:
+            headers.append((job_headers.DEBOUNCE, b"%dms" % self.debounce_ms))
+        if self.debounce_ms and self.max_debounce_ms is not None:
+            headers.append((job_headers.MAX_DEBOUNCE, b"%dms" % self.max_debounce_ms))
         return headers
 
 
@@ -143,6 +168,32 @@ def _checked_max_per_key(given: int) -> int:
     return count
 
 
+def _checked_rate(given: float) -> float:
+    if isinstance(given, bool) or not isinstance(given, int | float):
+        raise TypeError(f"rate_per_key must be a number of jobs a second, such as 5 or 100 / 60, not {given!r}")
+    if not RATE_PER_KEY_MIN <= given <= RATE_PER_KEY_MAX:
+        raise ValueError(
+            f"rate_per_key must be from {RATE_PER_KEY_MIN:f} to {RATE_PER_KEY_MAX} jobs a second, not {given}"
+        )
+    return float(given)
+
+
+def _check_debounced(options: ConditionOptions, debounce_ms: int) -> None:
+    """Check that the other options go together with `debounce`. Raises: ValueError."""
+    if options.unique is False:
+        raise ValueError("debounce merges equal calls, so it cannot have unique=False; debounce=0 turns it off")
+    if options.unique is not True:
+        raise ValueError(
+            "debounce cannot have a key in unique, since the job would run with the first call's arguments and drop"
+            " the later ones; pass only an id to the task, and load the current data there"
+        )
+    if options.max_per_key > 1:
+        raise ValueError("a debounced task cannot have a max_per_key above 1, since equal calls would run at once")
+    if options.max_debounce_ms is not None and options.max_debounce_ms < debounce_ms:
+        limit = f"debounce ({debounce_ms / 1000:g} seconds)"
+        raise ValueError(f"max_debounce must be at least {limit}, not {options.max_debounce_ms / 1000:g}")
+
+
 def _checked_rule(rule: KeyRule, name: str) -> KeyRule:
     if not (isinstance(rule, bool | str) or callable(rule)):
         raise TypeError(f"{name} must be True, False, a string, or a function of the call, not {type(rule).__name__}")
@@ -169,10 +220,19 @@ def _key_of(rule: KeyRule | None, call: TaskCall, stored: Call | None) -> Key | 
 
 
 @cache
-def _warn_once_of_headers(task: str) -> None:
+def _warn_once_of_headers(task: str, *, is_debounced: bool) -> None:
+    if is_debounced:
+        option = "debounce"
+        remedy = "to keep tenants apart, pass the tenant as an argument"
+    else:
+        option = "unique=True"
+        remedy = (
+            "to keep tenants apart, use unique=lambda call: (call.headers['tenant'], call.arguments), and to confirm"
+            " that headers do not matter, unique=lambda call: call.arguments"
+        )
     _log.warning(
-        "task %s has unique=True, so calls with the same arguments become one job even if their headers differ; to keep"
-        " tenants apart, use unique=lambda call: (call.headers['tenant'], call.arguments), and to confirm that headers"
-        " do not matter, unique=lambda call: call.arguments",
+        "task %s has %s, so calls with the same arguments become one job even if their headers differ; %s",
         task,
+        option,
+        remedy,
     )

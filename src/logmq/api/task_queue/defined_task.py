@@ -74,6 +74,9 @@ class DefinedTask(Generic[P, R_co]):
         unique: KeyRule | None = None,
         exclusive: KeyRule | None = None,
         max_per_key: int | None = None,
+        rate_per_key: float | None = None,
+        debounce: Duration | None = None,
+        max_debounce: Duration | None = None,
         expires: Duration | datetime | None = None,
     ) -> Self:
         """Return a copy of the task that enqueues its jobs with these options.
@@ -84,8 +87,8 @@ class DefinedTask(Generic[P, R_co]):
         - `headers` are your own, for `Middleware` and `current_job().headers`. They add to those of an earlier call.
         - `after` is a job or several, or their uuids. The new job waits until all these parents are done. If one fails
           for good, is cancelled or expires, the job ends in the same way, unless it is to run `even_if_failed`.
-        - `unique`, `exclusive`, `max_per_key` and `expires` replace the decorator's options. Here `expires` can also be
-          a time.
+        - `unique`, `exclusive`, `max_per_key`, `rate_per_key`, `debounce`, `max_debounce` and `expires` replace the
+          decorator's options. Here `expires` can also be a time. With `debounce=0`, a debounced task runs at once.
         - The other options are those of `Topic.send`.
 
         Raises `TypeError` or `ValueError` for a wrong option.
@@ -103,8 +106,16 @@ class DefinedTask(Generic[P, R_co]):
             unique=unique,
             exclusive=exclusive,
             max_per_key=max_per_key,
+            rate_per_key=rate_per_key,
+            debounce=debounce,
+            max_debounce=max_debounce,
             expires=expires,
         )
+        has_own_time = definition.sending.delay is not None or definition.sending.due is not None
+        if has_own_time and definition.conditions.debounce_ms:
+            raise ValueError(
+                "debounce sets the job's due time, so it cannot have delay or due; debounce=0 turns it off"
+            )
         return cast(Self, definition.task)
 
     def __repr__(self) -> str:

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple, NoReturn, TypedDict, cast
 
 from logmq.api.arguments.values import Duration, duration_ms, with_job_headers
 from logmq.api.task_queue.applications import queue_topic
+from logmq.api.task_queue.celery_habits import advice_on_options
 from logmq.api.task_queue.conditions import NO_CONDITIONS, ConditionOptions, KeyRule
 from logmq.api.task_queue.conversion.annotations import signature_of
 from logmq.api.worker.rules import JobRules
@@ -21,7 +22,10 @@ from logmq.wire.http.schedules import TASK_SCHEDULE_PREFIX, check_schedule_name
 from logmq.wire.http.tasks import DEFAULT_GROUP
 
 DEFAULT_ATTEMPTS: int = QUEUE_SETTINGS["share.delivery.count.limit"].default
-_OWN_OPTIONS = {"name", "cron", "every", "timezone", "unique", "exclusive", "max_per_key"}
+_OWN_OPTIONS = {
+    "name", "cron", "every", "timezone",
+    "unique", "exclusive", "max_per_key", "rate_per_key", "debounce", "max_debounce",
+}  # fmt: skip
 """These say what a task is, so they cannot be defaults."""
 
 ExceptionTypes = type[Exception] | tuple[type[Exception], ...]
@@ -75,6 +79,9 @@ class TaskArguments(TypedDict, total=False):
     unique: KeyRule
     exclusive: KeyRule
     max_per_key: int
+    rate_per_key: float | None
+    debounce: Duration | None
+    max_debounce: Duration | None
     expires: Duration | None
 
 
@@ -135,7 +142,8 @@ def task_options(function: Callable[..., Any], given: TaskArguments, group: str 
         raise TypeError("a task must not be a generator: calling it would not run its code")
     known = TaskArguments.__annotations__
     for option in given.keys() - known:
-        raise TypeError(f"unknown option {option!r}; the options of a task are {', '.join(known)}")
+        advice = advice_on_options([option]) or f"; the options of a task are {', '.join(known)}"
+        raise TypeError(f"unknown option {option!r}{advice}")
 
     name = checked(given.get("name", _default_name(function)), str, "name")
     if not name:
@@ -168,6 +176,9 @@ def _conditions(given: TaskArguments) -> ConditionOptions:
         unique=given.get("unique"),
         exclusive=given.get("exclusive"),
         max_per_key=given.get("max_per_key"),
+        rate_per_key=given.get("rate_per_key"),
+        debounce=given.get("debounce"),
+        max_debounce=given.get("max_debounce"),
         expires=expires,
     )
 
@@ -227,6 +238,8 @@ def _timing(function: Callable[..., Any], name: str, given: TaskArguments) -> Ti
         return None
 
     timing = Timing.parse(cron, every, timezone)
+    if given.get("debounce"):
+        raise ValueError(f"task {name} has a schedule, so it cannot have debounce; use unique=True to skip a backlog")
     check_schedule_name(f"{TASK_SCHEDULE_PREFIX}{name}")
     try:
         signature_of(function).bind()

@@ -139,7 +139,7 @@ class HeaderRule(NamedTuple):
     option: str = ""
     """The option of a task that an error names if the broker lacks that feature."""
     is_copied: bool = False
-    """Whether a job that is run again keeps the header, which then describes the work and not the single job."""
+    """Whether a job that is run again keeps the header. It loses its unique key, so that it replaces no newer call."""
     is_key: bool = False
     """Whether a task puts a hash of its arguments into the header."""
 
@@ -386,7 +386,7 @@ RULES: dict[str, HeaderRule] = {
     ARRIVED: HeaderRule(),
     AFTER: HeaderRule("after", _parse_uuids, feature="job_conditions", option="after"),
     EVEN_IF_FAILED: HeaderRule("even_if_failed", _parse_flag, feature="job_conditions"),
-    UNIQUE: HeaderRule("unique", _parse_key, feature="job_conditions", option="unique", is_copied=True, is_key=True),
+    UNIQUE: HeaderRule("unique", _parse_key, feature="job_conditions", option="unique", is_key=True),
     EXCLUSIVE: HeaderRule(
         "exclusive", _parse_key, feature="job_conditions", option="exclusive", is_copied=True, is_key=True
     ),

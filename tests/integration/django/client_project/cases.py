@@ -160,6 +160,18 @@ class OutboxTests(WithBroker, TestCase):
         mq.work(timeout=0, raise_errors=True)
         self.assertEqual([job.result(timeout=30)[0] for job in (first, merged, child)], ["first", "first", "child"])
 
+    def test_a_burst_of_calls_is_debounced(self):
+        jobs = []
+        for _ in range(3):
+            jobs.append(echo.using(debounce=3600, exclusive="all", rate_per_key=5).enqueue("a"))
+            mq.work(timeout=0, raise_errors=True)
+            self.broker.move_time(2400)
+        self.assertEqual([job.status().state for job in jobs], ["delayed"] * 3)
+
+        self.broker.move_time(1201)
+        mq.work(timeout=0, raise_errors=True)
+        self.assertEqual({(job.status().state, job.status().uuid) for job in jobs}, {("done", jobs[0].uuid)})
+
 
 @skipUnless(HAS_OUTBOX, "it is about the outbox")
 class CommitTests(WithBroker, TransactionTestCase):

@@ -62,12 +62,16 @@ async def test_the_copy_keeps_only_the_headers_that_describe_the_work(http: Http
     kept = {
         "tenant": "acme",
         "logmq-job-priority": "5",
-        "logmq-job-unique": "u",
         "logmq-job-exclusive": "e",
+        "logmq-job-max-per-key": "2",
+        "logmq-job-rate-per-key": "5",
         "logmq-schedule": "task:login",
         "logmq-schedule-time": "1700000000000",
     }
     dropped = {
+        "logmq-job-unique": "u",
+        "logmq-job-debounce": "3s",
+        "logmq-job-max-debounce": "1m",
         "logmq-job-delay": "1h",
         "logmq-job-expires": "2h",
         "logmq-job-after": new_uuid(1),

@@ -4,6 +4,9 @@ Parents are inputs of a job, like its arguments. A run after other parents would
 
 Only a short hash of each waiting call is in memory. The message of the earlier job is read before a merge, so calls
 that merely have the same hash stay apart.
+
+Debouncing is a merge that also gives the first job the due time of the later call. The limit for that follows from the
+first job's message, and the new due time is in the queue's state, so both survive a restart.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ from functools import cache, partial
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.gate.dependencies import Dependencies
 from logmq.broker.queues.gate.jobs import Job, Source, short_hash
+from logmq.broker.queues.state.changes import Requeued
 from logmq.broker.queues.state.job_list import NEVER, Columns
 from logmq.broker.queues.state.values import JobEnd
 from logmq.runtime.clock import Clock
@@ -97,7 +101,7 @@ class Uniqueness:
     def merge(self, jobs: list[Job], originals: dict[Scope, Job]) -> set[Job]:
         """End the duplicates among `jobs` and `originals`, which is the result of `originals_for`.
 
-        Of two equal calls, the call that is due first stays. Returns the jobs into which later calls can be merged.
+        Returns the jobs into which later calls can be merged.
         """
         now_ms = self._clock.now_ms()
         may_deadlock = partial(_may_deadlock, cache(self._dependencies.first_child), cache(_first_failed_child))
@@ -106,10 +110,13 @@ class Uniqueness:
                 continue
             other = originals.get((job.call, job.source.queue)) or originals.get((job.call, None))
             if other is not None and other.source.can_start(other.offset, now_ms):
-                if other.source.due_ms(other.offset) > max(job.source.due_ms(job.offset), now_ms):
-                    _merge(other, job, may_deadlock)
-                elif _merge(job, other, may_deadlock):
+                takes_over = _takes_over(job, other, now_ms)
+                if not takes_over and _merge(job, other, may_deadlock):
                     continue
+                if _is_retry_beside(job, other):  # both jobs run, and later calls still go to the waiting call
+                    continue
+                if takes_over:
+                    _merge(other, job, may_deadlock)
 
             if other is not None:
                 del originals[_scope_of(other)]
@@ -121,6 +128,25 @@ class Uniqueness:
 def _scope_of(job: Job) -> Scope:
     """Return a job's key in `originals`: its call, and its queue unless other queues may merge calls into the job."""
     return job.call, None if job.serves_other_queues else job.source.queue
+
+
+def _takes_over(job: Job, waiting: Job, now_ms: int) -> bool:
+    """Whether a new job stays in place of an equal call that waits, because the new job is due first.
+
+    Of two debounced calls, the first always stays, so that its longest wait holds.
+    """
+    if job.latest_due_ms is not None and waiting.latest_due_ms is not None:
+        return False
+    return waiting.source.due_ms(waiting.offset) > max(job.source.due_ms(job.offset), now_ms)
+
+
+def _is_retry_beside(job: Job, waiting: Job) -> bool:
+    """Whether a job was retried after it had failed for good, while the equal call that waits was not.
+
+    A job that was retried before its dead letter was stored shows that only by coming to the gate after a later job.
+    """
+    comes_late = job.source == waiting.source and job.offset < waiting.offset and not job.has_parents
+    return waiting.retried_content is None and (job.retried_content is not None or comes_late)
 
 
 def _may_deadlock(
@@ -154,18 +180,33 @@ def _merge(duplicate: Job, original: Job, may_deadlock: Callable[[Job, Job], boo
     queue = original.source.queue
     if queue is not duplicate.source.queue and not original.serves_other_queues:
         return False
+    if original.retried_content not in {None, duplicate.retried_content}:  # its old arguments would replace newer ones
+        return False
     if may_deadlock(duplicate, original):
         return False
 
     deadline_ms = duplicate.source.deadline_ms(duplicate.offset)
     if deadline_ms > original.source.deadline_ms(original.offset):  # or the duplicate's call would expire early
         queue.set_deadline(original.id, deadline_ms)
+    if duplicate.latest_due_ms is not None and original.latest_due_ms is not None:
+        _put_off(original, min(duplicate.source.due_ms(duplicate.offset), original.latest_due_ms))
     by_id = original.id if original.uuid is None else None
     index, offset = duplicate.id
     duplicate.source.queue.outcomes.end_unstarted(
         JobEnd(index, [offset], "duplicate", original=by_id, original_uuid=original.uuid)
     )
     return True
+
+
+def _put_off(job: Job, due_ms: int) -> None:
+    """Give a job this due time, if that is later than its own. A job that has passed the gate is left as it is."""
+    queue, index = job.source
+    if (gated := job.source.jobs.gated.get(job.offset)) is None:
+        return
+    _, old_due_ms, attempts = gated
+    if due_ms > old_due_ms:
+        jobs = Columns.of([(job.offset, due_ms, attempts)]).pack()
+        queue.apply(Requeued(queue.state.number, index, jobs, is_delayed=True, is_gated=True))
 
 
 def _positions(bucket: bytearray, start: bytes) -> Iterator[int]:

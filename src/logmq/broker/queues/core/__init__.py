@@ -30,6 +30,7 @@ What it keeps beside its state:
 Jobs that share a key:
 
     key_lines.py          the lines behind keys, for key order and for the gate's exclusive keys
+    busy_key.py           what the gate reports about an exclusive key
     key_order.py          the chains of jobs with one message key, of which only the first may run
     chains.py             keeps the other jobs of each chain blocked
     followers.py          keeps the order while one worker holds several of them

@@ -56,6 +56,15 @@ class KeyLines:
                 return
             index = 0
 
+    def rows_from(self, start: Row) -> list[Row]:
+        """That row and the next rows of its line: some hundreds at most, and none only if `first_from` has none."""
+        if (first := self.first_from(start)) is None:
+            return []
+        number, index, _ = self._find(first)
+        block = self._blocks[number]
+        end = bisect_right(block[0], start[0], index)
+        return list(zip(*[column[index:end] for column in block], strict=True))
+
     def count_before(self, end: Row) -> int:
         """How many rows in the line of the key `end[0]` are below `end`, which may be shorter."""
         first_number, first_index, is_there = self._find(end[:1])

@@ -15,6 +15,7 @@ from typing import Any, Protocol
 from msgspec.structs import replace
 
 from logmq.broker.queues.core.batches import Batches, ceiling_of
+from logmq.broker.queues.core.busy_key import BusyKey
 from logmq.broker.queues.core.chains import Chains
 from logmq.broker.queues.core.chores import Chore
 from logmq.broker.queues.core.context import QueueContext
@@ -44,7 +45,7 @@ from logmq.broker.queues.state.changes import (
     ResultsMoved,
     Sought,
 )
-from logmq.broker.queues.state.job_list import NEVER, DueList, pack_run, packed_offsets
+from logmq.broker.queues.state.job_list import NEVER, DueList, Entry, pack_run, packed_offsets
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.summary import SummaryUpdate
@@ -167,6 +168,26 @@ class QueueGate(Protocol):
 
     def early_jobs(self, queue: Queue) -> list[DueList]:
         """The gated jobs of a queue that wait only for their due times."""
+        ...
+
+    def waiting_count(self, queue: Queue) -> int:
+        """How many jobs of a queue wait for a key or a parent. Its other gated jobs are merely delayed."""
+        ...
+
+    def is_waiting(self, queue: Queue, id: JobId) -> bool:
+        """Whether a job is among those that `waiting_count` counts."""
+        ...
+
+    async def gated_jobs(self, queue: Queue, start: JobId, count_max: int, *, are_waiting: bool) -> list[Entry]:
+        """The first gated jobs of one partition from `start` on that are waiting, or that are merely delayed."""
+        ...
+
+    def oldest_key_wait_ms(self, queue: Queue) -> int | None:
+        """The earliest due time among the jobs of a queue that are due and wait for their keys, if any do."""
+        ...
+
+    async def busiest_keys(self, queue: Queue, count_max: int) -> list[BusyKey]:
+        """The exclusive keys for which the most jobs of a queue wait, with the longest backlog first."""
         ...
 
 

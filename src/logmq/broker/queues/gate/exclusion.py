@@ -12,9 +12,11 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterator
+from heapq import heappop, heappush
 from itertools import count, takewhile
 from typing import TypeAlias
 
+from logmq.broker.queues.core.busy_key import BusyKey
 from logmq.broker.queues.core.key_lines import KeyLines, Row
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.gate.jobs import NO_KEY, Source
@@ -23,6 +25,7 @@ from logmq.broker.queues.state.changes import Requeued
 from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, Entry, JobList
 from logmq.runtime.clock import Clock
 from logmq.runtime.turns import in_turns
+from logmq.wire.jobs import JobId
 
 _ROW_WIDTH = 5
 _HOLDING = 0
@@ -34,6 +37,9 @@ _WAITING = _RETRYING
 _SORTED_COUNT = 10_000
 """So many jobs that have become due together are put in order before the first of them gets its key."""
 _JOBS_PER_TURN = 500
+_KEYS_PER_TURN = 100
+_ROWS_PER_TURN = 100
+"""A search for the busiest keys gives other clients a turn after so many keys, or after more rows of one key."""
 
 _Due: TypeAlias = tuple[int, int, int]
 """A job that has become due: its due time, the number of its source, and its offset."""
@@ -158,6 +164,40 @@ class Exclusion:
         if row is None or row[1] != _HOLDING or source.due_ms(offset) > self._clock.now_ms():
             return None
         return self._job_in(row)
+
+    async def busiest_keys(self, queue: Queue, count_max: int) -> list[BusyKey]:
+        """Return the keys for which the most jobs of a queue wait, with the longest backlog first.
+
+        This walks through all lines in small steps, between which they may change.
+        """
+        numbers = {source.number for source, jobs in self.in_line.items() if source.queue is queue and jobs.count}
+        busiest: list[tuple[int, int, int, Row]] = []  # a heap, with the least busy key first
+        async for key in in_turns(list(self._contended) if numbers else [], _KEYS_PER_TURN):
+            backlog, oldest_ms, first = await self._backlog_of(key, numbers)
+            if first is not None:
+                heappush(busiest, (backlog, -oldest_ms, key, first))
+            if len(busiest) > count_max:
+                heappop(busiest)
+        return [
+            BusyKey(
+                key, backlog, -negated_ms, JobId(self._job_in(first)[0].partition, first[-1]), self._holder_count(key)
+            )
+            for backlog, negated_ms, key, first in sorted(busiest, reverse=True)
+        ]
+
+    async def _backlog_of(self, key: int, numbers: set[int]) -> tuple[int, int, Row | None]:
+        """Count the jobs of these sources that wait for a key. Also returns their earliest due time and first row."""
+        backlog, oldest_ms, first = 0, NEVER, None
+        rows = self._lines.rows_from((key, _WAITING))
+        while rows:
+            if own := [row for row in rows if row[-2] in numbers]:
+                backlog += len(own)
+                oldest_ms = min(oldest_ms, *[row[1] % _RETRYING for row in own])
+                first = first or own[0]
+            if len(rows) > _ROWS_PER_TURN:
+                await asyncio.sleep(0)
+            rows = self._lines.rows_from(_after(rows[-1]))
+        return backlog, oldest_ms, first
 
     # -- getting in line -----------------------------------------------------------------------------------------------
 
@@ -404,12 +444,17 @@ class Exclusion:
         """Yield the rows of a line from `start` on. The line may change between two rows."""
         while (row := self._lines.first_from(start)) is not None:
             yield row
-            start = (*row[:-1], row[-1] + 1)
+            start = _after(row)
 
 
 def _holder(key: int, source: Source, offset: int) -> Row:
     """Build the row that marks a job as a holder of `key`."""
     return key, _HOLDING, 0, source.number, offset
+
+
+def _after(row: Row) -> Row:
+    """Return the lowest row that is above this row."""
+    return *row[:-1], row[-1] + 1
 
 
 def _place(due_ms: int, attempts: int) -> int:

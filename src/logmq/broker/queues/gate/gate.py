@@ -10,16 +10,18 @@ import asyncio
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import islice
 
+from logmq.broker.queues.core.busy_key import BusyKey
 from logmq.broker.queues.core.chores import Chore
 from logmq.broker.queues.core.key_rates import KeyRates
-from logmq.broker.queues.core.queue import Queue, QueueGate
+from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue, QueueGate
 from logmq.broker.queues.gate.conditions import GateSteps
 from logmq.broker.queues.gate.jobs import Source
 from logmq.broker.queues.messages.scanning import Message
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.changes import Buried, Failed, Finished, MessagesRead, Purged, Requeued, Sought
-from logmq.broker.queues.state.job_list import NEVER, DueList, packed_offsets
+from logmq.broker.queues.state.job_list import NEVER, DueList, Entry, JobList, packed_offsets
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.diagnostics.problems import Problems
 from logmq.errors import LogMQError
@@ -280,6 +282,47 @@ class Gate(QueueGate):
         """The gated jobs of a queue that wait only for their due times."""
         early = {} if self._conditions is None else self._conditions.exclusion.early
         return [jobs for source, jobs in early.items() if source.queue is queue]
+
+    def waiting_count(self, queue: Queue) -> int:
+        """How many jobs of a queue wait for a key or a parent. Its other gated jobs are merely delayed."""
+        gated_count = sum([jobs.gated.count for jobs in queue.state.partitions.values()])
+        return gated_count - sum([jobs.count for jobs in self.early_jobs(queue)])
+
+    def is_waiting(self, queue: Queue, id: JobId) -> bool:
+        """Whether a job is among those that `waiting_count` counts."""
+        source = Source(queue, id.partition)
+        return source.jobs.gated.get(id.offset) is not None and self._early_jobs_of(source).get(id.offset) is None
+
+    async def gated_jobs(self, queue: Queue, start: JobId, count_max: int, *, are_waiting: bool) -> list[Entry]:
+        """The first gated jobs of one partition from `start` on that are waiting, or that are merely delayed."""
+        source = Source(queue, start.partition)
+        if not are_waiting:
+            return list(islice(self._early_jobs_of(source).entries(start.offset), count_max))
+
+        found: list[Entry] = []
+        position = start.offset
+        while len(found) < count_max and (offsets := source.jobs.gated.offsets_in(position, NEVER, JOBS_PER_STEP)):
+            position = offsets[-1] + 1
+            early = set(self._early_jobs_of(source).offsets_in(offsets[0], position))
+            found += [job for job in source.jobs.gated.between(offsets[0], position).entries() if job[0] not in early]
+            if len(found) < count_max and len(offsets) == JOBS_PER_STEP:
+                await asyncio.sleep(0)
+        return found[:count_max]
+
+    def _early_jobs_of(self, source: Source) -> JobList:
+        """The gated jobs of one partition that wait only for their due times."""
+        early = None if self._conditions is None else self._conditions.exclusion.early.get(source)
+        return JobList() if early is None else early
+
+    def oldest_key_wait_ms(self, queue: Queue) -> int | None:
+        """The earliest due time among the jobs of a queue that are due and wait for their keys, if any do."""
+        in_line = {} if self._conditions is None else self._conditions.exclusion.in_line
+        times_ms = [jobs.lowest_value() for source, jobs in in_line.items() if source.queue is queue and jobs.count]
+        return min(times_ms, default=None)
+
+    async def busiest_keys(self, queue: Queue, count_max: int) -> list[BusyKey]:
+        """The exclusive keys for which the most jobs of a queue wait, with the longest backlog first."""
+        return [] if self._conditions is None else await self._conditions.exclusion.busiest_keys(queue, count_max)
 
     # -- in the background ---------------------------------------------------------------------------------------------
 

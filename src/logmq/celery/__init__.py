@@ -12,6 +12,7 @@ module must stay light. docs/adr/0017-celery.md has the reasons for the design.
     temporary.py               queues that belong to one process: control commands, replies, events and broadcasts
     publishing.py              routes messages to topics; bindings.py is the table that it uses
     redis_options.py           follows the options that an application has set for Redis, or warns of them
+    alternatives.py            lets kombu switch between URLs that have options
     urgency.py                 which of a worker's queues is next, with Redis's conventions
     revocations.py             remembers revoked tasks
     worker.py                  hooks in Celery's worker; starting.py makes a task wait for its acknowledgement

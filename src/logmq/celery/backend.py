@@ -34,7 +34,7 @@ from logmq.celery.errors import (
 )
 from logmq.celery.oversized import needs_shortening, store_to_fit
 from logmq.celery.publishing import deduplicating
-from logmq.celery.redis_options import with_key_prefix
+from logmq.celery.redis_options import warn_of_backend_without_conventions, with_key_prefix
 from logmq.celery.revocations import end_revocation
 from logmq.diagnostics.log_relay import logger
 from logmq.results.namespace import Namespace, Url
@@ -67,13 +67,19 @@ class Backend(KeyValueStoreBackend):
         self._url = Url.parse(url or "logmq://")
         self._options = app.conf.result_backend_transport_options or {}
         self._url_in_use = with_key_prefix(self._url, self._options)
-        if self._url.message_size_max is None and (broker_url := self._broker_url()) is not None:
+        if (broker_url := self._broker_url()) is not None:
             with suppress(ValueError):  # the transport reports that
-                self._url_in_use = self._url_in_use._replace(message_size_max=Url.parse(broker_url).message_size_max)
+                self._compare_with_broker(Url.parse(broker_url))
+
+    def _compare_with_broker(self, broker: Url) -> None:
+        """Take over the size limit of the broker's URL, and warn if only that URL follows Redis."""
+        warn_of_backend_without_conventions(self._url, broker)
+        if self._url.message_size_max is None:
+            self._url_in_use = self._url_in_use._replace(message_size_max=broker.message_size_max)
 
     def _broker_url(self) -> str | None:
         """The application's broker URL, if its broker is LogMQ too."""
-        url = str(maybe_list(self.app.conf.broker_write_url or "")[0])
+        url = str(maybe_list(self.app.conf.broker_write_url or "")[0]).partition(";")[0]
         return url if url.startswith(("logmq://", "logmqs://")) else None
 
     @property

@@ -83,6 +83,17 @@ def warn_of_ignored_options(url: Url, options: Mapping[str, Any]) -> None:
             _log.warning("LogMQ ignores the Redis option %s=%r, so %s. %s.", name, options[name], consequence, remedy)
 
 
+def warn_of_backend_without_conventions(backend: Url, broker: Url) -> None:
+    """Log if only the broker's URL has `conventions=redis`, once for each process."""
+    if broker.follows_redis and not backend.follows_redis and (key := ("backend", backend.masked())) not in _warned:
+        _warned.add(key)
+        _log.warning(
+            "The broker URL has conventions=redis, but the result backend's URL %s does not, so global_keyprefix does"
+            " not give the results a namespace of their own. Add ?conventions=redis to the result backend's URL too.",
+            backend.masked(),
+        )
+
+
 def _ignored_options(url: Url, options: Mapping[str, Any]) -> Iterator[tuple[str, str, str]]:
     """The name of each such option, what happens without it, and the remedy."""
     if not url.follows_redis:

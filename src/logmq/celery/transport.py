@@ -14,6 +14,7 @@ from kombu.exceptions import OperationalError
 from kombu.transport import base
 
 import logmq
+from logmq.celery.alternatives import client_options_for, hide_options
 from logmq.celery.bindings import EXCHANGE_TYPES
 from logmq.celery.celery_state import started_task_count
 from logmq.celery.channel import Channel
@@ -183,13 +184,17 @@ def _url_of(connection: kombu.Connection) -> Url:
     This moves the password out of the connection's `hostname`, which `celery inspect stats` shows.
     """
     text = connection.hostname or ""
-    if "://" not in text:  # kombu has taken the URL apart, as it does with alternatives
+    is_taken_apart = "://" not in text  # kombu does that when it switches to an alternative
+    if is_taken_apart:
         scheme = "logmqs" if connection.transport_cls == "logmqs" else "logmq"
         host = f"[{text}]" if ":" in text else text
         text = f"{scheme}://{host}{f':{connection.port}' if connection.port else ''}/{connection.virtual_host or ''}"
     url = Url.parse(text)
     if url.has_own_options and len(connection.alt) > 1:  # kombu raises TypeError when it switches to such a URL
         raise ValueError("a URL with options cannot have alternatives; list the brokers as in logmq://a:8080,b:8080")
+    if len(connection.alt) > 1:
+        hide_options(connection)
+        url = url._replace(query=client_options_for(connection, url)) if is_taken_apart else url
     if connection.ssl and url.scheme != "logmqs":
         raise ValueError("LogMQ does not use broker_use_ssl; for TLS write a URL such as logmqs://host:8080?ca=ca.pem")
     if url.password:

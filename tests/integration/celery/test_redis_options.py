@@ -11,6 +11,7 @@ from pathlib import Path
 import kombu
 import pytest
 import redis
+from celery import Celery
 from kombu import Connection, Consumer, Exchange, Queue
 from kombu.transport import redis as redis_transport
 from tests.integration.celery.project import ROOT, WAIT_S, Project, lines
@@ -250,6 +251,32 @@ def test_an_ignored_option_gets_one_warning_with_its_remedy(
             connection.connect()
     is_followed = remedy in query
     assert [name in text and remedy in text for text in warnings_of(caplog)] == ([] if is_followed else [True])
+
+
+def test_an_alternative_with_options_gets_a_warning_and_takes_over(url: str, caplog: pytest.LogCaptureFixture) -> None:
+    (closed_port,) = free_ports(1)
+    with Connection(f"logmq://127.0.0.1:{closed_port};{url}?conventions=redis", connect_timeout=0.2) as connection:
+        connection.ensure_connection(max_retries=3, interval_start=0, interval_step=0)
+        assert str(connection.port) in url
+    assert len([text for text in warnings_of(caplog) if "in the alternative URL" in text]) == 1
+
+
+def test_alternatives_keep_the_options_of_the_client() -> None:
+    connection = Connection("logmqs://a:1?ca=a.pem;logmqs://b:2?ca=b.pem")
+    queries = []
+    for _ in range(3):
+        queries.append(connection.clone().transport.url.query)
+        connection.maybe_switch_next()
+    assert queries == ["?ca=a.pem", "?ca=b.pem", "?ca=a.pem"]
+
+
+@pytest.mark.parametrize("query", ["", "?conventions=redis"])
+def test_a_backend_that_alone_lacks_the_conventions_gets_a_warning(
+    url: str, query: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    with Celery(broker=f"{url}?conventions=redis", backend=url + query, set_as_current=False) as app:
+        _ = app.backend
+    assert ["result backend's URL" in text for text in warnings_of(caplog)] == ([] if query else [True])
 
 
 def test_options_that_change_nothing_get_no_warning(url: str, caplog: pytest.LogCaptureFixture) -> None:

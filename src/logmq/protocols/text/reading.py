@@ -116,7 +116,7 @@ class ChunkCursor:
         self._partition: TopicPartition | None = None
         self._topic_id = -1
         self._compaction_version: int | None = None
-        """That of the partition before the chunk was read."""
+        """The partition's compaction version before the chunk was read."""
         self._messages: ChunkMessages | None = None
         self._share = Share(broker.transit.answers)
         self._is_set_aside = True

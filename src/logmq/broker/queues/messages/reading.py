@@ -220,7 +220,7 @@ class Window:
         self._positions = positions
         self.chunk = chunk
         self.compaction_version = compaction_version
-        """That of the log before the chunk was read; None if it is unknown."""
+        """The log's compaction version before the chunk was read; None if it is unknown."""
         self.size = len(chunk.data)
         self.is_plain = chunk.is_plain(topic)
         self.headers = [] if self.is_plain else list(batches.headers(chunk.data))

@@ -247,7 +247,8 @@ def test_a_full_bucket_is_emptied_without_a_broker(tmp_path: Path, etcd: Etcd, s
         code, words = logmq(brokers, "serve", "--port=0")
         assert code == 1 and "at its quota" in words
 
-        assert logmq(brokers, "cluster", "gc", "--delete-topic=big")[0] == 0
+        code, words = logmq(brokers, "cluster", "gc", "--delete-topic=big")
+        assert code == 0 and "the latest change is only in etcd so far" in words
         assert sum(map(len, s3.objects.values())) < 100_000
         assert logmq(brokers, "cluster", "verify")[0] == 0
         assert logmq(brokers, "cluster", "backup", (tmp_path / "backup").as_uri())[0] == 0

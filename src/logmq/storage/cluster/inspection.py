@@ -159,6 +159,8 @@ async def orphans(
             if delete:
                 async for names in inventory.unneeded():
                     await objects.delete(names)
+            if delete and topics:
+                await wait_for_brokers(kv)  # only now is there room for the brokers to save the deletion
         yield inventory.unneeded()
 
 

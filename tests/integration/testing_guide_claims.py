@@ -104,10 +104,10 @@ def test_move_time_makes_a_schedule_due_once_work_has_set_it(broker):
     assert ran == ["nightly"]
 
 
-def test_a_periodic_task_has_no_schedule_before_the_first_work(broker):
+def test_move_time_makes_a_periodic_task_due_before_the_first_work(broker):
     broker.move_time(DAY_S)
     mq.work(timeout=0, raise_errors=True)
-    assert ran == []
+    assert ran == ["nightly"]
 
 
 # -- async tests -------------------------------------------------------------------------------------------------------

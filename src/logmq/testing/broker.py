@@ -141,6 +141,7 @@ class Broker(embedded.Broker):
         deletes expired messages. Your program's own clock does not change.
 
         Each schedule that has become due sends one message before it returns, for its latest tick, as after downtime.
+        That includes the periodic tasks of an attached client, even if no worker has set their schedules yet.
 
         When it returns, the jobs whose delay or back-off has passed are ready. A running job stays with its worker if
         that renews its locks by itself and is still connected, as with `Topic.jobs` and `logmq work`. Other locks
@@ -148,9 +149,10 @@ class Broker(embedded.Broker):
         """
         running, seconds = self._thread(), check_seconds(seconds, "seconds")
         for client in self._attached:
-            if client._tasks.outboxes:  # a delay counts from when its job reaches the broker
-                from logmq.testing.tasks import relay_outboxes  # noqa: PLC0415 - most tests have no tasks
+            from logmq.testing.tasks import relay_outboxes, set_schedules  # noqa: PLC0415 - most tests have no tasks
 
+            set_schedules(self, client)
+            if client._tasks.outboxes:  # a delay counts from when its job reaches the broker
                 relay_outboxes(self, client)
 
         assert self._loop is not None

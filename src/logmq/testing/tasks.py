@@ -38,6 +38,12 @@ def relay_outboxes(broker: Log, client: PublicClient) -> None:
         thread.submit(client._tasks.relay_for_test, broker).result()
 
 
+def set_schedules(broker: Log, client: PublicClient) -> None:
+    """Set the schedules of a client's periodic tasks, unless a worker has done so."""
+    with ThreadPoolExecutor(1) as thread:  # an async test has an event loop on this one
+        thread.submit(client._tasks.set_schedules_for_test, broker).result()
+
+
 def _waiting_messages(broker: Log, task: TaskDefinition) -> list[Record[bytes]]:
     if (chosen := task.sending.topic) is not None:
         topics = [chosen]

@@ -228,3 +228,17 @@ def test_a_search_finds_a_tick_by_its_uuid_but_not_by_chance(mq, logmq_own_broke
     for text, match_count in {uuid.hex: 1, uuid.hex[-7:]: 0}.items():
         with urlopen(f"http://{logmq_own_broker.address}/topics/{topic.name}/search?query={text}") as events:
             assert events.read().count(b"event: match") == match_count
+
+
+@pytest.mark.parametrize("works_first", [True, False])
+def test_moving_the_time_makes_a_periodic_task_due_whether_or_not_a_worker_has_run(logmq_own_broker, works_first):
+    runs = []
+    mq = logmq.Client()
+    mq.task(name="nightly", every=86_400)(lambda: runs.append("ran"))
+    with mq, logmq_own_broker.attach(mq):
+        if works_first:
+            mq.work(timeout=0)
+        for count in (1, 2):
+            logmq_own_broker.move_time(86_400)
+            mq.work(timeout=0, raise_errors=True)
+            assert len(runs) == count

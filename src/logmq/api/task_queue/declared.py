@@ -58,6 +58,8 @@ class Declarations(ABC):
         self._unanswered_count = 0
         self._settled_at: TopicVersion | None = None
         """The version of `table` at which the last check has found nothing to do."""
+        self._are_lost = False
+        """Whether the broker has deleted them with their topic. Another thread may set it."""
 
     @property
     @abstractmethod
@@ -79,6 +81,14 @@ class Declarations(ABC):
     def start(self) -> None:
         """Do what is due when the worker starts. Raises: LogMQError."""
         self.apply()
+
+    def note_recreated(self, topic: str) -> None:
+        """Have the next check apply the declarations again, since a topic was deleted and is back. For any thread."""
+        self._are_lost = True
+
+    def were_applied(self) -> bool:
+        """Whether any worker has applied its declarations. Raises: LogMQError."""
+        return self._in_force() is not None
 
     def apply(self) -> None:
         """Make the broker match the declarations. Raises: LogMQError."""
@@ -103,10 +113,14 @@ class Declarations(ABC):
 
     def check_if_changed(self, version: TopicVersion | None) -> None:
         """Call `check`, unless this current version of `table` shows that it would do nothing. It logs errors."""
-        if version is not None and (version == self._settled_at or (version.is_missing and not self._has_entries)):
+        is_settled = version is not None and version == self._settled_at and not self._are_lost
+        if is_settled or (version is not None and version.is_missing and not self._has_entries):
             return
         self._settled_at = None
         try:
+            if self._are_lost:
+                self.apply()
+                self._are_lost = False
             if self.check():
                 self._settled_at = version
         except (TimedOut, ClientClosed):  # the client has logged the outage

@@ -130,6 +130,19 @@ class Registry(Generic[T]):
         if topic not in self._prepared.get(runner.session, ()):
             runner.call(self.prepare_async(runner.session, topic, to_send=to_send))
 
+    def forget_prepared(self, topic: str) -> None:
+        """Let the next `prepare` set a topic up again, because the topic was deleted."""
+        for prepared in list(self._prepared.values()):
+            prepared.discard(topic)
+
+    def set_schedules_for_test(self, client: WorkerClient) -> None:
+        """Set the schedules that no worker has set yet, since a test has no worker running. This blocks."""
+        topics = sorted({task.options.topic for task in self.tasks() if task.options.timing})
+        for topic, schedules in zip(topics, self.declarations(client, topics), strict=True):
+            if not schedules.were_applied():
+                self.prepare(client, topic)
+                schedules.apply()
+
     async def prepare_async(self, session: ClientSession, topic: str, *, to_send: bool = False) -> None:
         """Create a topic and its queue once, so that retention keeps the jobs until a worker has started."""
         prepared = self._prepared.setdefault(session, set())

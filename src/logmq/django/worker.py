@@ -31,7 +31,7 @@ class _Project(NamedTuple):
     queue_names: dict[str, str]
     """By topic."""
 
-    def prepare(self, _: object, topic: str) -> None:
+    def prepare(self, client: object, topic: str, *, is_recreated: bool = False) -> None:
         self.backend._store.queue_topic(self.queue_names[topic])
 
     def declarations(self, *_: object) -> list[Declarations]:

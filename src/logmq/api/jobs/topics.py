@@ -1,16 +1,22 @@
-"""Creates a worker's topics, since it may start before the first job is sent, and again if the broker has lost them."""
+"""Creates a worker's topics, since it may start before the first job is sent, and again if the broker has lost them.
+
+A topic that somebody has deleted is not created again. A worker with other queues leaves it out until it is back.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
 from logmq.client.errors import TimedOut
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import Unavailable, UnknownTopic
 
 T = TypeVar("T")
+
+_log = logger("logmq.jobs")
 
 
 class WorkerTopics:
@@ -20,6 +26,10 @@ class WorkerTopics:
         self.has_connected = False
         self.on_reconnect: Callable[[], Awaitable[None]] | None = None
         """Awaited before jobs are taken after a lost connection. The broker may have lost the group's settings."""
+        self.outlives_deletion = False
+        """Whether the worker goes on without a deleted topic. Otherwise asking for its jobs raises UnknownTopic."""
+        self.deleted: set[str] = set()
+        """The topics that the worker goes without."""
         self._cluster = cluster
         self._links = links
         self._known: set[str] = set()
@@ -34,11 +44,23 @@ class WorkerTopics:
         """Note that the broker has answered a request for jobs."""
         self._loss_count = self._links.loss_count
 
+    def without_deleted(self, topics: Sequence[str]) -> Sequence[str]:
+        """Those of these topics from which the worker can take jobs."""
+        return [topic for topic in topics if topic not in self.deleted] if self.deleted else topics
+
+    async def exists(self, topic: str, timeout_s: float) -> bool:
+        """Ask the broker whether it has a topic, without creating the topic. Raises: LogMQError."""
+        try:
+            await self._cluster.layout(topic, timeout_s)
+        except UnknownTopic:
+            return False
+        return True
+
     async def create_and_ask(
-        self, topics: Iterable[str], timeout_s: float, ask: Callable[[], Awaitable[T]]
+        self, topics: Sequence[str], timeout_s: float, ask: Callable[[], Awaitable[T]]
     ) -> T | None:
         """Create the missing topics, and ask for jobs. None if the caller has to try again. Raises: LogMQError."""
-        for topic in topics:
+        for topic in self.without_deleted(topics):
             if topic not in self._known:
                 await self._cluster.layout(topic, timeout_s, create=True)
                 self._known.add(topic)
@@ -53,9 +75,20 @@ class WorkerTopics:
         try:
             result = await ask()
         except UnknownTopic:
-            self._known.clear()
-            if not self.may_be_lost:
-                raise  # it was deleted
+            if self.may_be_lost:
+                self._known.clear()
+            elif self.outlives_deletion:
+                await self._find_deleted(topics, timeout_s)
+            else:
+                self._known.clear()
+                raise
             result = None
         self.note_found()
         return result
+
+    async def _find_deleted(self, topics: Sequence[str], timeout_s: float) -> None:
+        """Note which of these topics are gone. The broker refuses a request for jobs as a whole. Raises: LogMQError."""
+        missing = [topic for topic in self.without_deleted(topics) if not await self.exists(topic, timeout_s)]
+        self.deleted.update(missing)
+        for topic in missing:
+            _log.error("topic %s was deleted; the worker goes on with its other queues until the topic is back", topic)

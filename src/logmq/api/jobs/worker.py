@@ -197,6 +197,8 @@ class JobWorker:
         retry = self.retry_for_takes(topics)
         has_polled = False
         while not stop.done():
+            if self.topics.deleted and not (topics := self.topics.without_deleted(topics)):
+                break
             began_s = self.loop.time()
             poll_s = max(0.0, min(deadline_s - began_s, POLL_S, self.state.request_interval_s))
             is_endless = wait_s is None and self.topics.has_connected
@@ -210,7 +212,7 @@ class JobWorker:
 
             if attempts and (locked := await self._still_locked(attempts, stop)):
                 return locked
-            is_queue_empty = attempts is None
+            is_queue_empty = attempts is None and self.topics.deleted.isdisjoint(topics)
             if is_queue_empty and self.loop.time() >= deadline_s:
                 return []
             if is_queue_empty and has_polled and self.loop.time() < began_s + POLL_MIN_S:
@@ -249,7 +251,7 @@ class JobWorker:
     ) -> list[Attempt] | None:
         """Create any missing topics and send one take. Returns the jobs, or None if the caller has to ask again."""
         ask = partial(self.ask, [], request, timeout_s, stop)
-        return await self.topics.create_and_ask(request.topics, timeout_s - request.wait_ms / 1000, ask)
+        return await self.topics.create_and_ask(list(request.topics), timeout_s - request.wait_ms / 1000, ask)
 
     # -- acknowledging -----------------------------------------------------------------------------------------------
 
@@ -437,10 +439,11 @@ class JobWorker:
 
     def return_lost_takes(self) -> None:
         """Make one attempt to give back the jobs whose answers have not arrived. Only a take can name them."""
-        if self.state.lost_takes and self.plan.topics and not self._has_ended:
+        topics = self.topics.without_deleted(self.plan.topics)
+        if self.state.lost_takes and topics and not self._has_ended:
             stop = self.loop.create_future()
             self._polls.add(stop)
-            poll = self._tasks.start(self.ask([], self.state.new_take(self.plan.topics, 1), _GOODBYE_S))
+            poll = self._tasks.start(self.ask([], self.state.new_take(topics, 1), _GOODBYE_S))
             poll.add_done_callback(lambda _: self._end_poll(stop, _result_or_nothing(poll)))
 
     async def stop(self, *, is_hurried: bool = False) -> None:

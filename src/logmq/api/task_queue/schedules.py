@@ -109,6 +109,11 @@ class QueueDeclarations(Declarations):
         """The topic with the keys that record the declared schedules. It may not exist yet."""
         return self._keys.table
 
+    def note_recreated(self, topic: str) -> None:
+        """Have the next check apply the declarations again, if the topic that is back is that of their queue."""
+        if topic == self._topic.name:
+            super().note_recreated(topic)
+
     def _read(self, key: bytes) -> Record[bytes] | None:
         return self._keys.read(key)
 

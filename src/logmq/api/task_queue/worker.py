@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
@@ -59,8 +60,8 @@ Handlers = Mapping[Any, Callable[[Any], object]]
 class Application(Protocol):
     """Whoever has defined a worker's tasks: a client with its `Registry`, or a Django project."""
 
-    def prepare(self, client: WorkerClient, topic: str) -> None:
-        """Create a topic and its queue, if they are missing."""
+    def prepare(self, client: WorkerClient, topic: str, *, is_recreated: bool = False) -> None:
+        """Create a topic and its queue, if they are missing. With `is_recreated`, an earlier set-up does not count."""
 
     def declarations(self, client: WorkerClient, topics: Sequence[str]) -> Sequence[declared.Declarations]:
         """The schedules and limits that a worker on these topics keeps in force."""
@@ -215,8 +216,10 @@ class _ClientTasks(NamedTuple):
     drained: dict[str, str]
     """The names of the worker's queues that no task uses, by topic."""
 
-    def prepare(self, client: WorkerClient, topic: str) -> None:
+    def prepare(self, client: WorkerClient, topic: str, *, is_recreated: bool = False) -> None:
         """Create a queue that the worker serves. Raises: NoSuchQueue."""
+        if is_recreated:
+            self.registry.forget_prepared(topic)
         if topic in self.drained and topic not in client.topics():
             problem = f"no task uses the queue {self.drained[topic]!r}, and the broker does not have it"
             question = did_you_mean(self.drained[topic], [queue_of(one) for one in self.registry.declared_topics()])
@@ -319,6 +322,17 @@ def _set_up(client: WorkerClient, work: Work) -> Sequence[declared.Declarations]
     return declarations
 
 
+def _set_up_again(client: WorkerClient, work: Work, declarations: Sequence[declared.Declarations], topic: str) -> None:
+    """Create the queues of a topic that was deleted and is back, and have its schedules and limits applied again."""
+    for handler in work.event_handlers:
+        if handler.topic == topic:
+            _prepare_handler(client, handler)
+    if work.application is not None and topic in work.task_topics:
+        work.application.prepare(client, topic, is_recreated=True)
+        for one in declarations:
+            one.note_recreated(topic)
+
+
 def _prepare_handler(client: WorkerClient, handler: EventHandler) -> None:
     runner = client._runner()
     runner.call(handler.prepare(runner.session))
@@ -339,6 +353,7 @@ def _with_upkeep(
 ) -> WorkOptions:
     """The options of a worker whose threads keep the declarations in force, relay the outboxes and write the log."""
     relays: list[Relay] = []
+    declarations: list[declared.Declarations] = []
     attempt_log = None if work.application is None else AttemptLog(client)
     lost = work.lost_attempts
 
@@ -349,7 +364,8 @@ def _with_upkeep(
                 stack.enter_context(attempt_log.writing())
             if lost is not None:
                 stack.callback(lost.wait)
-            stack.enter_context(declared.watching(applied()))
+            declarations.extend(applied())
+            stack.enter_context(declared.watching(declarations))
             if work.application is not None:
                 relays.extend(work.application.relays(client))
             for relay in relays:
@@ -360,6 +376,9 @@ def _with_upkeep(
         for relay in relays:
             await relay.flush()
 
+    async def on_recreated(topic: str) -> None:
+        await asyncio.to_thread(_set_up_again, client, work, declarations, topic)
+
     def on_ended(attempt: Attempt, duration_s: float) -> None:
         """Pass an attempt that has its outcome on to the log of attempts, and to the reports of lost attempts."""
         if attempt_log is not None:
@@ -368,6 +387,7 @@ def _with_upkeep(
             lost.on_ended(attempt)
 
     options = work.options_in(client._runner().session)._replace(companion=upkeep, before_last_take=flush_outboxes)
+    options = options._replace(on_recreated=on_recreated)
     if attempt_log is not None:
         options = options._replace(on_ended=on_ended)
     if lost is not None:

@@ -127,7 +127,13 @@ def sources_on_loop(options: WorkOptions, session: Callable[[], ClientSession]) 
 
 def _sources(options: WorkOptions, handles: Iterable[WorkerHandle]) -> list[KafkaSource]:
     """A new source for the group of each handle."""
-    return [KafkaSource(handle, options.on_reconnect.get(handle.group)) for handle in handles]
+    has_several_queues = sum(len(plan.topics) for plan in options.plans) > 1
+    on_recreated = (options.on_recreated or _set_up_nothing) if has_several_queues else None
+    return [KafkaSource(handle, options.on_reconnect.get(handle.group), on_recreated) for handle in handles]
+
+
+async def _set_up_nothing(_topic: str) -> None:
+    """The worker's first request for jobs creates the queue."""
 
 
 def _worker_with_processes(

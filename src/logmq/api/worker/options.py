@@ -113,6 +113,8 @@ class WorkOptions(NamedTuple):
     """A job on a thread is abandoned so long after its time limit, which gives its timeout handler time to run."""
     on_reconnect: Mapping[str, Callable[[], Awaitable[None]]] = {}
     """For some groups, see `WorkerTopics.on_reconnect`."""
+    on_recreated: Callable[[str], Awaitable[None]] | None = None
+    """Awaited with a deleted topic that is back, before its jobs are taken again."""
     other_groups: Sequence[tuple[str, Sequence[str]]] = ()
     """The groups besides that of `plan` whose jobs share the slots, each with its topics."""
     handlers: Sequence[tuple[str, str, str]] = ()

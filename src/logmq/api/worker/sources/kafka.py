@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 
 from logmq.api.jobs.attempt import Attempt
@@ -16,10 +17,15 @@ from logmq.api.waiting import resolve
 from logmq.api.worker.sources.contract import SourceListener
 from logmq.api.worker.sources.stream import JobStream
 from logmq.api.worker.sources.unknown_tasks import UnknownTaskWarnings
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import InvalidJobRequest, LogMQError
 from logmq.runtime.liveness import POLL_S
 from logmq.wire.job_messages import JobsResponse
 
+_log = logger("logmq.jobs")
+
+_DELETED_CHECK_S = 2.0
+"""How often a worker asks whether a deleted topic is back."""
 _OUTAGE_CHECK_S = 0.5
 """How often a supply that may time out makes sure that the outcomes are answered, while it asks for no jobs."""
 
@@ -30,8 +36,17 @@ class KafkaSource:
     It leaves the renewal of locks, and the outcomes that no stream sends, to a `JobWorker`.
     """
 
-    def __init__(self, handle: WorkerHandle, on_reconnect: Callable[[], Awaitable[None]] | None = None) -> None:
-        """Make a source for the worker behind `handle`. `on_reconnect` is the hook of `WorkerTopics.on_reconnect`."""
+    def __init__(
+        self,
+        handle: WorkerHandle,
+        on_reconnect: Callable[[], Awaitable[None]] | None = None,
+        on_recreated: Callable[[str], Awaitable[None]] | None = None,
+    ) -> None:
+        """Make a source for the worker behind `handle`. `on_reconnect` is the hook of `WorkerTopics.on_reconnect`.
+
+        With `on_recreated`, the source outlives the deletion of a topic. Once the topic is back, the source awaits that
+        hook, and then takes the topic's jobs again. Without the hook, a deleted topic is a final error.
+        """
         self.group = handle.group
         self.handle: JobHandle = handle
         self.call_soon = handle.call_soon
@@ -41,6 +56,8 @@ class KafkaSource:
         self.flush = self.worker.flush
         self.unknown_tasks = UnknownTaskWarnings(handle.group)
         self._on_reconnect = on_reconnect
+        self._on_recreated = on_recreated
+        self._looking_for_deleted: asyncio.Task[None] | None = None
         self._was_told_to_stop = False
         self._stream: JobStream | None = None
         self._streamless_at: int | None = None
@@ -57,6 +74,7 @@ class KafkaSource:
         self.worker.on_cancelled = listener.on_cancelled
         self.worker.on_unknown_tasks = self.unknown_tasks.warn
         self.worker.topics.on_reconnect = self._on_reconnect
+        self.worker.topics.outlives_deletion = self._on_recreated is not None
         if self.worker.state.is_stopped:
             listener.on_closed()
 
@@ -71,6 +89,11 @@ class KafkaSource:
             self.listener.on_delivered(attempts)
         else:
             self.listener.step()
+
+    @property
+    def topics(self) -> Sequence[str]:
+        """The topics from which it takes jobs now."""
+        return self.worker.topics.without_deleted(self.worker.plan.topics)
 
     # -- status ------------------------------------------------------------------------------------------------------
 
@@ -88,7 +111,7 @@ class KafkaSource:
     def is_asking(self) -> bool:
         """Whether a broker that is within reach has yet to answer the outcomes so far, or to accept a stream."""
         if self._stream is None:
-            return self._has_streams() and not self.worker.topics.may_be_lost
+            return self._has_streams() and not (self.worker.topics.may_be_lost or self.worker.topics.deleted)
         return bool(self.worker.state.pending) or not self._stream.has_started
 
     @property
@@ -121,10 +144,9 @@ class KafkaSource:
 
     async def take_once(self) -> bool:
         """Deliver jobs that are ready now. Returns whether there were any."""
-        worker = self.worker
-        if not worker.plan.topics:
+        if not self.topics:
             return False
-        attempts = await worker.take(worker.plan.topics, max(1, self.credit), 0)
+        attempts = await self.worker.take(self.topics, max(1, self.credit), 0)
         self.listener.on_delivered(attempts)
         return bool(attempts)
 
@@ -137,11 +159,11 @@ class KafkaSource:
 
         A worker without topics is only there to relay an outbox.
         """
-        return self.worker.state.is_idle and self.credit > 0 and bool(self.worker.plan.topics)
+        return self.worker.state.is_idle and self.credit > 0 and bool(self.topics)
 
     def _wants_stream(self) -> bool:
         """Whether to start a stream: to get jobs, or so that the broker knows a worker whose slots are all busy."""
-        return self._wants_jobs() or (self._streams_when_busy and self.worker.state.is_idle)
+        return self._wants_jobs() or (self._streams_when_busy and self.worker.state.is_idle and bool(self.topics))
 
     async def _supply(self, outlasts_outages: bool, stop: asyncio.Future[None]) -> list[Attempt]:
         """Ask the broker for jobs until `stop` is done, by a stream or by long polls, and pause after a failure."""
@@ -152,6 +174,8 @@ class KafkaSource:
         stop.add_done_callback(lambda _: worker.changes.notify())
         has_asked = False
         while not stop.done():
+            if topics.deleted and (self._looking_for_deleted is None or self._looking_for_deleted.done()):
+                self._looking_for_deleted = asyncio.create_task(self._look_for_deleted())
             has_streams = self._has_streams()
             if not (self._wants_stream() if has_streams and outlasts_outages else self._wants_jobs()):
                 await worker.changes.wait(None if outlasts_outages else _OUTAGE_CHECK_S)
@@ -172,6 +196,33 @@ class KafkaSource:
                 await asyncio.wait([stop], timeout=POLL_MIN_S)
             has_asked = True
         return []
+
+    async def _look_for_deleted(self) -> None:
+        """Serve each deleted topic again once it is back."""
+        topics = self.worker.topics
+        while topics.deleted:
+            await asyncio.sleep(_DELETED_CHECK_S)
+            for topic in sorted(topics.deleted):
+                with suppress(LogMQError):  # the client logs an outage, and the next round tries again
+                    if await topics.exists(topic, self.worker.links.attempt_s):
+                        await self._serve_again(topic)
+
+    async def _serve_again(self, topic: str) -> None:
+        """Set up the queue of a topic that is back, and end the request for jobs that leaves the topic out."""
+        assert self._on_recreated is not None
+        try:
+            await self._on_recreated(topic)
+        except LogMQError as error:
+            _log.warning("topic %s is back, but its queue cannot be set up; will retry: %s", topic, error)
+            return
+        _log.warning("topic %s is back, and the worker takes its jobs again", topic)
+        self.worker.topics.deleted.remove(topic)
+
+        if self._stream is not None:
+            self._stream.stop()
+        if self._poll is not None:
+            resolve(self._poll)
+        self.worker.changes.notify()
 
     async def _stream_once(self, retry: Retry, timeout_s: float, stop: asyncio.Future[None]) -> bool:
         """Run a stream until it ends. Returns whether to ask again at once. Raises: LogMQError."""
@@ -223,7 +274,7 @@ class KafkaSource:
 
         stop.add_done_callback(end)
         try:
-            take = worker.state.new_take(worker.plan.topics, self.credit, POLL_S)
+            take = worker.state.new_take(self.topics, self.credit, POLL_S)
             attempts = await worker.ask([], take, timeout_s + POLL_S, ended)
             worker.state.add_to_buffer(attempts or [])
         finally:
@@ -252,4 +303,6 @@ class KafkaSource:
 
     async def close(self, *, is_hurried: bool) -> None:
         """Close the worker, and wait a limited time for the broker's answers to the last outcomes."""
+        if self._looking_for_deleted is not None:
+            self._looking_for_deleted.cancel()
         await self.worker.close(is_hurried=is_hurried)

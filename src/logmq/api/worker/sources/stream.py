@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from secrets import randbits
 from typing import Protocol
 
@@ -53,6 +53,10 @@ class StreamOwner(Protocol):
     listener: SourceListener
     credit: int
     unknown_tasks: UnknownTaskWarnings
+
+    @property
+    def topics(self) -> Sequence[str]:
+        """The topics from which the worker takes jobs now."""
 
 
 class _Receiver:
@@ -132,9 +136,9 @@ class JobStream:
         Returns the response that says why the stream has ended. Raises: LogMQError.
         """
         self._limit = self._source.credit
-        take = self._state.new_take(self._state.plan.topics, self._limit, HEARTBEAT_S + _LATE_HEARTBEAT_S)
+        take = self._state.new_take(self._source.topics, self._limit, HEARTBEAT_S + _LATE_HEARTBEAT_S)
         self._link.deliveries = _Receiver(self._on_delivery, self._on_loss)
-        stop.add_done_callback(self._stop)
+        stop.add_done_callback(self.stop)
         try:
             start = self._state.begin([], replace(take, id=self._next_id), limit=self._limit)
             start.request = replace(start.request, follow_up_ms=round(2000 * _FOLLOW_UP_S))
@@ -145,7 +149,7 @@ class JobStream:
             self._link.close()
             raise
         finally:
-            stop.remove_done_callback(self._stop)
+            stop.remove_done_callback(self.stop)
             self._link.deliveries = None
             self._absence.close()
             for timer in (self._follow_up_timer, self._sharing_timer, self._gathering_timer):
@@ -206,7 +210,7 @@ class JobStream:
         if len(self._unanswered) < _UNANSWERED_MAX:
             self._update()
 
-    def _stop(self, _: object) -> None:
+    def stop(self, _: object = None) -> None:
         """Send the last request, which ends the stream, with the outcomes that have not been sent yet."""
         self._update(is_last=True)
         self._last = self._last or JobsResponse()
@@ -318,7 +322,7 @@ class JobStream:
         else:
             state.answered(exchange, response)
             if any(response.refusals) and not all(attempt.state is CONCLUDED for attempt in exchange.attempts):
-                self._stop(None)  # the worker sends these outcomes again, and takes no jobs meanwhile
+                self.stop()  # the worker sends these outcomes again, and takes no jobs meanwhile
             if self._last is None:  # otherwise refused outcomes may come before these
                 del state.pending[: len(exchange.attempts)]
                 self._sent_count -= len(exchange.attempts)

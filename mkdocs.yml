@@ -30,6 +30,7 @@ nav:
       - docs/jobs/long-jobs.md
       - docs/jobs/timing.md
       - docs/jobs/order-and-limits.md
+      - docs/jobs/many-customers.md
       - docs/jobs/outbox.md
       - docs/jobs/testing.md
       - docs/jobs/production.md

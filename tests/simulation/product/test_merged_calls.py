@@ -1,4 +1,4 @@
-"""What an application sees of a unique call, days after it was merged."""
+"""What an application sees of merged calls, days later and across restarts."""
 
 from __future__ import annotations
 
@@ -46,3 +46,32 @@ async def test_a_merged_call_outlives_its_record_and_its_message(simulation: Sim
     working = asyncio.create_task(simulation.work(mq, queues=["slow", "default"]))
     assert await merged.result(10) == await child.result(10) == "indexed"
     working.cancel()
+
+
+@on_both_engines
+async def test_a_debounced_job_keeps_its_due_time_and_its_longest_wait_across_a_restart(simulation: Simulation) -> None:
+    mq = simulation.client()
+    loop = asyncio.get_running_loop()
+    began = loop.time()
+    starts = {}
+
+    @mq.task(name="index", debounce=100, max_debounce=300)
+    async def index(document: str) -> None:
+        starts.setdefault(document, []).append(loop.time() - began)
+
+    async def sleep_until(seconds: float) -> None:
+        await asyncio.sleep(began + seconds - loop.time())
+
+    working = asyncio.create_task(simulation.work(mq))
+    for seconds in (0, 70, 140, 210, 280):
+        await sleep_until(seconds)
+        await (await index.enqueue("steady")).status()
+        if seconds <= 70:
+            await (await index.enqueue("burst")).status()
+        if seconds == 70:
+            for host in simulation.hosts:
+                await host.restart()
+    await sleep_until(420)
+    working.cancel()
+
+    assert starts == {"burst": [pytest.approx(175, abs=5)], "steady": [pytest.approx(305, abs=5)]}

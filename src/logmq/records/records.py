@@ -13,6 +13,7 @@ import struct
 from array import array
 from collections.abc import Iterator, Sequence
 from itertools import chain, repeat
+from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -34,6 +35,12 @@ from logmq.records.compression import compress, decompress, with_codec
 _HEADER_COUNT_MAX = 100_000
 _NULL = 1
 """The size of a null field, -1, as a varint."""
+KNOWN_HEADERS_MAX = 500
+"""How many different sets of headers are remembered while the records of a batch are decoded."""
+_KNOWN_SIZE_MAX = 500
+
+KnownHeaders: TypeAlias = dict[bytes, tuple[tuple[str, bytes | None], ...]]
+"""Decoded headers, by their bytes. Many records of a batch have the same, such as the jobs of one key."""
 
 
 class MalformedRecord(LogMQError):
@@ -62,8 +69,9 @@ def decode(data: bytes, size_max: int) -> Iterator[BatchRecord]:
 def decode_body(header: BatchHeader, body: bytes) -> Iterator[BatchRecord]:
     """The records in the uncompressed body of a batch. Raises: MalformedRecord."""
     position = 0
+    known: KnownHeaders = {}
     for _ in range(header.record_count):
-        record, position = decode_record(body, position, header)
+        record, position = decode_record(body, position, header, known)
         yield record
 
 
@@ -91,8 +99,13 @@ def record_at(data: bytes, offset: int, size_max: int) -> BatchRecord | None:
     return None
 
 
-def decode_record(body: bytes, position: int, batch: BatchHeader) -> tuple[BatchRecord, int]:
-    """The record at `position` of an uncompressed body, and the position after it. Raises: MalformedRecord."""
+def decode_record(
+    body: bytes, position: int, batch: BatchHeader, known: KnownHeaders | None = None
+) -> tuple[BatchRecord, int]:
+    """The record at `position` of an uncompressed body, and the position after it. Raises: MalformedRecord.
+
+    To decode many records, pass the same `known` for all of them, beginning with an empty dictionary.
+    """
     try:
         size, position = varint_at(body, position)
         end = position + size
@@ -102,7 +115,7 @@ def decode_record(body: bytes, position: int, batch: BatchHeader) -> tuple[Batch
         offset_delta, position = varint_at(body, position)
         key, position = (None, position + 1) if body[position] == _NULL else _bytes(body, position, end)
         value, position = _bytes(body, position, end)
-        headers, position = headers_at(body, position, end) if body[position] else ((), position + 1)
+        headers, position = _known_headers_at(body, position, end, known) if body[position] else ((), position + 1)
     except IndexError:
         raise MalformedRecord("a record is cut off") from None
     if position != end:
@@ -111,6 +124,22 @@ def decode_record(body: bytes, position: int, batch: BatchHeader) -> tuple[Batch
     if batch.attributes & LOG_APPEND_TIME:
         timestamp_ms = batch.max_timestamp_ms
     return BatchRecord(batch.base_offset + offset_delta, timestamp_ms, key, value, headers), end
+
+
+def _known_headers_at(
+    body: bytes, position: int, end: int, known: KnownHeaders | None
+) -> tuple[tuple[tuple[str, bytes | None], ...], int]:
+    """Return what `headers_at` does. Short headers that `known` has are not decoded again, and others are added."""
+    if known is None or end - position > _KNOWN_SIZE_MAX:
+        return headers_at(body, position, end)
+    encoded = body[position:end]
+    if (headers := known.get(encoded)) is not None:
+        return headers, end
+
+    headers, position = headers_at(body, position, end)
+    if position == end and len(known) < KNOWN_HEADERS_MAX:
+        known[encoded] = headers
+    return headers, position
 
 
 def headers_at(body: bytes, position: int, end: int) -> tuple[tuple[tuple[str, bytes | None], ...], int]:

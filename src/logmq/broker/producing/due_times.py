@@ -22,6 +22,7 @@ from logmq.records import batches
 from logmq.records.batches import BatchHeader, Compression
 from logmq.records.compression import ExpandsTooMuch, compress
 from logmq.records.job_headers import (
+    DEDUP_ID,
     Headers,
     counts_from_arrival,
     may_have_job_headers,
@@ -29,7 +30,7 @@ from logmq.records.job_headers import (
     with_arrival,
     with_due_time,
 )
-from logmq.records.records import BatchRecord, check_count, decode_body, encode_fields
+from logmq.records.records import KNOWN_HEADERS_MAX, BatchRecord, check_count, decode_body, encode_fields
 
 _END_SIZE = 4096
 """How much of a large batch is searched in any case. Headers come last in a record."""
@@ -79,6 +80,11 @@ def _body_with_job_headers(header: BatchHeader, batch: Octets, allowance: Allowa
     return body if may_have_job_headers(body) else None
 
 
+def _may_need_arrival(headers: Headers) -> bool:
+    """Whether a record's timestamp and size decide if these headers get a time of arrival."""
+    return counts_from_arrival(headers) or DEDUP_ID in dict(headers)
+
+
 def _resolved(topic: TopicMetadata, header: BatchHeader, body: bytes, now_ms: int, has_queues: bool) -> bytes | None:
     """The batch with due times and times of arrival; None if it needs neither."""
 
@@ -92,7 +98,18 @@ def _resolved(topic: TopicMetadata, header: BatchHeader, body: bytes, now_ms: in
             return with_arrival(headers, now_ms, record.timestamp_ms, room_for_headers(topic, record))
         return headers
 
-    if all(headers_of(record) is record.headers for record in decode_body(header, body)):
+    timeless: set[Headers] = set()  # checked already, and unchanged in any record
+
+    def is_unchanged(record: BatchRecord) -> bool:
+        if record.headers in timeless:
+            return True
+        if headers_of(record) is not record.headers:
+            return False
+        if len(timeless) < KNOWN_HEADERS_MAX and not _may_need_arrival(record.headers):
+            timeless.add(record.headers)
+        return True
+
+    if all(map(is_unchanged, decode_body(header, body))):
         return None
 
     remaining = decode_body(header, body)

@@ -52,6 +52,7 @@ _CHOSEN = {
     "broker.queues.messages.reading._INLINE_SIZE_MAX": [1],
     "broker.queues.messages.reading._LARGE_COUNT": [2],
     "broker.queues.messages.reading._READ_SIZE_MIN": [1],
+    "broker.queues.messages.scanning.KNOWN_HEADERS_MAX": [1],
     "broker.queues.messages.scanning._INLINE_COUNT_MAX": [1],
     "broker.queues.messages.scanning._RUN_COUNT": [1, 2],
     "broker.queues.messages.scanning._ZONES_PER_CHUNK": [1],

@@ -233,10 +233,10 @@ class Exclusion:
         joined = defaultdict[int, list[Entry]](list)
         for key, arrivals in self._arrivals(due).items():
             arrivals.sort()
-            if key in self._contended:
-                self._freed[key] = None  # one of them may be the first in line, and have a higher limit
-            else:
+            if key not in self._contended:
                 del arrivals[: self._admit_first(key, arrivals)]
+            elif (first := self._lines.first_from((key, _WAITING))) is None or arrivals[0][0] < first:
+                self._freed[key] = None  # the new first job in line may have a higher limit
             if arrivals:
                 self._join(key, [row for row, _, _ in arrivals])
                 for (_, place, _, number, offset), attempts, _ in arrivals:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
 from hashlib import blake2b
 from typing import NamedTuple
 
@@ -143,6 +144,7 @@ def _latest_due_ms(first_due_ms: int, conditions: Conditions) -> int:
     return first_due_ms - (conditions.debounce_ms or 0) + (conditions.max_debounce_ms or 0)
 
 
+@lru_cache(maxsize=1024)
 def _hash_of_key(task: str | None, key: bytes | None) -> int:
     """Hash an exclusive key together with the name of its task. Returns `NO_KEY` if there is no key."""
     return NO_KEY if key is None else short_hash(_digest(b"%a %b" % (task, key)))

@@ -32,7 +32,7 @@ from logmq.records.job_headers import (
     read_job_headers,
     trailing_priorities,
 )
-from logmq.records.records import BatchRecord, MalformedRecord
+from logmq.records.records import KNOWN_HEADERS_MAX, BatchRecord, KnownHeaders, MalformedRecord
 from logmq.wire.http.schedules import is_tick
 from logmq.wire.job_records import JobIdentity, identity_of
 
@@ -112,6 +112,17 @@ class Message(NamedTuple):
         """A copy of the message whose durations count from `arrived_ms`, and not from the producer's timestamp."""
         message = _message(BatchRecord(self.first_offset, arrived_ms, self.key, None, self.relative_headers))
         return message._replace(identity=self.identity)
+
+    @property
+    def is_timeless(self) -> bool:
+        """Whether the message's headers are valid, and mean the same with any timestamp."""
+        return not self.error and self.due_ms is None and self.dedup_id is None and self.conditions.expires_ms is None
+
+    def for_record(self, record: BatchRecord) -> Message:
+        """The message of another record with the same headers. This message must be timeless."""
+        identity = None if self.identity is None else identity_of(record)
+        sent_ms = max(0, record.timestamp_ms)
+        return Message(record.offset, sent_ms, record.key, None, None, self.priority, "", self.conditions, (), identity)
 
     @property
     def next_offset(self) -> int:
@@ -309,12 +320,26 @@ def _ranked_runs(split: Split, first: int, stop: int) -> list[RankedRun] | None:
 
 
 def _messages(split: Split, first: int, stop: int) -> Iterator[Message]:
-    """Decode the records in `[first, stop)` of a batch. A malformed record yields a message with an `error`."""
+    """Decode the records in `[first, stop)` of a batch. A malformed record yields a message with an `error`.
+
+    Records with the same headers, such as the jobs of one key, share the work of reading those.
+    """
+    known: KnownHeaders = {}
+    templates: dict[Headers, Message] = {}
     for number in range(bisect_left(split.offsets, first), bisect_left(split.offsets, stop)):
         try:
-            yield _message(split.record(number))
+            record = split.record(number, known)
         except MalformedRecord as error:
             yield Message(split.offsets[number], -1, None, error=reason_for(error))
+            continue
+
+        if (template := templates.get(record.headers)) is not None:
+            yield template.for_record(record)
+            continue
+        message = _message(record)
+        if len(templates) < KNOWN_HEADERS_MAX and message.is_timeless:
+            templates[record.headers] = message
+        yield message
 
 
 def _message(record: BatchRecord) -> Message:

@@ -17,6 +17,7 @@ from logmq.records.batches import HEADER_SIZE, LOG_APPEND_TIME, RECORD_SIZE_MIN,
 from logmq.records.compression import decompress
 from logmq.records.records import (
     BatchRecord,
+    KnownHeaders,
     MalformedRecord,
     batch_of,
     decode_record,
@@ -130,10 +131,13 @@ class Split:
         )
         return Part(batch, offsets, malformed)
 
-    def record(self, number: int) -> BatchRecord:
-        """Decode the record at `offsets[number]`, which checks it too. Raises: MalformedRecord, if `part` omits it."""
+    def record(self, number: int, known: KnownHeaders | None = None) -> BatchRecord:
+        """Decode the record at `offsets[number]`, which checks it too. Raises: MalformedRecord, if `part` omits it.
+
+        `known` is passed to `decode_record`.
+        """
         try:
-            record, _ = decode_record(self.body, self.positions[number], self.header)
+            record, _ = decode_record(self.body, self.positions[number], self.header, known)
         except (MalformedRecord, IndexError):
             raise MalformedRecord(self._fault(number)) from None
 

@@ -39,6 +39,8 @@ class MemberFeature(StrEnum):
     """The archive of idle transactional ids. Other brokers forget those."""
     DETECTS_LATE_WRITES = auto()
     """Tags and cursors that say what was seen of a key in other partitions. Other brokers refuse them."""
+    KNOWS_FNV1A = auto()
+    """`key.hash=fnv1a`. Other brokers cannot read a topic that has it."""
 
 
 AnnouncedFeature: TypeAlias = MemberFeature | Feature

@@ -88,7 +88,7 @@ def plain_compression_warning(topic: str) -> str:
     )
 
 
-KeyHash = Literal["murmur2", "crc32"]
+KeyHash = Literal["murmur2", "crc32", "fnv1a"]
 
 
 class TopicSettings(Struct, frozen=True):

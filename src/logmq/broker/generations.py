@@ -22,7 +22,7 @@ from logmq.model import KeyHash, TopicMetadata, TopicPartition
 from logmq.records.records import BatchRecord
 from logmq.storage.epochs import Epochs
 from logmq.wire.key_layouts import Span
-from logmq.wire.partitioner import PARTITIONERS, homes_of
+from logmq.wire.partitioner import AUTOMATIC_HASHES, PARTITIONERS, homes_of
 
 _NO_END = 1 << 63
 
@@ -145,7 +145,8 @@ class Generations:
         if generation == 0 or self._lacks_boundary(generation):
             return set()
         former_counts = [count for count in self.partition_counts if count <= len(self.ends[generation - 1])]
-        return homes_of(key, former_counts) | self._ranks(key, generation).keys()
+        hashes = {*AUTOMATIC_HASHES, *filter(None, self.hashes)}
+        return homes_of(key, former_counts, hashes) | self._ranks(key, generation).keys()
 
     def _ranks(self, key: bytes, generation: int) -> dict[int, int]:
         counts = [count for count in self.partition_counts if count <= len(self.ends[generation])]

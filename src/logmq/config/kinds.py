@@ -400,7 +400,7 @@ COMPACTION_AGE = duration(0)
 COMPACTION_LAG = _difference(1)
 RATIO = SettingKind("a number from 0 to 1", _parse_ratio, str)
 TOPIC_PURPOSE = choice("auto", "messages", "outcomes")
-KEY_HASH = choice("auto", "murmur2", "crc32")
+KEY_HASH = choice("auto", "murmur2", "crc32", "fnv1a")
 TIMESTAMP_TYPE = exact_choice("CreateTime", "LogAppendTime")
 CLEANUP_POLICY = SettingKind(
     "delete, compact, both (compact,delete), or none", _parse_policies, lambda value: value or "none"

@@ -169,7 +169,8 @@ class Config(Struct, frozen=True):
     key_hash: str = _setting(
         "auto",
         kinds.KEY_HASH,
-        "hash that chooses a key's partition: murmur2 (Java), crc32 (librdkafka), or auto to follow other producers",
+        "hash that chooses a key's partition: murmur2 (Java), crc32 (librdkafka), fnv1a (Sarama), or auto to follow"
+        " other producers",
     )
     topic_purpose: str = _setting(
         "auto",

@@ -1,16 +1,18 @@
 """The partition of a key, as Kafka's clients compute it.
 
 Records with the same key stay in one partition, in order. Kafka's clients disagree on which one: the Java client,
-kafka-python and aiokafka hash keys with murmur2, librdkafka (confluent-kafka, kcat) with CRC32.
+kafka-python and aiokafka hash keys with murmur2, librdkafka (confluent-kafka, kcat) with CRC32, and Go's Sarama with
+FNV-1a.
 
-Source: Kafka's BuiltInPartitioner and Utils.murmur2; librdkafka's rd_kafka_msg_partitioner_consistent.
+Source: Kafka's BuiltInPartitioner and Utils.murmur2; librdkafka's rd_kafka_msg_partitioner_consistent; Sarama's
+hashPartitioner.
 """
 
 from __future__ import annotations
 
 import struct
 import zlib
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 
 from logmq.model import KeyHash
 
@@ -18,6 +20,8 @@ _SEED = 0x9747B28C
 _MULTIPLIER = 0x5BD1E995
 _MASK = 0xFFFFFFFF
 _NOT_NEGATIVE = 0x7FFFFFFF
+_FNV_BASIS = 0x811C9DC5
+_FNV_PRIME = 0x01000193
 
 
 def partition_of(key: bytes, partition_count: int) -> int:
@@ -30,12 +34,28 @@ def crc32_partition_of(key: bytes, partition_count: int) -> int:
     return zlib.crc32(key) % partition_count
 
 
-PARTITIONERS: Mapping[KeyHash, Callable[[bytes, int], int]] = {"murmur2": partition_of, "crc32": crc32_partition_of}
+def fnv1a_partition_of(key: bytes, partition_count: int) -> int:
+    """The partition of a key by FNV-1a, as in Sarama, which reads the hash as a signed number and drops its sign."""
+    mixed = _FNV_BASIS
+    for byte in key:
+        mixed = (mixed ^ byte) * _FNV_PRIME & _MASK
+    magnitude = mixed if mixed <= _NOT_NEGATIVE else _MASK + 1 - mixed
+    return magnitude % partition_count
 
 
-def homes_of(key: bytes, partition_counts: Iterable[int]) -> set[int]:
-    """The partitions into which either hash puts a key with any of these numbers of partitions."""
-    return {place(key, count) for count in partition_counts for place in PARTITIONERS.values()}
+PARTITIONERS: Mapping[KeyHash, Callable[[bytes, int], int]] = {
+    "murmur2": partition_of,
+    "crc32": crc32_partition_of,
+    "fnv1a": fnv1a_partition_of,
+}
+
+AUTOMATIC_HASHES: tuple[KeyHash, ...] = ("murmur2", "crc32")
+"""The hashes that `key.hash=auto` may choose. Clients before 0.14 cannot decode the name of any other."""
+
+
+def homes_of(key: bytes, partition_counts: Iterable[int], hashes: Collection[KeyHash] = AUTOMATIC_HASHES) -> set[int]:
+    """The partitions into which any of these hashes puts a key with any of these numbers of partitions."""
+    return {PARTITIONERS[name](key, count) for count in partition_counts for name in hashes}
 
 
 def has_placed(key_hash: KeyHash, key: bytes, partition: int, partition_counts: Iterable[int]) -> bool:

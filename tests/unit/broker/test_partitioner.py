@@ -9,7 +9,7 @@ from aiokafka.partitioner import murmur2 as aiokafka_murmur2
 
 from logmq.broker.producing import partitioner
 from logmq.broker.producing.partitioner import Choice, Partitioner
-from logmq.wire.partitioner import murmur2, partition_of
+from logmq.wire.partitioner import fnv1a_partition_of, murmur2, partition_of
 
 
 @pytest.mark.parametrize(
@@ -59,3 +59,20 @@ def test_the_round_robin_state_is_bounded(monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setattr(partitioner, "PARTITIONER_TOPICS_MAX", 2)
     chooser = Partitioner()
     assert [chooser.next_turn(topic, 5) for topic in "abacab"] == [0, 0, 1, 0, 2, 0]
+
+
+@pytest.mark.parametrize(
+    ("key", "partitions"),
+    [
+        (b"", [0, 3, 2, 3, 35]),
+        (b"a", [0, 0, 6, 0, 76]),
+        (b"ada", [1, 3, 3, 7, 63]),
+        (b"customer-17", [2, 0, 2, 8, 76]),
+        (b"order/2026/0001", [2, 0, 3, 8, 84]),
+        ("größe".encode(), [2, 2, 6, 2, 82]),
+        (b"\xff\x00\x80", [1, 2, 2, 10, 2]),
+    ],
+)
+def test_fnv1a_matches_sarama(key: bytes, partitions: list[int]) -> None:
+    """What the default partitioner of Sarama 1.62 returns for 3, 4, 7, 12 and 100 partitions."""
+    assert [fnv1a_partition_of(key, count) for count in (3, 4, 7, 12, 100)] == partitions

@@ -72,6 +72,8 @@ class Route:
         self._has_keys = False
         self._has_optional_headers = False
         self._has_warned_of_times = False
+        self._warning: str | None = None
+        """The broker's last warning about the topic's keys that was logged."""
         self.may_be_plain = True
         """False once the topic is known to have the batch format, which it then keeps."""
         self.turn = -1
@@ -173,6 +175,13 @@ class Route:
         if answer.partition_count != self.partition_count:
             self.expire()
             raise Throttled(f"topic {self.topic} has just got more partitions")
+
+        if answer.warning not in {None, self._warning}:
+            self._warning = answer.warning
+            _log.warning("%s", answer.warning)
+        if answer.exact_hash == "fnv1a":
+            self._adopt(answer.version, "fnv1a", has_strays=False)
+            return
 
         self._adopt(answer.version, answer.partitioner, has_strays=answer.has_strays)
         homes = partitions_of(keys, self.partition_count, answer.partitioner)

@@ -3,6 +3,7 @@
 Unless `key.hash` fixes the hash, the layout follows other producers. Those do not say how they hash, so the broker
 looks at the last records of some partitions: if most lie where CRC32 places them, it uses that, and otherwise murmur2.
 Such a sample only ever decides about new keys. A key that exists stays in its partition, as a *stray*.
+If neither hash explains where the keys are, the broker warns, since it is about to split them.
 """
 
 from __future__ import annotations
@@ -23,12 +24,15 @@ from logmq.broker.generations import Generations, Place
 from logmq.broker.key_layouts import lacks_setting, with_setting
 from logmq.broker.producing.strays import last_offsets
 from logmq.broker.topic_logs import TopicLogs
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, UnreadableBatch
 from logmq.limits import KIB, PARTITIONER_TOPICS_MAX
 from logmq.model import Format, KeyHash, KeyLayout, TopicMetadata, TopicPartition
 from logmq.runtime.clock import Clock
 from logmq.runtime.turns import in_turns
-from logmq.wire.partitioner import PARTITIONERS, has_placed, homes_of
+from logmq.wire.partitioner import AUTOMATIC_HASHES, PARTITIONERS, has_placed, homes_of
+
+_log = logger(__name__)
 
 _PARTITION_COUNT = 8
 _RECORD_COUNT = 32
@@ -37,6 +41,9 @@ _READ_SIZE = 64 * KIB
 
 _KEY_SIZE_MAX = KIB
 """Longer keys are not sampled: murmur2 takes 0.1 ms for so many bytes."""
+
+_UNEXPLAINED_MIN = 5
+"""So many keys of a sample must be where no automatic hash puts them, before the broker warns."""
 
 _KEPT_S = 10.0
 """How long a sample is cached. A topic that is still almost empty is sampled again each time."""
@@ -54,20 +61,44 @@ class _Sample:
     time_s: float
     votes: Counter[KeyHash | None] = field(default_factory=Counter)
     """How many keys only this hash explains; under None, how many neither does."""
+    fnv1a_count: int = 0
+    """How many of the keys under None are where FNV-1a puts them."""
     record_count: int = 0
     size: int = 0
     is_incomplete: bool = False
+    warning: str | None = None
+    """What the broker has last logged about the topic."""
     is_spent: bool = False
     """Whether the layout was compared with it. Otherwise brokers with different samples would keep changing it."""
 
     def add(self, key: bytes, partition: int) -> None:
-        hashes = [name for name in PARTITIONERS if has_placed(name, key, partition, self.partition_counts)]
-        if len(hashes) < len(PARTITIONERS):
+        hashes = [name for name in AUTOMATIC_HASHES if has_placed(name, key, partition, self.partition_counts)]
+        if len(hashes) < len(AUTOMATIC_HASHES):
             self.votes[hashes[0] if hashes else None] += 1
+        if not hashes:
+            self.fnv1a_count += has_placed("fnv1a", key, partition, self.partition_counts)
+
+    @property
+    def shows_fnv1a(self) -> bool:
+        """Whether several keys need another hash than the automatic ones, and FNV-1a explains all of those."""
+        return _UNEXPLAINED_MIN <= self.votes[None] == self.fnv1a_count
+
+    def warning_for(self, topic: TopicMetadata) -> str | None:
+        """Why the topic's hash would put the keys of other producers elsewhere; None if nothing suggests that."""
+        key_hash = topic.key_layout.key_hash or "murmur2"
+        if self.votes[None] < _UNEXPLAINED_MIN or (self.shows_fnv1a and key_hash == "fnv1a"):
+            return None
+        danger = f"LogMQ places keys by {key_hash}, so a key that both write to {topic.name} loses its order"
+        if self.shows_fnv1a:
+            remedy = f"run: logmq topic alter {topic.name} --set key.hash=fnv1a"
+            return f"another producer places keys by FNV-1a, as Go's Sarama does, but {danger}; {remedy}"
+        remedy = "give both the same hash, or name the partition of each message; set key.hash to end this warning"
+        return f"another producer places keys by no hash that LogMQ knows, and {danger}; {remedy}"
 
     @property
     def key_hash(self) -> KeyHash | None:
-        if not self.votes:
+        """The automatic hash for new keys; None if the sample gives no reason to choose either."""
+        if not self.votes or self.shows_fnv1a:
             return None
         if 2 * self.votes["crc32"] > self.votes.total():
             return "crc32"
@@ -115,7 +146,17 @@ class KeyPlacement:
             if sample.key_hash not in {None, topic.key_layout.key_hash}:
                 with suppress(LogMQError):  # the present hash does no harm until the next sample
                     await layouts.change(topic, lambda old, _: replace(old, key_hash=sample.key_hash, has_strays=True))
-        return await layouts.resumed(name)
+
+        topic = await layouts.resumed(name)
+        if (warning := sample.warning_for(topic)) not in {None, sample.warning}:
+            sample.warning = warning
+            _log.warning("%s", warning)
+        return topic
+
+    def warning_for(self, topic: TopicMetadata) -> str | None:
+        """What a producer should be told about the keys of a topic that `settle` has returned, if anything."""
+        sample = self._samples.get(topic.id)
+        return None if sample is None or topic.key_layout.is_fixed else sample.warning_for(topic)
 
     async def hold(self, name: str) -> ExitStack:
         """Wait until keys can be placed in a topic, and keep its layout from changing until the result is closed.
@@ -164,7 +205,8 @@ class KeyPlacement:
         """The partitions of those keys that must stay where a hash has once put them."""
         generations = Generations(topic, self._logs.epochs)
         homes = {key: {home_of(topic, key)} async for key in in_turns(keys, 200)}
-        others = {key: homes_of(key, generations.partition_counts) - homes[key] async for key in in_turns(homes, 200)}
+        counts = generations.partition_counts
+        others = {key: homes_of(key, counts, PARTITIONERS) - homes[key] async for key in in_turns(homes, 200)}
         elsewhere = await self._last_places(topic, others)
         at_home = await self._last_places(topic, {key: homes[key] for key in elsewhere})
 
@@ -173,7 +215,8 @@ class KeyPlacement:
             places = elsewhere[key] + at_home.get(key, [])
             staying = [place for place in places if generations.is_current(place)]
             if not staying and topic.settings.is_compacted:  # so that the next value replaces the last
-                staying = [place for place in places if place.partition in homes_of(key, [topic.partition_count])]
+                present_homes = homes_of(key, [topic.partition_count], PARTITIONERS)
+                staying = [place for place in places if place.partition in present_homes]
             if staying and home_of(topic, key) not in [place.partition for place in staying]:
                 existing[key] = max(staying, key=partial(generations.position, key)).partition
         return existing
@@ -206,6 +249,8 @@ class KeyPlacement:
         await self._fill(sample, topic, from_start=False)
         if not sample.votes and before is not None:  # as after partitions were emptied: the producers are the same
             sample.votes = before.votes
+            sample.fnv1a_count = before.fnv1a_count
+        sample.warning = None if before is None else before.warning
         self._samples.pop(topic.id, None)
         if len(self._samples) >= PARTITIONER_TOPICS_MAX:
             del self._samples[next(iter(self._samples))]

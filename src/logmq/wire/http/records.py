@@ -251,20 +251,27 @@ class KeysToPlace(Struct, frozen=True, forbid_unknown_fields=True):
     keys: Annotated[list[bytes], Meta(max_length=PLACED_KEYS_MAX, description="each in base64")]
 
 
-class PlacementAnswer(Struct, frozen=True):
+class PlacementAnswer(Struct, frozen=True, omit_defaults=True):
     """The partition of each key, and how to place others."""
 
     partitions: list[int]
     partition_count: int
-    partitioner: KeyHash
+    partitioner: Literal["murmur2", "crc32"]
     has_strays: Annotated[bool, Meta(description="whether some keys are not where the hash leads, so ask for each")]
     version: Annotated[int, Meta(description="changes whenever keys are placed differently")]
+    exact_hash: Annotated[
+        str | None,
+        Meta(description="a hash that places all keys but that `partitioner` cannot name; ignore it if it is unknown"),
+    ] = None
+    warning: Annotated[str | None, Meta(description="why other producers may place the same keys elsewhere")] = None
 
 
 class PartitionerAnswer(Struct, frozen=True, omit_defaults=True):
     """The hash of a key that, modulo the number of partitions, is its partition."""
 
-    partitioner: Annotated[KeyHash, Meta(description="murmur2 as in Kafka's Java client, crc32 as in librdkafka")]
+    partitioner: Annotated[
+        KeyHash, Meta(description="murmur2 as in Kafka's Java client, crc32 as in librdkafka, fnv1a as in Sarama")
+    ]
     boundaries: Annotated[
         list[list[int]], Meta(description="where the partitions ended each time that keys moved")
     ] = []

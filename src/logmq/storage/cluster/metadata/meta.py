@@ -229,7 +229,7 @@ class ClusterMeta:
 
         Raises: TopicExists; InvalidSetting: a broker of an earlier version could not read a setting.
         """
-        self._check_readable(overrides)
+        await self._check_readable(overrides)
 
         def create(counters: Fields, topic: Fields | None) -> Fields:
             if topic is not None:
@@ -281,6 +281,7 @@ class ClusterMeta:
 
     async def revise_layout(self, name: str, revise: ReviseLayout) -> TopicMetadata:
         """Replace a topic's key layout by what `revise` makes of it, in one transaction. Raises: UnknownTopic."""
+        await self._check_default_hash()
         fields = await self._change_topic(name, lambda _, topic: self._revised(name, _undropped(name, topic), revise))
         return self._topic(name, fields)
 
@@ -300,7 +301,7 @@ class ClusterMeta:
 
         Raises: UnknownTopic; InvalidSetting: a broker of an earlier version could not read a setting.
         """
-        self._check_readable(overrides)
+        await self._check_readable(overrides)
 
         def alter(_: Fields, topic: Fields | None) -> Fields:
             known = _undropped(name, topic)
@@ -311,18 +312,28 @@ class ClusterMeta:
 
         return self._topic(name, await self._change_topic(name, alter))
 
-    def _check_readable(self, overrides: Mapping[str, SettingValue]) -> None:
+    async def _check_readable(self, overrides: Mapping[str, SettingValue]) -> None:
+        if overrides.get("key.hash") == "fnv1a":
+            await self._require_of_all(MemberFeature.KNOWS_FNV1A, "key.hash", "fnv1a is possible")
         if self.has_earlier and overrides.get(_POLICY) == "":
             raise InvalidSetting(_POLICY, "none is possible once all brokers of the cluster have been upgraded")
+
+    async def _check_default_hash(self) -> None:
+        """Refuse to change a key layout if the layout may adopt a default hash that another broker could not read."""
+        await self._check_readable({"key.hash": self._config.key_hash})
+
+    async def _require_of_all(self, feature: MemberFeature, setting: str, what: str) -> None:
+        """Check that all running brokers have a feature. Raises: InvalidSetting."""
+        brokers = await self._persist(lambda: self._kv.under(BROKERS))
+        if not all(feature in announced(one).features for one in brokers.values()):
+            raise InvalidSetting(setting, f"{what} once all brokers of the cluster have been upgraded")
 
     async def begin_conversion(self, name: str) -> TopicMetadata:
         """Give a plain topic the ids of its new logs. Each new log is in the lane of the log that it replaces.
 
         Raises: UnknownTopic; InvalidSetting: a running broker is too old to convert topics.
         """
-        brokers = await self._persist(lambda: self._kv.under(BROKERS))
-        if not all(MemberFeature.CONVERTS_TOPICS in announced(one).features for one in brokers.values()):
-            raise InvalidSetting("format", "it can be changed once all brokers of the cluster have been upgraded")
+        await self._require_of_all(MemberFeature.CONVERTS_TOPICS, "format", "it can be changed")
 
         def begin(counters: Fields, topic: Fields | None) -> Fields:
             known = _undropped(name, topic)

@@ -31,3 +31,11 @@ def seconds_warning(timestamps_ms: Iterable[float | None]) -> str | None:
                 " if the number is in seconds, multiply it by 1000"
             )
     return None
+
+
+def missing_value_warning(place: str) -> str:
+    """A warning about a record in JSON that has no value. LogMQ's own exports give each tombstone a null value."""
+    return (
+        f'{place} has no "value", so it was stored as a tombstone, which deletes its key in a compacted topic;'
+        ' if that is intended, write "value": null'
+    )

@@ -271,6 +271,17 @@ def test_lines_may_end_with_a_carriage_return(shell: Shell) -> None:
     assert shell.stored() == ["a,1", "b,2", "c,3", "10%\r20%"]
 
 
+def test_a_line_without_a_value_gets_a_warning_but_an_exported_tombstone_does_not(shell: Shell) -> None:
+    """No other warning hides it."""
+    as_records = ("--format", "json")
+    exported = '{"offset": 0, "key": "a", "value": null}\n{"offset": 1, "key": "b", "base64": "/w=="}\n'
+    assert "warning" not in shell.load("a", exported, *as_records)
+
+    said = shell.load("a", '{"key": "a", "value": 1, "timestamp_ms": 1767225600}\n{"key": "b"}\n', *as_records)
+    assert 'line 2 has no "value", so it was stored as a tombstone' in said
+    assert "multiply it by 1000" in said
+
+
 def test_records_as_python_and_pandas_write_them(shell: Shell) -> None:
     """A whole number may end in .0, seconds get a warning, and NaN is named."""
     as_records = ("--format", "json")

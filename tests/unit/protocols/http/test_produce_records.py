@@ -139,6 +139,13 @@ async def test_invalid_line_gets_the_same_advice(http: HttpStage) -> None:
     assert 'write it as the value: {"value": {"total": ...}}' in answer.json()["detail"]
 
 
+async def test_a_line_without_a_value_is_a_tombstone_with_a_hint(http: HttpStage) -> None:
+    answer = await http.post("t", b'{"key": "a", "value": null}\n{"key": "b", "base64": ""}', headers=LINES)
+    assert answer.json().get("hint") is None
+    answer = await http.post("t", b'{"key": "a", "value": 1}\n{"key": "b"}', headers=LINES)
+    assert answer.json()["hint"].startswith('records[1] has no "value", so it was stored as a tombstone')
+
+
 async def test_records_sent_without_their_type_are_a_value_with_a_hint(http: HttpStage) -> None:
     """`curl -d` declares a form, so the body is stored as a raw value. The response says which header to add."""
     for headers in ({"content-type": "application/x-www-form-urlencoded"}, {}):

@@ -45,7 +45,7 @@ class WorkerTopics:
         self._loss_count = self._links.loss_count
 
     def without_deleted(self, topics: Sequence[str]) -> Sequence[str]:
-        """Those of these topics from which the worker can take jobs."""
+        """The given topics from which the worker can take jobs."""
         return [topic for topic in topics if topic not in self.deleted] if self.deleted else topics
 
     async def exists(self, topic: str, timeout_s: float) -> bool:

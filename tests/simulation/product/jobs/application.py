@@ -14,7 +14,17 @@ from pydantic import BaseModel
 from tests.simulation.parties import Party, current_party
 from tests.simulation.product.jobs.history import History, Job, Period, Run
 from tests.simulation.product.jobs.orders import HANDLER_GROUP, Orders
-from tests.simulation.product.jobs.program import CHANGES, DAY_S, GRACE_S, NEW_TASK, TASKS, Call, Program, Step
+from tests.simulation.product.jobs.program import (
+    CHANGES,
+    DAY_S,
+    GRACE_S,
+    KEY_INTERVAL_S,
+    NEW_TASK,
+    TASKS,
+    Call,
+    Program,
+    Step,
+)
 from tests.simulation.product.simulation import Simulation
 from tests.simulation.product.slots import Child, Crash, Thread, block_on, current_slot
 
@@ -24,6 +34,7 @@ Result = tuple[int, int]
 """The number of the job, and the index of the run that has returned it."""
 
 GROUP = "tasks"
+_DEBOUNCED = -1
 _PATIENCE_S = 1_000_000
 """The longest timeout of a client, so that calls outlast every fault."""
 _CANCELLATION_S = 0.05
@@ -58,6 +69,11 @@ async def _ping() -> None:
 
 def _keywords_of(call: Call) -> dict[str, bool]:
     return {"is_express": True} if call.has_new_argument else {}
+
+
+def _argument_of(call: Call) -> int:
+    """Debounced calls need equal arguments, so a header has their number."""
+    return _DEBOUNCED if call.is_debounced else call.number
 
 
 class Process(NamedTuple):
@@ -111,6 +127,8 @@ class Application:
         tasks = {}
 
         def run(number: int) -> Awaitable[Result]:
+            if number == _DEBOUNCED:
+                number = int(logmq.current_job().headers["call"])
             return self._run(self._history.jobs[number], tasks)
 
         for task in TASKS:
@@ -168,9 +186,9 @@ class Application:
         for job in jobs:
             history.note(f"enqueue {job.call}", job)
         if len(jobs) == 1:
-            handles = [await self._task_for(jobs[0]).enqueue(calls[0].number, **_keywords_of(calls[0]))]
+            handles = [await self._task_for(jobs[0]).enqueue(_argument_of(calls[0]), **_keywords_of(calls[0]))]
         else:
-            bound = [self._task_for(job).bind(job.call.number, **_keywords_of(job.call)) for job in jobs]
+            bound = [self._task_for(job).bind(_argument_of(job.call), **_keywords_of(job.call)) for job in jobs]
             handles = await self.web.mq.enqueue_many(bound)
 
         for job, handle in zip(jobs, handles, strict=True):
@@ -190,15 +208,19 @@ class Application:
 
     def _task_for(self, job: Job) -> logmq.AsyncTask:
         call = job.call
+        merging: dict[str, Any] = {"unique": call.unique, "delay": call.delay_s or None}
+        if call.is_debounced:
+            merging = {"debounce": call.delay_s, "max_debounce": call.max_debounce_s}
+            merging["headers"] = {"call": str(call.number)}
         return self.web.tasks[call.task].using(
             queue=call.queue,
-            delay=call.delay_s or None,
+            **merging,
             priority=call.priority or None,
             after=[parent.uuid for parent in job.parents] or None,
             even_if_failed=call.even_if_failed or None,
-            unique=call.unique,
             exclusive=call.exclusive and (lambda _: ExclusiveKey.of(call.exclusive, call.number)),
             max_per_key=call.max_per_key if call.exclusive else None,
+            rate_per_key=1 / KEY_INTERVAL_S if call.has_rate else None,
             key=call.key,
             expires=call.expires_s,
             dedup_id=call.dedup_id,

@@ -45,7 +45,7 @@ from tests.simulation.product.jobs.snapshots import checking_snapshots
 from tests.simulation.product.jobs.tiny_limits import PARENT_WAIT_S, TinyLimits
 from tests.simulation.product.simulation import Simulation, simulate
 
-from logmq.config import Config
+from logmq.config import Config, SyncMode
 from logmq.wire.job_state import missing_task
 
 _CONFIG = Config(
@@ -109,13 +109,19 @@ def run_program(seed: int, program: Program, limits: TinyLimits | None = None, *
                 random,
                 Path(directory),
                 broker_count=settings.broker_count,
-                config=structs.replace(_CONFIG, websocket_tunnel=in_tunnels),
+                config=structs.replace(_CONFIG, websocket_tunnel=in_tunnels, sync=_sync_mode(settings.sync_interval_s)),
                 skew_s=settings.skew_s,
             )
         except Exception:
             history.errors.append(traceback.format_exc())
             return Outcome(seed, program, history, list(model.violations(history, [model.nothing_goes_unhandled])))
     return Outcome(seed, program, history, list(model.violations(history)))
+
+
+def _sync_mode(interval_s: float) -> SyncMode:
+    if interval_s == inf:
+        return SyncMode("never")
+    return SyncMode.every(round(1000 * interval_s)) if interval_s else SyncMode("always")
 
 
 class _Run:

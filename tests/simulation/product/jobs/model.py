@@ -19,6 +19,7 @@ from tests.simulation.product.jobs.events import POLLER, READERS
 from tests.simulation.product.jobs.facts import ENDS, MOMENT_S, TURNS_S, Facts
 from tests.simulation.product.jobs.history import Answer, History, Job, Period, Run
 from tests.simulation.product.jobs.orders import HANDLER_GROUP
+from tests.simulation.product.jobs.program import KEY_INTERVAL_S
 from tests.simulation.product.jobs.questions import ASKER
 
 _PROMPT_S = 4
@@ -103,8 +104,7 @@ def attempts_are_counted_and_spaced(facts: Facts) -> Findings:
                 continue
             attempt, pause_s = run.attempt, settings.snooze_s
             if run.outcome != "snooze":
-                doublings = run.attempt - facts.forgiven(run) - 1
-                attempt, pause_s = run.attempt + 1, 0.75 * min(settings.backoff_s * 2**doublings, 4)
+                attempt, pause_s = run.attempt + 1, 0.75 * _backoff_s(facts, run)
             if following.attempt != attempt or following.started_s < run.ended_s + pause_s - 0.02:
                 yield f"{job} should have made attempt {attempt} next, after {pause_s} s", [job]
 
@@ -130,15 +130,29 @@ def the_rate_limit_holds(facts: Facts) -> Findings:
     """Workers get jobs at even intervals, and an idle period allows no burst. (jobs/order-and-limits.md)"""
     if (rate := facts.settings.rate_limit) is None:
         return
-    delivery_s = MOMENT_S if facts.settings.has_slow_storage else 0.5  # a job may wait for the commit of its lock
     for queue in facts.settings.queues:
-        runs = [run for run in facts.runs if run.job.call.queue == queue]
-        for (index, first), (last_index, last) in combinations(enumerate(runs), 2):
-            start_s = min(map(facts.arrived_s, runs[index : last_index + 1]))
-            is_too_soon = last.started_s - start_s < (last_index - index) / rate - delivery_s
-            if is_too_soon and facts.is_calm(start_s, last.started_s):
-                yield f"{last_index - index + 1} jobs have started faster than {rate} a second", [first.job, last.job]
-                return
+        yield from _faster_than(facts, [run for run in facts.runs if run.job.call.queue == queue], rate)
+
+
+@rule
+def the_rate_of_a_key_holds(facts: Facts) -> Findings:
+    """Across workers and queues, for every kind of run, and also after a wait. (jobs/many-customers.md)"""
+    by_key = defaultdict(list)
+    for run in facts.runs:
+        if run.job.call.has_rate:
+            by_key[run.job.call.task, run.job.call.exclusive].append(run)
+    for runs in by_key.values():
+        yield from _faster_than(facts, runs, 1 / KEY_INTERVAL_S)
+
+
+def _faster_than(facts: Facts, runs: list[Run], rate: float) -> Findings:
+    delivery_s = MOMENT_S if facts.settings.has_slow_storage else 0.5  # a job may wait for the commit of its lock
+    for (index, first), (last_index, last) in combinations(enumerate(runs), 2):
+        start_s = min(map(facts.arrived_s, runs[index : last_index + 1]))
+        is_too_soon = last.started_s - start_s < (last_index - index) / rate - delivery_s
+        if is_too_soon and facts.is_calm(start_s, last.started_s):
+            yield f"{last_index - index + 1} jobs have started faster than {rate} a second", [first.job, last.job]
+            return
 
 
 # -- nothing runs too late, or after its end ---------------------------------------------------------------------------
@@ -368,6 +382,102 @@ def _leaves_ready_s(facts: Facts, job: Job) -> float:
     return min([facts.earliest_end_s(job), *(run.started_s for run in job.runs)])
 
 
+# -- keys that admit several jobs --------------------------------------------------------------------------------------
+
+
+@rule
+def keys_take_turns(facts: Facts) -> Findings:
+    """A job that has its key waits for at most `max_per_key` jobs of each other key. (jobs/many-customers.md)"""
+    for job in _simple_jobs_that_take_turns(facts):
+        ready_s = job.confirmed_s + MOMENT_S
+        rivals = [one for one in _with_same_key(facts, job) if _may_hold_key(one, job.sent_s, ready_s)]
+        if len(rivals) >= job.call.max_per_key:
+            continue
+        by_key = defaultdict(list)
+        for other in _started_before(facts, job.runs[0], ready_s):
+            by_key[other.call.task, other.call.exclusive].append(other)
+        for others in by_key.values():
+            if len(others) > others[0].call.max_per_key:
+                yield f"{job} had its key, and has waited for {others} of one other key", [job, *others]
+
+
+@rule
+def a_failed_job_frees_its_place(facts: Facts) -> Findings:
+    """During its back-off, the next job with its key runs. (jobs/many-customers.md)"""
+    for job in _simple_jobs_that_take_turns(facts):
+        for failure in [run for one in _with_same_key(facts, job) for run in one.runs if run.outcome == "raise"]:
+            start_s = max(failure.ended_s, job.confirmed_s + facts.settings.visible_s) + TURNS_S
+            end_s = start_s + MOMENT_S
+            rivals = [
+                one
+                for one in _with_same_key(facts, job)
+                if _may_hold_key(one, start_s - TURNS_S, end_s) and not _backs_off(facts, one, start_s - TURNS_S, end_s)
+            ]
+            if len(rivals) < job.call.max_per_key:
+                for worker in _idle_workers(facts, job, start_s, _leaves_ready_s(facts, job), within_s=MOMENT_S):
+                    yield (
+                        f"{job} has waited while {failure.job} was backing off and {worker} was idle",
+                        [job, failure.job],
+                    )
+
+
+@rule
+def a_due_retry_goes_before_unstarted_jobs(facts: Facts) -> Findings:
+    """Only the jobs that hold its key already may still start first. (jobs/many-customers.md)"""
+    for job in _simple_jobs_that_take_turns(facts):
+        for run, following in pairwise(job.runs):
+            if run.outcome == "raise" and _is_undisturbed(facts, job, run.started_s, following.started_s):
+                due_s = run.ended_s + _backoff_s(facts, run) + MOMENT_S
+                others = [one for one in _started_before(facts, following, due_s) if one in _with_same_key(facts, job)]
+                if len(others) > job.call.max_per_key:
+                    yield f"the retry of {job} was due, and has waited for {others}", [job, *others]
+
+
+def _simple_jobs_that_take_turns(facts: Facts) -> Iterator[Job]:
+    """Those that have run, and for which only their keys and the workers can have decided when."""
+    for job in facts.jobs if facts.history.reads_whole_backlog else ():
+        call = job.call
+        has_options = call.delay_s or call.parents or call.key or call.dedup_id or call.has_rate or job.operations
+        can_run = all(facts.can_run(worker, job) for worker in facts.history.lacks)
+        if call.max_per_key > 1 and job.runs and can_run and not has_options:
+            yield job
+
+
+def _with_same_key(facts: Facts, job: Job) -> list[Job]:
+    """The other jobs with its exclusive key."""
+    key = job.call.task, job.call.exclusive
+    return [one for one in facts.jobs if one is not job and (one.call.task, one.call.exclusive) == key]
+
+
+def _may_hold_key(job: Job, start_s: float, end_s: float) -> bool:
+    is_done = job.runs and job.runs[-1].outcome == "return" and job.runs[-1].ended_s < start_s - MOMENT_S
+    return job.sent_s <= end_s and not is_done
+
+
+def _backoff_s(facts: Facts, run: Run) -> float:
+    """The longest back-off after a failed run. The shortest is three quarters of it."""
+    return min(facts.settings.backoff_s * 2 ** (run.attempt - facts.forgiven(run) - 1), 4)
+
+
+def _backs_off(facts: Facts, job: Job, start_s: float, end_s: float) -> bool:
+    """Whether a job that frees its place certainly waits for a retry throughout this time."""
+    failed = [run for run in job.runs if run.outcome == "raise" and job.call.max_per_key > 1 and not job.operations]
+    return any(run.ended_s <= start_s and end_s < run.ended_s + 0.75 * _backoff_s(facts, run) for run in failed)
+
+
+def _started_before(facts: Facts, run: Run, since_s: float) -> list[Job]:
+    """The jobs that take turns with that of a run, and that have first started since a time, while that one waited."""
+    job = run.job
+    until_s = facts.arrived_s(run) - 0.5
+    if facts.may_be_held_unstarted(job, since_s, until_s) or not facts.is_calm(job.sent_s, run.started_s):
+        return []
+    level = job.call.queue, job.place[0], job.call.priority
+    others = [one for one in facts.jobs if (one.call.queue, one.place[0], one.call.priority) == level]
+    return [
+        one for one in others if one.call.max_per_key > 1 and one.runs and since_s < one.runs[0].started_s < until_s
+    ]
+
+
 # -- duplicates --------------------------------------------------------------------------------------------------------
 
 
@@ -472,6 +582,40 @@ def _may_be_behind_a_child(facts: Facts, job: Job) -> bool:
     """Key order could then keep it behind a job that waits for its duplicate. (reference/jobs.md#conditions)"""
     earlier = [one for one in facts.jobs if one.call.queue == job.call.queue and one.place[0] == job.place[0]]
     return bool(job.call.key) and any(one.parents and one.place < job.place for one in earlier)
+
+
+@rule
+def a_debounced_job_waits_for_the_last_call(facts: Facts) -> Findings:
+    """Each call that is merged into it puts it off, up to `max_debounce` after its own. (jobs/order-and-limits.md)"""
+    for job in _simple_debounced_jobs(facts):
+        due_s = job.sent_s + job.call.delay_s
+        merged = [one for one in facts.jobs if any(answer.run in job.runs for answer in one.answers)]
+        for call in merged:
+            was_in_time = call.confirmed_s + MOMENT_S + facts.settings.skew_s < due_s
+            if was_in_time and not call.parents and facts.are_brokers_calm(call.sent_s, call.confirmed_s + MOMENT_S):
+                due_s = max(due_s, min(call.sent_s + call.call.delay_s, job.sent_s + job.call.max_debounce_s))
+        if (early_s := due_s - facts.settings.skew_s - 0.002 - job.runs[0].started_s) > 0:
+            yield f"{job} has started {early_s:.3f} s too early after the last of {merged}", merged
+
+
+@rule
+def steady_calls_do_not_starve_a_debounced_job(facts: Facts) -> Findings:
+    """It is due `max_debounce` after its own call at the latest. (jobs/order-and-limits.md)"""
+    for job in _simple_debounced_jobs(facts):
+        due_s = job.confirmed_s + job.call.max_debounce_s + facts.settings.skew_s
+        others = [one for one in facts.stand_ins(job)[1:] if one.sent_s < job.runs[0].started_s]
+        has_key = not any(one.runs or one.call.expires_s for one in others)
+        if has_key and not (job.call.key or job.call.exclusive):
+            for worker in _idle_workers(facts, job, due_s, facts.arrived_s(job.runs[0])):
+                yield f"{job} has waited beyond its longest wait while {worker} was idle", [job, *others]
+
+
+def _simple_debounced_jobs(facts: Facts) -> Iterator[Job]:
+    """Those that have run, and whose due times only calls can have changed."""
+    for job in facts.jobs if facts.history.reads_whole_backlog else ():
+        is_changed = any(one.operations or one.call.dedup_id for one in facts.stand_ins(job))
+        if job.call.is_debounced and job.runs and job.runs[0].attempt == 1 and not (job.parents or is_changed):
+            yield job
 
 
 @rule

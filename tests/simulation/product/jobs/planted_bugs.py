@@ -21,8 +21,10 @@ from logmq.api.worker.pace import Pace
 from logmq.api.worker.runner import JobInterrupted, Runner
 from logmq.broker.queues.core import acknowledgements
 from logmq.broker.queues.core.chains import Chains
+from logmq.broker.queues.core.key_rates import KeyRates
+from logmq.broker.queues.core.outcomes import Outcomes
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.gate import parent_watch
+from logmq.broker.queues.gate import exclusion, parent_watch, uniqueness
 from logmq.broker.queues.gate.conditions import GateSteps
 from logmq.broker.queues.gate.jobs import Source
 from logmq.broker.queues.lookup.originals import Original
@@ -30,6 +32,8 @@ from logmq.broker.queues.messages import arrivals
 from logmq.broker.queues.records.job_index import JobIndex
 from logmq.broker.queues.records.results import Results
 from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.level import Level
 from logmq.broker.queues.storing import snapshots, state_log
 from logmq.broker.queues.storing.rows import Scanned
 from logmq.broker.stalls import ServingClock
@@ -149,6 +153,73 @@ def a_running_job_takes_the_unique_key_at_a_restart(patch: Patch) -> None:
 def a_duplicate_expires_on_its_own(patch: Patch) -> None:
     """Its record lasts no longer than any other."""
     patch.setattr(Original, "outlives", lambda _self, _time_ms: False)
+
+
+@planted(
+    "keys_take_turns",
+    enqueue(0, calls(10, exclusive="x2", duration_s=1)),
+    enqueue(1, calls(exclusive="x3")),
+)
+def the_oldest_job_goes_first_whatever_its_key(patch: Patch) -> None:
+    patch.setattr(Level, "add_in_turn", lambda self, jobs: self.by_offset.add(jobs))
+
+
+@planted(
+    "a_failed_job_frees_its_place",
+    enqueue(0, calls(2, exclusive="x2", script=("raise",)) + calls(exclusive="x2")),
+    settings={"backoff_s": 4},
+)
+def a_failed_job_holds_its_place(patch: Patch) -> None:
+    retry = Outcomes.retry
+    patch.setattr(
+        Outcomes, "retry", lambda *arguments, **options: retry(*arguments, **options | {"has_stopped": False})
+    )
+
+
+@planted(
+    "exclusive_jobs_keep_their_order",
+    enqueue(0, calls(2, exclusive="x2", script=("snooze",)) + calls(exclusive="x2")),
+    settings={"snooze_s": 4},
+)
+def a_snoozing_job_frees_its_place(patch: Patch) -> None:
+    def retry(self: Outcomes, lock: Any, offsets: Any, delay_ms: int | None = None, reason: str = "") -> None:
+        self.retry(lock, list(offsets), reason, delay_ms, self._clock.now_ms(), has_stopped=True)
+
+    patch.setattr(Outcomes, "give_back", retry)
+
+
+@planted(
+    "a_due_retry_goes_before_unstarted_jobs",
+    enqueue(0, calls(exclusive="x2", script=("raise",)) + calls(10, exclusive="x2", duration_s=1)),
+)
+def a_retry_joins_the_end_of_its_line(patch: Patch) -> None:
+    patch.setattr(exclusion, "_place", lambda due_ms, _attempts: exclusion._UNSTARTED + due_ms)
+
+
+@planted(
+    "the_rate_of_a_key_holds",
+    enqueue(0, calls(exclusive="x2", has_rate=True, script=("snooze",))),
+)
+def a_run_after_a_snooze_ignores_the_rate(patch: Patch) -> None:
+    hold_back = KeyRates.hold_back
+
+    def hold_back_new_jobs(self: KeyRates, jobs: Any, offsets: list[int], wake: Any) -> bool:
+        return hold_back(self, jobs, [offset for offset in offsets if not jobs.returns.get(offset)], wake)
+
+    patch.setattr(KeyRates, "hold_back", hold_back_new_jobs)
+
+
+_DEBOUNCED = calls(unique="b", is_debounced=True, delay_s=5)
+
+
+@planted("a_debounced_job_waits_for_the_last_call", enqueue(0, _DEBOUNCED), enqueue(2, _DEBOUNCED))
+def a_later_call_does_not_put_a_job_off(patch: Patch) -> None:
+    patch.setattr(uniqueness, "_put_off", lambda _job, _due_ms: None)
+
+
+@planted("steady_calls_do_not_starve_a_debounced_job", *[enqueue(3, _DEBOUNCED)] * 6)
+def a_debounced_job_has_no_longest_wait(patch: Patch) -> None:
+    patch.setattr("logmq.broker.queues.gate.jobs._latest_due_ms", lambda _first_due_ms, _conditions: NEVER)
 
 
 async def _append_slowly(self: Results, batches: Any, append: Any = Results._append) -> Any:

@@ -7,6 +7,7 @@ them would (Groce et al., "Swarm Testing", 2012).
 from __future__ import annotations
 
 from dataclasses import dataclass, fields, replace
+from math import inf
 from random import Random
 from typing import NamedTuple
 
@@ -20,6 +21,12 @@ AUTO_SEEDS = range(100_000, 2**63)
 """Their workers have `prefetch="auto"`, and get bursts of short jobs."""
 BATCH_SEEDS = range(50_000, 2**63, 7)
 """Their handler takes lists, and gets bursts of events."""
+TENANT_SEEDS = range(20_000, 50_000, 7)
+"""Some of their keys get backlogs. Some seeds limit the rates of keys, and some debounce calls."""
+SYNC_SEEDS = range(10_000, 100_000, 11)
+"""Their single broker acknowledges before it syncs. It has no power cuts, which may lose acknowledged jobs."""
+KEY_INTERVAL_S = 2
+"""The time between two starts of a key that has a rate."""
 
 _OPTIONS = ("delay", "priority", "key order", "expiry", "deduplication", *2 * ("parents", "unique", "exclusive"))
 _BEHAVIOURS = ("raise", "reject", "snooze", "hang")
@@ -42,6 +49,8 @@ _SURROUNDINGS = (
     "events",
     "handlers",
 )
+_TENANT_OPTIONS = ("key rates", "debounce")
+_SYNC_INTERVALS_S = {"sync 50ms": 0.05, "sync 1s": 1, "sync never": inf}
 _SLOTS = ("threads", "processes")
 _QUESTIONS = ("questions", "waiters", "read parents", "alerts")
 _FEATURE_COUNTS = {
@@ -115,11 +124,19 @@ class Call:
     has_new_argument: bool = False
     saves: bool = False
     """Whether each of its runs on a coroutine begins by saving its index as a bookmark."""
+    has_rate: bool = False
+    """Whether its exclusive key starts only one job in `KEY_INTERVAL_S`."""
+    is_debounced: bool = False
+    """Whether `delay_s` is its option `debounce`. All calls with its `unique` are then debounced."""
+
+    @property
+    def max_debounce_s(self) -> float:
+        return 2 * self.delay_s
 
     @property
     def max_per_key(self) -> int:
-        """The second exclusive key admits two jobs, unless they are unique."""
-        return 2 if self.exclusive == "x2" and not self.unique else 1
+        """The exclusive keys after the first admit two jobs, unless they are unique."""
+        return 2 if self.exclusive not in {None, "x1"} and not self.unique else 1
 
     def __str__(self) -> str:
         options = [f"{one.name}={value}" for one in fields(self)[3:] if (value := getattr(self, one.name))]
@@ -156,6 +173,13 @@ class Settings:
     """How much longer the network takes in each direction."""
     is_resumable: bool = False
     """Whether the tasks have that option. Those that save then take their time both before and after the save."""
+    sync_interval_s: float = 0
+    """How long a single broker may put off a sync. Infinite for the mode `never`."""
+
+    @property
+    def visible_s(self) -> float:
+        """For how long readers may not see a message that was acknowledged."""
+        return 0 if self.sync_interval_s == inf else self.sync_interval_s
 
     @property
     def never_skips(self) -> bool:
@@ -217,6 +241,11 @@ def generate(seed: int) -> Program:
         features.append("bookmarks")
     if seed % _RESUMABLE_EVERY in {0, 3}:
         features.append("resumable")
+    if seed in TENANT_SEEDS:
+        features += ["tenants", "raise", *random.sample(_TENANT_OPTIONS, random.choice([0, 1, 1, 2]))]
+    if seed in SYNC_SEEDS and broker_count == 1:
+        features = ["kill broker" if feature == "cut power" else feature for feature in features]
+        features.append(random.choice(list(_SYNC_INTERVALS_S)))
     features = list(dict.fromkeys(features))
 
     faults = _BROKER_FAULTS + _WORKER_FAULTS + 2 * _CLUSTER_FAULTS
@@ -265,6 +294,7 @@ class _Generator:
             auto_prefetch="auto" in features,
             latency_s=self._choose("auto", [0, 0.005, 0.02]) or 0,
             is_resumable="resumable" in features,
+            sync_interval_s=max(_SYNC_INTERVALS_S.get(feature, 0) for feature in ["", *features]),
         )
 
     def _choose(self, feature: str, values: list):
@@ -283,6 +313,8 @@ class _Generator:
             calls = tuple(self._call() for _ in range(random.choice([1, 1, 1, 2, 3])))
             if "auto" in self._features:
                 calls = self._burst(calls)
+            if "tenants" in self._features:
+                calls = self._of_tenants(calls, has_backlog=not application)
             races_with_an_end = application and random.random() < 0.3
             until_end_s = application[-1].calls[-1].duration_s + random.uniform(-0.02, 0.01) if races_with_an_end else 0
             application.append(Step(max(0, until_end_s) if races_with_an_end else pause_s, "enqueue", calls=calls))
@@ -357,6 +389,30 @@ class _Generator:
             even_if_failed = chosen.even_if_failed and bool(parents)
             calls.append(replace(chosen, duration_s=duration_s, parents=parents, even_if_failed=even_if_failed))
         return tuple(calls)
+
+    def _of_tenants(self, calls: tuple[Call, ...], *, has_backlog: bool) -> tuple[Call, ...]:
+        """These calls, most of them for some tenant or debounced. With `has_backlog`, a tenant's many calls follow."""
+        random = self._random
+        has_rate = "key rates" in self._features
+        changed = []
+        for call in calls:
+            bare = Call(call.number, call.task, call.queue, call.duration_s, call.script, saves=call.saves)
+            tenant = random.choice(["x2", "x3", "x4"])
+            choices = [call, replace(call, exclusive=tenant, unique=None), replace(bare, exclusive=tenant)]
+            if "debounce" in self._features:
+                debounce = {
+                    "task": self._tasks[0],
+                    "unique": "b",
+                    "is_debounced": True,
+                    "delay_s": random.choice([2, 5]),
+                }
+                choices += [replace(call, **debounce, has_new_argument=False), *2 * [replace(bare, **debounce)]]
+            changed.append(random.choice(choices))
+
+        task, queue = calls[0].task, calls[0].queue
+        for more in [self._call() for _ in range(random.randint(6, 10) if has_backlog else 0)]:
+            changed.append(Call(more.number, task, queue, random.choice([0.3, 1, 2]), more.script, exclusive="x2"))
+        return tuple(replace(call, has_rate=has_rate and call.exclusive in {"x1", "x2", "x3"}) for call in changed)
 
     def _script(self) -> tuple[str, ...]:
         behaviours = [behaviour for behaviour in _BEHAVIOURS if behaviour in self._features]

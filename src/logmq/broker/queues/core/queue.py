@@ -31,7 +31,7 @@ from logmq.broker.queues.core.recorder import UNMOVED_SIZE_MAX
 from logmq.broker.queues.core.refusals import Refusals
 from logmq.broker.queues.core.runs import Runs
 from logmq.broker.queues.messages.reading import Selection
-from logmq.broker.queues.messages.scanning import Message
+from logmq.broker.queues.messages.scanning import KeyedRun, Message
 from logmq.broker.queues.state.changes import (
     Buried,
     FactsSet,
@@ -146,7 +146,7 @@ class QueueGate(Protocol):
         """Whether the gate has yet to read the conditions of some jobs."""
         ...
 
-    def describe(self, queue: Queue, index: int, messages: list[Message]) -> None:
+    def describe(self, queue: Queue, index: int, messages: list[Message], runs: list[KeyedRun]) -> None:
         """Give the gate the conditions that the intake has decoded for the jobs that it has just entered."""
         ...
 

@@ -18,14 +18,15 @@ import asyncio
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
+from functools import cache
 from operator import attrgetter
 
 from logmq.broker.queues.gate.deadlocks import Deadlocks
 from logmq.broker.queues.gate.dependencies import Dependencies
 from logmq.broker.queues.gate.exclusion import Exclusion
-from logmq.broker.queues.gate.jobs import NO_KEY, Job, Source, short_hash
+from logmq.broker.queues.gate.jobs import NO_KEY, Exclusive, Job, Source, exclusive_of, short_hash
 from logmq.broker.queues.gate.uniqueness import Scope, Uniqueness
-from logmq.broker.queues.messages.scanning import Message
+from logmq.broker.queues.messages.scanning import KeyedRun, Message
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.changes import FactsSet, Requeued
 from logmq.broker.queues.state.fact_lists import StartIntervals
@@ -63,6 +64,8 @@ class GateSteps:
         """Jobs that an earlier release has let through the gate without storing their keys."""
         self._unexamined = deque[tuple[Source, list[int]]]()
         self._described: dict[tuple[Source, int], Job] = {}
+        self._described_keys = defaultdict[Source, dict[int, Exclusive]](dict)
+        """The unexamined jobs that have only exclusive keys, by offset. They need no `Job`."""
         self._unreadable: list[tuple[Source, list[int]]] = []
         self._recheck_ms = NEVER
 
@@ -72,6 +75,7 @@ class GateSteps:
         This object is part of reference cycles, which may not be collected for days.
         """
         self._described.clear()
+        self._described_keys.clear()
         self.dependencies.close()
         self.uniqueness.close()
         self.exclusion.close()
@@ -90,11 +94,17 @@ class GateSteps:
             offsets = sorted(set(offsets).difference(cleared.offsets))
         self._unexamined += _in_steps(source, offsets)
 
-    def describe(self, source: Source, messages: list[Message]) -> None:
+    def describe(self, source: Source, messages: list[Message], runs: list[KeyedRun]) -> None:
         """Keep the decoded conditions of new jobs until they are examined, so that their messages need no second read.
 
-        At most `_DESCRIBED_COUNT_MAX` jobs are kept.
+        About `_DESCRIBED_COUNT_MAX` jobs of runs are kept at most, and as many of single messages.
         """
+        if runs and sum(map(len, self._described_keys.values())) < _DESCRIBED_COUNT_MAX:
+            shared_exclusive_of = cache(exclusive_of)
+            for run in runs:
+                keys = map(shared_exclusive_of, run.tasks, run.conditions)
+                self._described_keys[source].update(zip(run.offsets, keys, strict=True))
+
         for message in messages[: _DESCRIBED_COUNT_MAX - len(self._described)]:
             if (identity := message.identity) is not None:
                 offset = message.first_offset
@@ -183,10 +193,13 @@ class GateSteps:
 
         If a job's message cannot be read, the job is examined again after `QUEUE_RECHECK_S`.
         """
-        described = {offset: job for offset in offsets if (job := self._described.pop((source, offset), None))}
-        offsets = source.still_open(offsets)
-        without_parents = [described[offset] for offset in offsets if offset in described]
-        unread = [offset for offset in offsets if offset not in described]
+        known_keys = self._described_keys[source]
+        keys = {offset: known_keys.pop(offset) for offset in offsets if offset in known_keys}
+        others = [offset for offset in offsets if offset not in keys]
+        described = {offset: job for offset in others if (job := self._described.pop((source, offset), None))}
+        others = source.still_open(others)
+        without_parents = [described[offset] for offset in others if offset in described]
+        unread = [offset for offset in others if offset not in described]
 
         async for offset, message in self._messages(source, unread):
             if message is None:  # its file may be put back
@@ -201,6 +214,7 @@ class GateSteps:
 
         without_parents.sort(key=attrgetter("offset"))  # of two equal calls, the first one stays
         self._clear(without_parents, await self.uniqueness.originals_for(without_parents))
+        self._store_cleared(source, {offset: keys[offset] for offset in source.still_open(list(keys))}, Columns())
 
     async def _follow_parents(self) -> None:
         """Look up the parents whose lookups are due, and end or clear their children according to the answers."""
@@ -239,22 +253,34 @@ class GateSteps:
             by_source[job.source][job.offset] = job
 
         for source, by_offset in by_source.items():
-            if not (some := [by_offset[offset] for offset in source.still_open(sorted(by_offset))]):
-                continue
-            queue, index = source
-            cleared = Columns.of([(job.offset, job.exclusive_key, job.max_per_key) for job in some])
-            unique = Columns.of(
-                [(job.offset, short_hash(job.call), 0) for job in some if job.call and job in mergeable]
-            )
-            lines = Columns.of([(job.offset, job.line, 0) for job in some if job.line != NO_KEY])
-            rates = Columns.of([StartIntervals.entry(job.offset, job.rate_per_key) for job in some if job.rate_per_key])
-            facts = {"cleared": cleared, "unique_keys": unique, "lines": lines, "start_intervals": rates}
-            queue.apply(FactsSet(queue.state.number, index, {name: jobs.pack() for name, jobs in facts.items()}))
-            self.uniqueness.add(source, unique)
-            self.exclusion.add(source, cleared)
+            some = [by_offset[offset] for offset in source.still_open(sorted(by_offset))]
+            unique = [(job.offset, short_hash(job.call), 0) for job in some if job.call and job in mergeable]
+            self._store_cleared(source, {job.offset: job.exclusive for job in some}, Columns.of(unique))
             self._count_as_due_now(
-                source, [job.offset for job in some if job.has_parents and job.exclusive_key != NO_KEY]
+                source, [job.offset for job in some if job.has_parents and job.exclusive.key != NO_KEY]
             )
+
+    def _store_cleared(self, source: Source, keys: dict[int, Exclusive], unique: Columns) -> None:
+        """Store jobs as cleared, and pass them on to the exclusion step.
+
+        `keys` has all the jobs, by their ascending offsets. `unique` has their rows for `PartitionState.unique_keys`.
+        """
+        if not keys:
+            return
+        cleared = Columns(keys, [one.key for one in keys.values()], [one.max_per_key for one in keys.values()])
+        lines = [(offset, one.line, 0) for offset, one in keys.items() if one.line != NO_KEY]
+        rates = [StartIntervals.entry(offset, one.rate_per_key) for offset, one in keys.items() if one.rate_per_key]
+        facts = {
+            "cleared": cleared,
+            "unique_keys": unique,
+            "lines": Columns.of(lines),
+            "start_intervals": Columns.of(rates),
+        }
+
+        queue, index = source
+        queue.apply(FactsSet(queue.state.number, index, {name: jobs.pack() for name, jobs in facts.items()}))
+        self.uniqueness.add(source, unique)
+        self.exclusion.add(source, cleared)
 
     def _count_as_due_now(self, source: Source, offsets: list[int]) -> None:
         """Move the due times of these gated jobs up to the present, if those times have passed.

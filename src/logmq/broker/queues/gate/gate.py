@@ -18,7 +18,7 @@ from logmq.broker.queues.core.key_rates import KeyRates
 from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue, QueueGate
 from logmq.broker.queues.gate.conditions import GateSteps
 from logmq.broker.queues.gate.jobs import Source
-from logmq.broker.queues.messages.scanning import Message
+from logmq.broker.queues.messages.scanning import KeyedRun, Message
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.changes import Buried, Failed, Finished, MessagesRead, Purged, Requeued, Sought
 from logmq.broker.queues.state.job_list import NEVER, DueList, Entry, JobList, packed_offsets
@@ -145,9 +145,9 @@ class Gate(QueueGate):
                 if queue.closed is None:
                     self._examine(source, offsets)
 
-    def describe(self, queue: Queue, index: int, messages: list[Message]) -> None:
+    def describe(self, queue: Queue, index: int, messages: list[Message], runs: list[KeyedRun]) -> None:
         """Keep the conditions of newly entered jobs, which the intake has decoded, so that they are not read again."""
-        self._in_use().describe(Source(queue, index), messages)
+        self._in_use().describe(Source(queue, index), messages, runs)
 
     def _note_requeued(self, queue: Queue, change: Requeued) -> None:
         """Examine jobs that have been put back at the gate."""

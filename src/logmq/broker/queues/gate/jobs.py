@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import lru_cache
 from hashlib import blake2b
 from typing import NamedTuple
 
@@ -69,6 +68,23 @@ class Source(NamedTuple):
         ]
 
 
+class Exclusive(Struct, frozen=True, gc=False):
+    """A job's exclusive key, and the limits that come with it."""
+
+    key: int
+    """The hash of the key, or `NO_KEY`."""
+    max_per_key: int
+    line: int
+    """The exclusive key whose line it shares, or `NO_KEY`."""
+    rate_per_key: float | None
+
+
+def exclusive_of(task: str | None, conditions: Conditions) -> Exclusive:
+    """Return the exclusive key and its limits for a job of this task with these conditions."""
+    key = _hash_of_key(task, conditions.exclusive)
+    return Exclusive(key, conditions.max_per_key, _hash_of_key(task, conditions.line), conditions.rate_per_key)
+
+
 class Job(Struct, eq=False, gc=False):
     """A job whose message has been read. The gate keeps it only until it is cleared."""
 
@@ -79,11 +95,7 @@ class Job(Struct, eq=False, gc=False):
     has_message_key: bool
     call: bytes | None
     """For a unique job, a digest of its task, its key and its parents. Only jobs with the same one are merged."""
-    exclusive_key: int
-    max_per_key: int
-    line: int
-    """The exclusive key whose line it shares, or `NO_KEY`."""
-    rate_per_key: float | None
+    exclusive: Exclusive
     is_tick: bool = False
     latest_due_ms: int | None = None
     """For a debounced job, the time until which later calls may put it off."""
@@ -117,10 +129,7 @@ class Job(Struct, eq=False, gc=False):
             has_parents=bool(conditions.after),
             has_message_key=key is not None,
             call=None if unique is None else _digest(b"%a %b %b" % (task, conditions.after, unique)),
-            exclusive_key=_hash_of_key(task, conditions.exclusive),
-            max_per_key=conditions.max_per_key,
-            line=_hash_of_key(task, conditions.line),
-            rate_per_key=conditions.rate_per_key,
+            exclusive=exclusive_of(task, conditions),
             latest_due_ms=None if conditions.debounce_ms is None else _latest_due_ms(source.due_ms(offset), conditions),
         )
 
@@ -144,7 +153,6 @@ def _latest_due_ms(first_due_ms: int, conditions: Conditions) -> int:
     return first_due_ms - (conditions.debounce_ms or 0) + (conditions.max_debounce_ms or 0)
 
 
-@lru_cache(maxsize=1024)
 def _hash_of_key(task: str | None, key: bytes | None) -> int:
     """Hash an exclusive key together with the name of its task. Returns `NO_KEY` if there is no key."""
     return NO_KEY if key is None else short_hash(_digest(b"%a %b" % (task, key)))

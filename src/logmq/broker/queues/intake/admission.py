@@ -8,7 +8,7 @@ from logmq.broker.queues.core.key_order import KeyOrder, Keys
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.intake.deduplication import Deduplication
 from logmq.broker.queues.intake.new_jobs import NewJobs
-from logmq.broker.queues.messages.scanning import Found, Message, Run
+from logmq.broker.queues.messages.scanning import Found, KeyedRun, Message, Run
 from logmq.broker.queues.state.changes import MessagesRead
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.values import Failure, JobResult
@@ -61,7 +61,9 @@ class Admission:
                 continue
             # Producers choose their timestamps, so these count only within what the broker itself has seen.
             arrived_ms = min(now_ms, max(earliest_ms, now_ms if item.time_ms < 0 else item.time_ms))
-            if not isinstance(item, Message):
+            if isinstance(item, KeyedRun):
+                new.add_keyed(item, earliest_ms, now_ms)
+            elif not isinstance(item, Message):
                 new.add_run(item, arrived_ms)
             elif item.error:
                 new.failed[item.first_offset] = Failure(0, item.error, now_ms)
@@ -77,7 +79,7 @@ class Admission:
 
         self._queue.apply(new.added_to(progress))
         if new.gated.offsets:
-            self._queue.gate.describe(self._queue, index, new.messages)
+            self._queue.gate.describe(self._queue, index, new.messages, new.keyed_runs)
         if ids.originals:
             self._queue.outcomes.finish(index, list(ids.originals), records, "duplicate")
         self._exclusive_ms[index] = new.exclusive_ms

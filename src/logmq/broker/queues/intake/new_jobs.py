@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from itertools import compress
+from itertools import accumulate, compress
 
 from msgspec.structs import replace
 
-from logmq.broker.queues.messages.scanning import Message, RankedRun, Run
+from logmq.broker.queues.messages.scanning import KeyedRun, Message, RankedRun, Run
 from logmq.broker.queues.state.changes import MessagesRead
 from logmq.broker.queues.state.job_list import NEVER, Columns
 from logmq.broker.queues.state.values import Failure
@@ -26,6 +26,7 @@ class NewJobs:
         self.failed: dict[int, Failure] = {}
         self.messages: list[Message] = []
         """The jobs that were not added in runs."""
+        self.keyed_runs: list[KeyedRun] = []
         self._priorities = Columns()
 
     def add_run(self, run: Run | RankedRun, arrived_ms: int) -> None:
@@ -34,6 +35,16 @@ class NewJobs:
         if isinstance(run, RankedRun):
             offsets = list(compress(run.offsets, run.priorities))
             self._priorities.extend(Columns(offsets, filter(None, run.priorities), bytes(2 * len(offsets))))
+
+    def add_keyed(self, run: KeyedRun, earliest_ms: int, now_ms: int) -> None:
+        """Add gated jobs that are due at once. Their timestamps count only between `earliest_ms` and `now_ms`."""
+        _, *times_ms = accumulate(run.times_ms, max, initial=max(self.exclusive_ms, earliest_ms))
+        if times_ms[-1] > now_ms:
+            times_ms = [min(time_ms, now_ms) for time_ms in times_ms]
+        self.exclusive_ms = times_ms[-1]
+        self.keyed_runs.append(run)
+        self.gated.append_run(run.offsets, NEVER)
+        self.delayed.extend(Columns(run.offsets, times_ms, bytes(2 * len(times_ms))))
 
     def add(self, message: Message, arrived_ms: int, now_ms: int) -> None:
         """Add the job of one message as ready, delayed or gated, with its priority and deadline, as its headers say."""

@@ -13,7 +13,7 @@ from contextlib import suppress
 
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.intake.backlog import Backlog
-from logmq.broker.queues.messages.scanning import Found, Message, Run, scan
+from logmq.broker.queues.messages.scanning import Found, KeyedRun, Message, Run, scan
 from logmq.broker.queues.state.changes import Sought
 from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, JobList
 from logmq.broker.queues.state.values import Range
@@ -47,7 +47,7 @@ class UnstableJobs:
 
     def add(self, item: Found, now_ms: int) -> None:
         """Add what was found in a batch. A malformed message counts as ready until the queue reads it."""
-        if isinstance(item, Run):
+        if isinstance(item, Run | KeyedRun):
             run = Columns()
             run.append_run(item.offsets, _arrival_ms(item.time_ms, now_ms))
             self.ready.add(run)

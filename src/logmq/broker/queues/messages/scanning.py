@@ -33,8 +33,9 @@ from logmq.records.job_headers import (
     trailing_priorities,
 )
 from logmq.records.records import KNOWN_HEADERS_MAX, BatchRecord, KnownHeaders, MalformedRecord
+from logmq.wire.celery_messages import call_in
 from logmq.wire.http.schedules import is_tick
-from logmq.wire.job_records import JobIdentity, identity_of
+from logmq.wire.job_records import JobIdentity, identity_of, task_in
 
 _INLINE_COUNT_MAX = 500
 """Records that are decoded on the event loop, in some 5 ms."""
@@ -44,7 +45,7 @@ _RUN_COUNT = 200
 _RANKED_PER_ITEM = 10
 """Entering so many messages of a `RankedRun` takes as long as one `Message`."""
 _KEYS_PER_ITEM = 4
-"""Entering so many messages of a `Run` with keys takes as long as one `Message`."""
+"""Entering so many messages of a `KeyedRun`, or of a `Run` with keys, takes as long as one `Message`."""
 _ZONES_PER_CHUNK = 8
 """A chunk whose batches differ more often becomes a single zone."""
 _SAME_AGE_MS = 100
@@ -92,6 +93,30 @@ class RankedRun(NamedTuple):
         return self.offsets.stop
 
 
+class KeyedRun(NamedTuple):
+    """Consecutive messages that are due at once, and whose only job headers concern their exclusive keys."""
+
+    offsets: list[int]
+    times_ms: list[int]
+    tasks: list[str | None]
+    conditions: list[Conditions]
+
+    @property
+    def first_offset(self) -> int:
+        """The offset of the first message."""
+        return self.offsets[0]
+
+    @property
+    def next_offset(self) -> int:
+        """Where reading continues after them."""
+        return self.offsets[-1] + 1
+
+    @property
+    def time_ms(self) -> int:
+        """The timestamp of the last message, or 0 if it has none."""
+        return max(0, self.times_ms[-1])
+
+
 class Message(NamedTuple):
     """A message that needs a closer look. With an `error`, its job can never run."""
 
@@ -114,23 +139,12 @@ class Message(NamedTuple):
         return message._replace(identity=self.identity)
 
     @property
-    def is_timeless(self) -> bool:
-        """Whether the message's headers are valid, and mean the same with any timestamp."""
-        return not self.error and self.due_ms is None and self.dedup_id is None and self.conditions.expires_ms is None
-
-    def for_record(self, record: BatchRecord) -> Message:
-        """The message of another record with the same headers. This message must be timeless."""
-        identity = None if self.identity is None else identity_of(record)
-        sent_ms = max(0, record.timestamp_ms)
-        return Message(record.offset, sent_ms, record.key, None, None, self.priority, "", self.conditions, (), identity)
-
-    @property
     def next_offset(self) -> int:
         """Where reading continues after it."""
         return self.first_offset + 1
 
 
-Found: TypeAlias = Run | RankedRun | Message | UnreadableBatch
+Found: TypeAlias = Run | RankedRun | KeyedRun | Message | UnreadableBatch
 
 
 async def scan(window: Window, unread: Range, *, needs_keys: bool) -> AsyncIterator[tuple[list[Found], int]]:
@@ -157,6 +171,7 @@ def _step(items: Iterator[Found]) -> tuple[list[Found], bool]:
         found.append(item)
         weight += len(item.offsets) // _RANKED_PER_ITEM + 1 if isinstance(item, RankedRun) else 1
         weight += len(item.keys) // _KEYS_PER_ITEM if isinstance(item, Run) else 0
+        weight += len(item.offsets) // _KEYS_PER_ITEM if isinstance(item, KeyedRun) else 0
         if weight >= _STEP_COUNT:
             return found, False
     return found, True
@@ -262,10 +277,10 @@ def _examine(window: Window, unread: Range, needs_keys: bool) -> Iterator[Found]
                 if needs_keys or has_gaps or may_have_job_headers(body):
                     split = Split(header, body)
                     if needs_keys and not may_have_job_headers(body):
-                        yield from _keyed_runs(split, first, stop)
+                        yield from _runs_with_keys(split, first, stop)
                         continue
                     ranked = None if needs_keys or has_gaps else _ranked_runs(split, first, stop)
-                    yield from _messages(split, first, stop) if ranked is None else ranked
+                    yield from _messages(split, first, stop, needs_keys=needs_keys) if ranked is None else ranked
                     continue
             except (MalformedRecord, CannotDecompress) as error:
                 yield UnreadableBatch(first, stop, str(error))
@@ -288,7 +303,7 @@ def _runs(header: BatchHeader, first: int, stop: int) -> Iterator[Run]:
         yield Run(range(start, min(start + _RUN_COUNT, stop)), header.max_timestamp_ms)
 
 
-def _keyed_runs(split: Split, first: int, stop: int) -> Iterator[Run | Message]:
+def _runs_with_keys(split: Split, first: int, stop: int) -> Iterator[Found]:
     """Yield the messages in `[first, stop)` of a batch without job headers as runs, with their keys.
 
     Like the messages of other runs, they are checked only when they are taken.
@@ -296,7 +311,7 @@ def _keyed_runs(split: Split, first: int, stop: int) -> Iterator[Run | Message]:
     for start in range(first, stop, _STEP_COUNT):
         offsets = range(start, min(start + _STEP_COUNT, stop))
         if (keys := split.keys(offsets)) is None:
-            yield from _messages(split, start, stop)
+            yield from _messages(split, start, stop, needs_keys=True)
             return
         yield Run(offsets, split.header.max_timestamp_ms, keys)
 
@@ -319,27 +334,49 @@ def _ranked_runs(split: Split, first: int, stop: int) -> list[RankedRun] | None:
     return runs
 
 
-def _messages(split: Split, first: int, stop: int) -> Iterator[Message]:
+def _messages(split: Split, first: int, stop: int, *, needs_keys: bool) -> Iterator[Message | KeyedRun]:
     """Decode the records in `[first, stop)` of a batch. A malformed record yields a message with an `error`.
 
-    Records with the same headers, such as the jobs of one key, share the work of reading those.
+    Unless the messages' own keys are needed, those that can be in a `KeyedRun` are. Equal headers of such messages are
+    read only once.
     """
     known: KnownHeaders = {}
-    templates: dict[Headers, Message] = {}
+    keyed: dict[Headers, Conditions] = {}
+    run = KeyedRun([], [], [], [])
     for number in range(bisect_left(split.offsets, first), bisect_left(split.offsets, stop)):
         try:
             record = split.record(number, known)
         except MalformedRecord as error:
-            yield Message(split.offsets[number], -1, None, error=reason_for(error))
-            continue
+            message = Message(split.offsets[number], -1, None, error=reason_for(error))
+            conditions = None
+        else:
+            if (conditions := keyed.get(record.headers)) is None:
+                message = _message(record)
+                conditions = None if needs_keys else _conditions_in_run(message, record.headers)
+                if conditions is not None and len(keyed) < KNOWN_HEADERS_MAX:
+                    keyed[record.headers] = conditions
 
-        if (template := templates.get(record.headers)) is not None:
-            yield template.for_record(record)
-            continue
-        message = _message(record)
-        if len(templates) < KNOWN_HEADERS_MAX and message.is_timeless:
-            templates[record.headers] = message
-        yield message
+        if run.offsets and (conditions is None or len(run.offsets) >= _RUN_COUNT):
+            yield run
+            run = KeyedRun([], [], [], [])
+        if conditions is None:
+            yield message
+        else:
+            run.offsets.append(record.offset)
+            run.times_ms.append(record.timestamp_ms)
+            run.tasks.append(task_in(record.value))
+            run.conditions.append(conditions)
+    if run.offsets:
+        yield run
+
+
+def _conditions_in_run(message: Message, headers: Headers) -> Conditions | None:
+    """A message's conditions if every message with its headers can be in a `KeyedRun`; otherwise None."""
+    conditions = message.conditions
+    has_only_exclusive_key = message.identity is not None and conditions.unique is None
+    has_options = message.priority or (message.due_ms, message.dedup_id, conditions.expires_ms) != (None, None, None)
+    names_task_in_headers = call_in(headers) is not None
+    return conditions if has_only_exclusive_key and not (has_options or names_task_in_headers) else None
 
 
 def _message(record: BatchRecord) -> Message:

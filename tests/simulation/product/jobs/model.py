@@ -136,20 +136,23 @@ def the_rate_limit_holds(facts: Facts) -> Findings:
 
 @rule
 def the_rate_of_a_key_holds(facts: Facts) -> Findings:
-    """Across workers and queues, for every kind of run, and also after a wait. (jobs/many-customers.md)"""
+    """Across workers and queues, for every kind of run, and also after a wait. (jobs/many-customers.md)
+
+    A new cluster may move the group to another broker without any fault, which allows one early start.
+    """
     by_key = defaultdict(list)
     for run in facts.runs:
         if run.job.call.has_rate:
             by_key[run.job.call.task, run.job.call.exclusive].append(run)
     for runs in by_key.values():
-        yield from _faster_than(facts, runs, 1 / KEY_INTERVAL_S)
+        yield from _faster_than(facts, runs, 1 / KEY_INTERVAL_S, early_count=int(facts.settings.broker_count > 1))
 
 
-def _faster_than(facts: Facts, runs: list[Run], rate: float) -> Findings:
+def _faster_than(facts: Facts, runs: list[Run], rate: float, early_count: int = 0) -> Findings:
     delivery_s = MOMENT_S if facts.settings.has_slow_storage else 0.5  # a job may wait for the commit of its lock
     for (index, first), (last_index, last) in combinations(enumerate(runs), 2):
         start_s = min(map(facts.arrived_s, runs[index : last_index + 1]))
-        is_too_soon = last.started_s - start_s < (last_index - index) / rate - delivery_s
+        is_too_soon = last.started_s - start_s < (last_index - index - early_count) / rate - delivery_s
         if is_too_soon and facts.is_calm(start_s, last.started_s):
             yield f"{last_index - index + 1} jobs have started faster than {rate} a second", [first.job, last.job]
             return

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from logmq.broker.applied_codecs import AppliedCodecs
 from logmq.broker.conversions import Conversions
+from logmq.broker.refused_topics import NewTopic, RefusedTopics
 from logmq.config import Config, topic_settings
 from logmq.config.ignored_settings import check_names, parse_overrides
 from logmq.diagnostics.callbacks import call_each
@@ -103,6 +104,7 @@ class Topics:
         self._gone_listeners: list[Callable[[set[str]], None]] = []
         self._grown_listeners: list[Callable[[TopicMetadata, int], None]] = []
         self._key_mover: KeyMover = self
+        self._refused = RefusedTopics()
         self.codecs = AppliedCodecs(meta)
         self.conversions = Conversions(self, meta, store, routed)
         self.conversions.resume(self.by_name.values())
@@ -260,7 +262,11 @@ class Topics:
         first message decides.
         Durability: it survives a power cut when this returns. Raises: as `check_new`, and DiskFull, Throttled.
         """
-        _, values = self.check_new(name, partition_count, overrides, internal=internal)
+        try:
+            _, values = self.check_new(name, partition_count, overrides, internal=internal)
+        except InvalidSetting:
+            self._refused.note(name, NewTopic(format, partition_count, overrides))
+            raise
         if not internal and topic_settings(self.config, values).is_compacted:
             if format is Format.PLAIN and _POLICY in values:
                 raise InvalidSetting(_POLICY, "compaction needs keys, which format=plain lacks; leave the format out")
@@ -280,6 +286,7 @@ class Topics:
                 raise
             self.by_name[name] = topic
             self._names_by_id[topic.id] = name
+            self._refused.forget(name)
             if not internal:
                 self._topic_count += 1
                 self._partition_count += count
@@ -296,8 +303,9 @@ class Topics:
             return self.by_name[name], False
         if not self.config.auto_create_topics:
             return await self.find(name), False
+        new = self._refused.automatic(name, format)
         try:
-            return await self.create(name, format=format), True
+            return await self.create(name, **new._asdict()), True
         except TopicExists:  # another client was quicker
             return await self.find(name), False
 

@@ -2,6 +2,9 @@
 
 Programs set them when they create topics, and read them back later. Impossible values are refused, so that a typo is
 noticed as it would be with Kafka. Names, types, bounds and defaults are those of Kafka 4.
+
+*Foreign* settings are those of older Kafka releases, Confluent and Redpanda that make no difference here. They are
+accepted, but not stored: Kafka 4 does not describe them either, and brokers of earlier releases could not.
 """
 
 from __future__ import annotations
@@ -122,21 +125,63 @@ IGNORED_SETTINGS: Mapping[str, IgnoredSetting] = {
 }
 
 
+_FOREIGN_NAMES = frozenset(
+    {
+        # Kafka before 4.0
+        "message.downconversion.enable",
+        "message.format.version",
+        # Redpanda
+        "flush.bytes",
+        "initial.retention.local.target.bytes",
+        "initial.retention.local.target.ms",
+        "retention.local.target.bytes",
+        "retention.local.target.ms",
+        "write.caching",
+    }
+)
+_FOREIGN_PREFIXES = ("confluent.", "redpanda.")
+_OFF = frozenset({"false", "none", "disabled", ""})
+_FOREIGN_EFFECTS: Mapping[str, frozenset[str]] = {
+    "message.timestamp.difference.max.ms": frozenset({str(_INT64_MAX)}),
+    "confluent.key.schema.validation": _OFF,
+    "confluent.value.schema.validation": _OFF,
+    "redpanda.key.schema.id.validation": _OFF,
+    "redpanda.value.schema.id.validation": _OFF,
+    "redpanda.iceberg.mode": _OFF,
+    "redpanda.remote.readreplica": _OFF,
+    "redpanda.remote.recovery": _OFF,
+}
+"""The foreign settings that would make a difference, each with the values that turn it off. Others are refused."""
+
+
+def is_foreign(name: str) -> bool:
+    """Whether this is a setting of an older Kafka release, of Confluent or of Redpanda."""
+    return name in _FOREIGN_NAMES or name in _FOREIGN_EFFECTS or name.startswith(_FOREIGN_PREFIXES)
+
+
+def _check_foreign(name: str, text: str) -> None:
+    if name in _FOREIGN_EFFECTS and text.strip().lower() not in _FOREIGN_EFFECTS[name]:
+        raise InvalidSetting(name, f"LogMQ lacks what {shown(text)} would turn on; leave the setting out")
+
+
 def check_names(names: Iterable[str]) -> None:
     """Check that these are names of topic settings. Raises: InvalidSetting."""
     for name in names:
-        if name not in TOPIC_SETTINGS and name not in IGNORED_SETTINGS:
+        if name not in TOPIC_SETTINGS and name not in IGNORED_SETTINGS and not is_foreign(name):
             parse_topic_settings({name: ""})  # raises, and lists those that exist
 
 
 def parse_overrides(texts: Mapping[str, str]) -> dict[str, SettingValue]:
-    """Parse a topic's own settings, both those that take effect and those that are ignored.
+    """Parse a topic's own settings, both those that take effect and those that are ignored, but no foreign ones.
 
     Raises:
         InvalidSetting: there is no such setting, or its value is not allowed.
     """
     values: dict[str, SettingValue] = {}
     for name, text in texts.items():
+        if is_foreign(name):
+            _check_foreign(name, text)
+            continue
         ignored = IGNORED_SETTINGS.get(name)
         if ignored is None:
             values |= parse_topic_settings({name: text})

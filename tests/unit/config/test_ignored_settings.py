@@ -23,3 +23,20 @@ def test_ignored_settings_are_validated_and_normalised() -> None:
     for name, text in wrong.items():
         with pytest.raises(InvalidSetting, match=name):
             parse_overrides({name: text})
+
+
+def test_foreign_settings_are_accepted_unless_they_would_make_a_difference() -> None:
+    """They are not stored, since a broker of an earlier release could not describe a topic that has them."""
+    harmless = {
+        "message.downconversion.enable": "false",
+        "message.format.version": "3.0-IV1",
+        "message.timestamp.difference.max.ms": "9223372036854775807",
+        "confluent.tier.enable": "true",
+        "confluent.value.schema.validation": "false",
+        "redpanda.remote.write": "true",
+        "write.caching": "true",
+    }
+    assert parse_overrides({**harmless, "cleanup.policy": "compact"}) == {"cleanup.policy": "compact"}
+    for name, text in {"confluent.value.schema.validation": "true", "message.timestamp.difference.max.ms": "5"}.items():
+        with pytest.raises(InvalidSetting, match=name):
+            parse_overrides({name: text})

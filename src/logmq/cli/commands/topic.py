@@ -162,11 +162,13 @@ def _explain_open_format(server: Address, topic: str) -> None:
 
 
 def _report_ignored(server: Address, topic: str, settings: dict[str, str]) -> None:
-    from logmq.config.ignored_settings import IGNORED_SETTINGS  # noqa: PLC0415 - a list of topics needs no settings
+    from logmq.config.ignored_settings import IGNORED_SETTINGS, is_foreign  # noqa: PLC0415 - a list needs no settings
 
     for name in settings:
         if name in IGNORED_SETTINGS:
             click.echo(f"{name} has no effect: it is only stored for Kafka clients", err=True)
+        elif is_foreign(name):
+            click.echo(f"{name} is ignored: it makes no difference in LogMQ, and is not stored", err=True)
     if asks_for_compression(settings):
         with suppress(LogMQError):  # the change has been made, even if the user may not describe the topic
             _report_unused_codec(admin.describe_topic(server, topic), settings)

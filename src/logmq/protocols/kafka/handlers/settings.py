@@ -314,7 +314,7 @@ def _new_value(config: requests.IncrementalConfig, topic: TopicMetadata, context
         raise ApiError(ErrorCode.invalid_config, f"These settings need a value: {config.name}")
     if operation == ConfigOperation.SET:
         return value
-    if TOPIC_CONFIGS[config.name].type is not Type.LIST:
+    if config.name not in TOPIC_CONFIGS or TOPIC_CONFIGS[config.name].type is not Type.LIST:
         name = ConfigOperation(operation).name
         raise ApiError(ErrorCode.invalid_config, f"{name} needs a list, and {config.name} is not one.")
     current = _list_items(value_of(topic, config.name, context.config))

@@ -30,6 +30,7 @@ SCENARIOS = {
     "streams": Scenario("streams", 3, "pipelined writes and reads, against Redis Streams and NATS JetStream"),
     "kafka": Scenario("kafka", 3, "Kafka clients, against Apache Kafka"),
     "catch-up": Scenario("catch_up", 3, "consumers that read from the disk beside a producer, against Apache Kafka"),
+    "from-kafka": Scenario("from_kafka", 3, "`logmq migrate from-kafka`, against MirrorMaker"),
     "footprint": Scenario("footprint", 3, "start, restart and idle memory"),
     "partitions": Scenario("partitions", 1, "a commit to 1,000 partitions"),
     "waiting": Scenario("waiting", 1, "the cost of 100 idle workers, and of one message among 5,000 partitions"),

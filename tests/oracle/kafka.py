@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import tempfile
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
@@ -44,10 +44,12 @@ _CONCURRENT_SCRIPTS = 6
 
 
 @contextmanager
-def running_kafka(directory: Path) -> Iterator[int]:
-    """A single node; yields its port. Raises: FileNotFoundError without Java or Maven."""
+def running_kafka(
+    directory: Path, version: str = apache.VERSION, settings: Mapping[str, str] | None = None
+) -> Iterator[int]:
+    """A single node, with further `settings`; yields its port. Raises: FileNotFoundError without Java or Maven."""
     address = Address("127.0.0.1", *free_ports(1))
-    command = apache.command(directory, address, _SETTINGS)
+    command = apache.command(directory, address, {**_SETTINGS, **(settings or {})}, version)
     after_flags = command.index("-cp")
     server = ServerProcess([*command[:after_flags], *_SMALL, *command[after_flags:]], address, directory / "output")
     try:

@@ -171,7 +171,10 @@ class BrokerCore(TopicLogs):
         cluster_id = await meta.cluster_id()
         topics = await meta.topics()
         if any(topic.name == MARK for topic in topics):
-            raise StartupError("a migration into this store was interrupted: run the same `logmq migrate` again")
+            raise StartupError(
+                "a migration into this store was interrupted or is not finished: run the same `logmq migrate` again;"
+                " the last run of `from-kafka` needs --finish"
+            )
         cluster = make_cluster(store, config, membership, peering)
         broker = cls(
             meta, store, config, clock, cluster, cluster_id, topics, users, tls_metrics, life or Life(Phase.SERVING)

@@ -45,7 +45,7 @@ _SUBJECTS = {
     "Backups and maintenance": {
         "backup": "Copy a running broker, or check a backup.",
         "restore": "Rebuild a data directory from a backup.",
-        "migrate": "Copy a data directory into a cluster, or back.",
+        "migrate": "Move in from Kafka, or between a data directory and a cluster.",
         "cluster": "Run a local test cluster, or inspect and maintain one.",
         "verify": "Check a data directory for corruption, without a broker.",
         "dump": "Show the contents of a data directory's files, without a broker.",

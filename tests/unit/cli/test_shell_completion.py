@@ -89,7 +89,8 @@ LIST = "List the topics."
                 "_TYPER_COMPLETE_WORD_TO_COMPLETE": "",
             },
             "to-cluster:::Copy a data directory into an empty cluster.\n"
-            "to-local:::Copy a cluster into an empty data directory.\n",
+            "to-local:::Copy a cluster into an empty data directory.\n"
+            "from-kafka:::Copy a Kafka cluster, and keep every offset.\n",
         ),
     ],
 )

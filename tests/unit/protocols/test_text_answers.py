@@ -36,6 +36,7 @@ PAGE = Path(logmq.__file__).parents[2] / "docs" / "reference" / "text-protocol.m
 _ELSEWHERE = (
     "logmq.api.",
     "logmq.embedded.",
+    "logmq.broker.migration.",
     "logmq.cli.",
     "logmq.client.",
     "logmq.django.",

@@ -6,7 +6,6 @@ store, and only a migration from the same source can continue it.
 
 from __future__ import annotations
 
-import asyncio
 import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -16,17 +15,13 @@ from msgspec.structs import replace
 from logmq.broker.migration import MARK
 from logmq.broker.migration.contents import RangeChecksum, SeenProducers, checksums
 from logmq.broker.migration.copying import Copy
+from logmq.broker.migration.mark import OTHER_SOURCE, await_lead, clear, read_mark, remove_mark, write_mark
 from logmq.broker.migration.spreading import TABLES, Spread
 from logmq.errors import MigrationRefused
 from logmq.model import Format, SettingValue, TopicMetadata, TopicPartition
-from logmq.records import frames
-from logmq.storage.calls import all_stored
-from logmq.storage.engine import ENTRY_KINDS, Append, Chunk, LogStore, Meta, specs_of
+from logmq.storage.engine import ENTRY_KINDS, Chunk, LogStore, Meta, specs_of
 from logmq.storage.epochs import CURRENT, ENTRY_KIND, HISTORY
 
-_MARK_PARTITION = TopicPartition(MARK, 0)
-_MARK_SIZE_MAX = 1024
-_LEAD_TIMEOUT_S = 30.0
 _ENTRIES_AT_ONCE = 100
 """One change is one transaction, for which etcd allows 128 operations."""
 _KEEPING: Mapping[str, SettingValue] = {"retention.ms": None, "retention.bytes": None, "cleanup.policy": ""}
@@ -84,11 +79,11 @@ class Migration:
             raise MigrationRefused("a migration into the source was interrupted: finish that one first")
         if converting := [topic.name for topic in topics if topic.new_log_ids]:
             raise MigrationRefused(f"a conversion is not finished: first run logmq topic convert {converting[0]}")
-        await self._await_lead(self._source.store, topics)
-        await self._await_lead(self._target.store, await self._target.meta.topics())
+        await await_lead(self._source.store, topics)
+        await await_lead(self._target.store, await self._target.meta.topics())
         source_id = await self._source.meta.cluster_id()
         if not await self._goes_on(topics, source_id):
-            await self._clear()
+            await clear(self._target.meta, self._target.store)
             await self._mark(topics, source_id)
         held = {topic.name: topic for topic in await self._target.meta.topics()}
         for topic in topics:
@@ -118,28 +113,18 @@ class Migration:
     async def _alter(self, name: str, overrides: Mapping[str, SettingValue]) -> None:
         await self._target.store.configure(specs_of(await self._target.meta.alter_topic(name, overrides)))
 
-    async def _await_lead(self, store: LogStore, topics: Sequence[TopicMetadata]) -> None:
-        """Wait until this process leads everything, which takes a lone broker of a cluster a few moments."""
-        partitions = [partition for topic in topics for partition in topic.partitions()]
-        for _ in range(int(_LEAD_TIMEOUT_S * 10)):
-            if all(store.leads(partition) for partition in partitions):
-                return
-            await asyncio.sleep(0.1)
-        raise MigrationRefused("another broker leads a part of the cluster: stop it first")
-
     async def _goes_on(self, topics: Sequence[TopicMetadata], source_id: str) -> bool:
         """Whether the target holds the remains of an interrupted run of this same migration."""
         held = {topic.name: topic for topic in await self._target.meta.topics()}
         owners = {log_id: topic.name for topic in held.values() for log_id in topic.log_ids}
         if held.pop(MARK, None) is None:
             return False
-        chunk = await self._target.store.read(_MARK_PARTITION, 0, _MARK_SIZE_MAX)
-        marked = json.loads(frames.cut(chunk.data, *frames.walk(chunk.data))[0]) if chunk.data else None
+        marked = await read_mark(self._target.store)
         if marked is None and not held:
             await self._sign(source_id)
             return True
-        if marked is None or marked["source"] != source_id:
-            raise MigrationRefused("the target holds an interrupted migration of another source: choose an empty one")
+        if marked is None or json.loads(marked)["source"] != source_id:
+            raise MigrationRefused(OTHER_SOURCE)
         known = {topic.name: topic for topic in topics}
         changed = [one.name for one in topics if any(owners.get(id, one.name) != one.name for id in one.log_ids)]
         for name, topic in held.items():
@@ -150,22 +135,6 @@ class Migration:
             raise MigrationRefused(f"topic {changed[0]!r} of the source has changed since the interruption: start over")
         return True
 
-    async def _clear(self) -> None:
-        """Drop the topics that a broker creates at its first start. Raises: MigrationRefused: there are others."""
-        topics = await self._target.meta.topics()
-        store = self._target.store
-        filled = [
-            topic.name
-            for topic in topics
-            if not topic.internal or any(store.bounds(one).high_watermark for one in topic.partitions())
-        ]
-        if filled:
-            raise MigrationRefused(f"the target already has topics ({', '.join(filled[:5])}): choose an empty one")
-        for topic in topics:
-            await self._target.meta.begin_drop(topic.name)
-            await store.drop(topic.partitions())
-            await self._target.meta.finish_drop(topic.name)
-
     async def _mark(self, topics: Sequence[TopicMetadata], source_id: str) -> None:
         if not topics:
             raise MigrationRefused("the source has no topics: there is nothing to migrate")
@@ -175,8 +144,7 @@ class Migration:
         await self._sign(source_id)
 
     async def _sign(self, source_id: str) -> None:
-        data, starts = frames.encode([json.dumps({"source": source_id}).encode()])
-        all_stored(await self._target.store.append([Append(_MARK_PARTITION, data, starts, starts, len(data))]))
+        await write_mark(self._target.store, json.dumps({"source": source_id}).encode())
 
     async def copy(self, advance: Advance) -> None:
         """Copy all partitions, each from where its copy ends. Raises: LogMQError: from either store."""
@@ -237,9 +205,7 @@ class Migration:
                 await self._target.meta.change_entries(kind, dict(entries[number : number + _ENTRIES_AT_ONCE]))
         epoch = (await self._source.meta.entries(ENTRY_KIND)).get(CURRENT)  # Kafka clients ignore an earlier one
         await self._target.meta.change_entries(ENTRY_KIND, {CURRENT: epoch, HISTORY: None})
-        await self._target.meta.begin_drop(MARK)
-        await self._target.store.drop([_MARK_PARTITION])
-        await self._target.meta.finish_drop(MARK)
+        await remove_mark(self._target.meta, self._target.store)
 
 
 def _loses(topic: TopicMetadata) -> bool:

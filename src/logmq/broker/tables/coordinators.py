@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 _log = logger(__name__)
 
 _FAILED_LOADS_TOLERATED = 3
-_KEEP_EVERYTHING = {"retention.ms": "none", "retention.bytes": "none"}
+KEEP_EVERYTHING = {"retention.ms": "none", "retention.bytes": "none"}
 
 
 _FIRST_ERASURE_S = 30.0
@@ -147,13 +147,13 @@ class Coordinators(Generic[C]):
                     self.topic,
                     format=Format.PLAIN,
                     partition_count=self.partition_count,
-                    overrides=_KEEP_EVERYTHING,
+                    overrides=KEEP_EVERYTHING,
                     internal=True,
                 )
             topic = await self._topics.find(self.topic)
         self.partition_count = topic.partition_count
         if topic.settings.retention_ms is not None or topic.settings.retention_bytes is not None:
-            await self._topics.alter(self.topic, overrides=_KEEP_EVERYTHING)
+            await self._topics.alter(self.topic, overrides=KEEP_EVERYTHING)
 
     async def close(self) -> None:
         """Close all coordinators, and load no more, even if this broker is still given partitions to lead."""

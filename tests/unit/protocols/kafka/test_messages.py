@@ -21,6 +21,7 @@ from logmq.protocols.kafka.schemas import request_schema, response_schema
 
 _ELSEWHERE = (
     "logmq.api.",
+    "logmq.broker.migration.",
     "logmq.embedded.",
     "logmq.cli.",
     "logmq.client.",

@@ -1,0 +1,17 @@
+"""The refusals that a caller treats in a special way."""
+
+from __future__ import annotations
+
+from logmq.errors import MigrationRefused
+
+
+class SourceUnreachable(MigrationRefused):
+    """The Kafka cluster does not answer."""
+
+
+class WrongCopy(MigrationRefused):
+    """The copy of a topic differs from the topic in Kafka, so it has to be made anew."""
+
+    def __init__(self, topic: str, reason: str) -> None:
+        super().__init__(f"{reason}; run the command again, which copies topic {topic} anew")
+        self.topic = topic

@@ -1,0 +1,163 @@
+"""A file of client properties, in librdkafka's form or in Java's, as the properties that librdkafka needs to connect.
+
+No message of this module contains a value from the file, except for the paths and types of key stores.
+"""
+
+from __future__ import annotations
+
+import codecs
+import re
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+
+from logmq.errors import InvalidConfig
+
+_CONNECTING = ("security.", "ssl.", "ssl_", "sasl.", "enable.ssl.", "enable.sasl.", "broker.", "api.version.")
+"""How the names of the properties that are used begin. An application's file has many others, such as its group."""
+_JAAS = "sasl.jaas.config"
+_JAVA_ONLY = (
+    _JAAS,
+    "sasl.client.callback.handler.class",
+    "sasl.login.",
+    "security.providers",
+    "ssl.enabled.protocols",
+    "ssl.keymanager.algorithm",
+    "ssl.keystore.certificate.chain",
+    "ssl.keystore.key",
+    "ssl.keystore.type",
+    "ssl.protocol",
+    "ssl.secure.random.implementation",
+    "ssl.trustmanager.algorithm",
+    "ssl.truststore.",
+)
+_PEM_TEXTS = {
+    "ssl.truststore.certificates": "ssl.ca.pem",
+    "ssl.keystore.certificate.chain": "ssl.certificate.pem",
+    "ssl.keystore.key": "ssl.key.pem",
+}
+_LOGIN_MODULES = ("PlainLoginModule", "ScramLoginModule")
+_JKS_MAGICS = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")
+
+_PROPERTY = re.compile(r"([\w.-]+)(?:\s*[=:]\s*|\s+|$)(.*)")
+_JAAS_OPTION = re.compile(r"""(\w+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;]+))""")
+_ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|.)")
+_ESCAPED = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
+_PEM_BLOCK = re.compile(r"(-----BEGIN [^-]+-----)(.*?)(-----END [^-]+-----)", re.DOTALL)
+
+
+def read_properties(path: Path) -> dict[str, str]:
+    """The properties for TLS and SASL in a file. Raises: InvalidConfig, OSError."""
+    lines = re.split(r"\r\n|\r|\n", _decoded(path.read_bytes()))
+    is_java = any(line.lstrip().startswith(_JAVA_ONLY) for line in lines)
+
+    found: dict[str, str] = {}
+    for number, line in _logical_lines(lines, is_java=is_java):
+        match = _PROPERTY.fullmatch(line)
+        if match is None:
+            raise InvalidConfig(f"line {number} of {path} is not of the form name=value")
+        name, value = match.groups()
+        if name.startswith(_CONNECTING):
+            found[name] = _unescaped(value.strip()) if is_java else value.strip()
+    return _translated(found)
+
+
+def secrets_in(properties: dict[str, str]) -> list[str]:
+    """The values that must never be shown."""
+    words = ("password", "secret", "key.pem", "oauthbearer.config", "passphrase")
+    return [value for name, value in properties.items() if value and any(word in name for word in words)]
+
+
+def _decoded(data: bytes) -> str:
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return data.decode("utf-16", "replace")
+    try:
+        return data.decode("utf-8-sig")
+    except UnicodeDecodeError:
+        return data.decode("latin-1")  # the encoding of Java's properties
+
+
+def _logical_lines(lines: list[str], *, is_java: bool) -> Iterator[tuple[int, str]]:
+    """Each property with the number of its last line. In Java's files, a backslash at the end continues a line."""
+    begun = ""
+    for number, indented in enumerate([*lines, ""], 1):
+        line = indented.lstrip()
+        if not begun and (not line or line.startswith(("#", "!"))):
+            continue
+        backslash_count = len(line) - len(line.rstrip("\\"))
+        if is_java and backslash_count % 2:
+            begun += line[:-1]
+        else:
+            yield number, begun + line
+            begun = ""
+
+
+def _unescaped(text: str) -> str:
+    def character(match: re.Match[str]) -> str:
+        escaped = match[1]
+        return chr(int(escaped[1:], 16)) if len(escaped) > 1 else _ESCAPED.get(escaped, escaped)
+
+    # Java writes a character beyond the basic plane as two escapes.
+    return _ESCAPE.sub(character, text).encode("utf-16", "surrogatepass").decode("utf-16", "replace")
+
+
+def _translated(found: dict[str, str]) -> dict[str, str]:
+    properties = {name: value for name, value in found.items() if not name.startswith(_JAVA_ONLY)}
+    if _JAAS in found:
+        properties |= _login(found[_JAAS])
+    if found.get("ssl.endpoint.identification.algorithm") == "":
+        properties["ssl.endpoint.identification.algorithm"] = "none"
+    for java_name, name in _PEM_TEXTS.items():
+        if java_name in found:
+            properties[name] = _pem_lines(found[java_name])
+
+    if truststore := found.get("ssl.truststore.location"):
+        _check_truststore(truststore)
+        properties["ssl.ca.location"] = truststore
+    if keystore := found.get("ssl.keystore.location"):
+        _check_keystore(keystore)
+        if _is_pem(keystore):
+            del properties["ssl.keystore.location"]
+            properties |= {"ssl.key.location": keystore, "ssl.certificate.location": keystore}
+    return properties
+
+
+def _login(jaas: str) -> dict[str, str]:
+    module = next(iter(jaas.split()), "")
+    if not module.endswith(_LOGIN_MODULES):
+        raise InvalidConfig(
+            f"{_JAAS} can be translated only for PLAIN and SCRAM: replace it by librdkafka's sasl.* properties"
+        )
+    options = {name: _unescaped("".join(values)) for name, *values in _JAAS_OPTION.findall(jaas)}
+    if "username" not in options or "password" not in options:
+        raise InvalidConfig(f'{_JAAS} needs username="..." and password="..."')
+    return {"sasl.username": options["username"], "sasl.password": options["password"]}
+
+
+def _pem_lines(text: str) -> str:
+    """Restore the line breaks of PEM, which Java does not need."""
+    return "".join(
+        "\n".join([begin, *re.findall(".{1,64}", "".join(body.split())), end, ""])
+        for begin, body, end in _PEM_BLOCK.findall(text)
+    )
+
+
+def _is_pem(path: str) -> bool:
+    return b"-----BEGIN " in Path(path).read_bytes()
+
+
+def _check_truststore(path: str) -> None:
+    if not _is_pem(path):
+        raise InvalidConfig(
+            f"the trust store {path} is not in PEM format. Convert it with: keytool -list -rfc -keystore"
+            f" {shlex.quote(path)} > ca.pem; then replace ssl.truststore.location by ssl.ca.location=ca.pem"
+        )
+
+
+def _check_keystore(path: str) -> None:
+    if Path(path).read_bytes().startswith(_JKS_MAGICS):
+        raise InvalidConfig(
+            f"the key store {path} is in JKS format. Convert it with: keytool -importkeystore -srckeystore"
+            f" {shlex.quote(path)} -destkeystore client.p12 -deststoretype PKCS12; then set"
+            " ssl.keystore.location=client.p12, and its password as ssl.keystore.password"
+        )

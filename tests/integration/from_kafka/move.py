@@ -1,0 +1,86 @@
+"""The runs of one migration, in this process, so that a test can move the clock and act between the steps of a run."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from contextlib import AsyncExitStack, contextmanager
+from pathlib import Path
+
+from tests.integration.broker import BrokerProcess, logmq
+from tests.integration.from_kafka.cluster import Cluster
+from tests.support.clocks import MovedClock
+
+from logmq.broker.migration.from_kafka.migration import KafkaMigration
+from logmq.broker.migration.from_kafka.selection import Selection
+from logmq.broker.migration.from_kafka.source import Source
+from logmq.broker.migration.from_kafka.survey import Surveyor
+from logmq.broker.migration.from_kafka.target import Target
+from logmq.config import Config
+from logmq.records.batches import Compression
+from logmq.runtime.clock import SYSTEM_CLOCK
+from logmq.storage.local.engine import LocalEngine
+from logmq.storage.local.files import Directory
+
+
+def _nothing() -> None:
+    pass
+
+
+class Move:
+    """Copies the topics whose names begin with `topic`."""
+
+    def __init__(self, source: Cluster, topic: str, data_dir: Path) -> None:
+        self.source = source
+        self.topic = topic
+        self.data_dir = data_dir
+        self.clock = MovedClock(SYSTEM_CLOCK.now_ms())
+        self.topics = Selection([f"{topic}*"])
+
+    def run(
+        self,
+        *,
+        finish: bool = False,
+        force: bool = False,
+        before_copy: Callable[[], None] = _nothing,
+        after_copy: Callable[[], None] = _nothing,
+    ) -> KafkaMigration:
+        async def run() -> KafkaMigration:
+            async with AsyncExitStack() as stack:
+                directory = Directory(self.data_dir)
+                stack.callback(directory.close)
+                config = Config(data_dir=self.data_dir)
+                engine = await LocalEngine.open(directory, config, ("", 0), stack, print, opens_epoch=False)
+                surveyor = Surveyor(Source(self.source.address, {}), self.topics, Selection(), self.clock)
+                target = Target(engine.meta, engine.store)
+                migration = KafkaMigration(surveyor, surveyor.survey(), target, Compression.ZSTD)
+
+                await migration.prepare()
+                before_copy()
+                await migration.copy(lambda *_: None)
+                after_copy()
+                await (migration.finish(force=force, quiet_ms=0) if finish else migration.check())
+                return migration
+
+        return asyncio.run(run())
+
+    def arguments(self, *more: str) -> list[str]:
+        """The same as a command line, after `logmq`."""
+        places = [f"--from={self.source.address}", f"--data-dir={self.data_dir}"]
+        return ["migrate", "from-kafka", *places, f"--topic={self.topic}*", *more]
+
+    def command(self, *more: str) -> tuple[int, str]:
+        return logmq(*self.arguments(*more))
+
+    @contextmanager
+    def copy(self, *flags: str) -> Iterator[Cluster]:
+        """A broker on the finished copy."""
+        with BrokerProcess(self.data_dir, *flags) as broker:
+            yield Cluster(broker.port)
+
+    def check_copy(self) -> None:
+        """Compare the finished copy with the source."""
+        with self.copy() as copy:
+            assert copy.topics() == set(filter(self.topics.has, self.source.topics()))
+            for topic in copy.topics():
+                assert copy.contents(topic) == self.source.contents(topic), topic

@@ -1,0 +1,71 @@
+"""Files of client properties, as people have them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from logmq.broker.migration.from_kafka.properties import read_properties
+from logmq.errors import InvalidConfig
+
+PLAIN = "sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required"
+PEM = b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
+
+
+def read(directory: Path, text: str, encoding: str = "utf-8") -> dict[str, str]:
+    (directory / "client.properties").write_bytes(text.encode(encoding))
+    return read_properties(directory / "client.properties")
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "latin-1"])
+def test_librdkafkas_values_are_literal_and_only_those_for_connecting_count(tmp_path: Path, encoding: str) -> None:
+    text = "sasl.username = zoë\r\n# comment\r\n\r\nsasl.password=a\\n=b#\\\r\nisolation.level=read_uncommitted\r\n"
+    assert read(tmp_path, text, encoding) == {"sasl.username": "zoë", "sasl.password": "a\\n=b#\\"}
+
+
+@pytest.mark.parametrize(
+    ("options", "password"),
+    [
+        ('username="ada" password="a b;c";', "a b;c"),
+        ("username='ada' password='username=\"x\"';", 'username="x"'),
+        ('\\\n   password = "\\u00e9\\\\"\\\\\\\\" \\\n username=ada;', 'é"\\'),
+    ],
+)
+def test_a_jaas_line_becomes_a_login(tmp_path: Path, options: str, password: str) -> None:
+    found = read(tmp_path, f"{PLAIN} {options}\nssl.protocol: TLSv1.3\nssl.endpoint.identification.algorithm=")
+    assert found == {"sasl.username": "ada", "sasl.password": password, "ssl.endpoint.identification.algorithm": "none"}
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        (
+            'sasl.jaas.config=com.sun.security.auth.module.Krb5LoginModule required password="hunter2";',
+            "PLAIN and SCRAM",
+        ),
+        (f'{PLAIN} password="hunter2";', "needs username"),
+        ('acks=all\n"hunter2";', "line 2"),
+    ],
+)
+def test_errors_do_not_show_passwords(tmp_path: Path, text: str, message: str) -> None:
+    with pytest.raises(InvalidConfig, match=message) as error:
+        read(tmp_path, text)
+    assert "hunter2" not in str(error.value)
+
+
+def test_pem_and_pkcs12_stores_are_used_and_jks_stores_get_advice(tmp_path: Path) -> None:
+    pem, p12, jks = tmp_path / "a.pem", tmp_path / "a.p12", tmp_path / "a.jks"
+    pem.write_bytes(PEM)
+    p12.write_bytes(b"\x30\x82")
+    jks.write_bytes(b"\xfe\xed\xfe\xed")
+
+    both = read(tmp_path, f"ssl.truststore.location={pem}\nssl.keystore.location={pem}\nssl.keystore.type=PEM")
+    assert both == dict.fromkeys(["ssl.ca.location", "ssl.key.location", "ssl.certificate.location"], str(pem))
+    assert read(tmp_path, f"ssl.keystore.location={p12}") == {"ssl.keystore.location": str(p12)}
+    inline = "ssl.truststore.certificates=-----BEGIN CERTIFICATE----- \\\n AAAA \\\n -----END CERTIFICATE-----"
+    assert read(tmp_path, inline) == {"ssl.ca.pem": PEM.decode()}
+    with pytest.raises(InvalidConfig, match="keytool -list -rfc"):
+        read(tmp_path, f"ssl.truststore.location={jks}")
+    with pytest.raises(InvalidConfig, match="keytool -importkeystore"):
+        read(tmp_path, f"ssl.keystore.location={jks}")

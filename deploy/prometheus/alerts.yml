@@ -177,6 +177,17 @@ groups:
           summary: "A job of {{ $labels.consumergroup }} in {{ $labels.topic }} has been ready for {{ $value | humanizeDuration }}"
           description: Its workers have stopped or cannot keep up. Start more, or delete the group if it is no longer used.
 
+      - alert: LogMQJobsWaitForKey
+        # Raise this time if one key may have a backlog of more than half an hour.
+        expr: logmq_queue_oldest_key_wait_seconds > 1800 unless logmq_queue_paused == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A job of {{ $labels.consumergroup }} in {{ $labels.topic }} has waited for its key for {{ $value | humanizeDuration }}"
+          description: >-
+            A key has a long backlog, or the job that holds it does not end. List the keys with:
+            logmq group keys {{ $labels.consumergroup }} {{ $labels.topic }}
+
       - alert: LogMQNoWorker
         # Raise this time and the next if your workers take longer to restart, or run only now and then.
         expr: logmq_queue_unattended_seconds > 30

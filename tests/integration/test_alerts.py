@@ -106,6 +106,20 @@ def test_jobs_without_a_worker_are_noticed(mq, fired_by):
     assert fired_by(lambda _: None) == {"LogMQJobsWait", "LogMQNoWorker"}
 
 
+@pytest.mark.parametrize(("is_paused", "expected"), [(False, {"LogMQJobsWaitForKey"}), (True, set())])
+def test_a_job_that_waits_long_for_its_key_is_noticed(mq, fired_by, is_paused, expected):
+    @mq.task(name="poll", exclusive=True)
+    def poll() -> None:
+        raise logmq.Snooze(7200)
+
+    poll.enqueue()
+    poll.enqueue()
+    mq.work(timeout=0)
+    if is_paused:
+        mq.queue("tasks", "tasks.queue.default").pause()
+    assert fired_by(lambda _: None) & {"LogMQJobsWaitForKey", "LogMQJobsWait"} == expected
+
+
 def test_snoozes_duplicates_delays_parents_and_cancellations_are_healthy(mq, fired_by):
     @mq.task(name="poll")
     def poll() -> None:
@@ -113,7 +127,6 @@ def test_snoozes_duplicates_delays_parents_and_cancellations_are_healthy(mq, fir
 
     noop = mq.task(name="noop")(lambda number: None)
     polling = poll.using(exclusive="line").enqueue()
-    poll.using(exclusive="line").enqueue()
     noop.using(after=polling).enqueue(0)
     noop.using(delay=SCRAPE_S * SCRAPE_COUNT * 2).enqueue(0)
     noop.using(delay=40 * 60).enqueue(0)

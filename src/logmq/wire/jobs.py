@@ -675,6 +675,8 @@ class QueueReport(QueueCounts, frozen=True, array_like=True):
     failing_tasks: list[FailingTask] = []  # noqa: RUF012 - msgspec copies it
     broken_tasks: list[BrokenTask] = []  # noqa: RUF012 - msgspec copies it
     stalled_tasks: list[StalledTask] = []  # noqa: RUF012 - msgspec copies it
+    oldest_key_wait_ms: int | None = None
+    """Since when the oldest job that waits for its exclusive key has been due."""
 
 
 class QueueHistory(Struct, frozen=True, array_like=True):

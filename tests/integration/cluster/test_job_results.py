@@ -68,6 +68,25 @@ def test_every_broker_has_progress_results_and_cancellations(etcd: Etcd, tmp_pat
             assert command("group", "wait", "g", "t", job["id"], f"--server={caller}") == 5
 
 
+def test_every_broker_lists_waiting_jobs_and_their_keys(etcd: Etcd, tmp_path: Path) -> None:
+    path = "/groups/tasks/queues/tasks.queue.default"
+    with Brokers(tmp_path, etcd.address) as brokers:
+        brokers.start_some(2)
+        with logmq.Client(f"127.0.0.1:{brokers.ports[0]}", timeout=120) as log:
+            export = log.task(name="export", exclusive=True)(lambda tenant: None)
+            _, waiting = export.enqueue("acme"), export.enqueue("acme")
+            delayed = export.using(delay=3600).enqueue("acme")
+            until(lambda: waiting.status().state == "waiting" and delayed.status().state == "delayed")
+
+        for port in brokers.ports:
+            for is_waiting, job in ("true", waiting), ("false", delayed):
+                listed = http(port, "GET", f"{path}/jobs?state=delayed&waiting={is_waiting}&limit=1")["jobs"]
+                assert [one["id"] for one in listed] == [job.id]
+            (key,) = http(port, "GET", f"{path}/keys")["keys"]
+            assert (key["backlog"], key["first_job"], key["task"]) == (1, waiting.id, "export")
+            assert http(port, "GET", path)["oldest_key_wait_ms"] == key["oldest_due_ms"]
+
+
 @pytest.mark.parametrize("end", ["stop", pytest.param("kill", marks=pytest.mark.long)])
 def test_waits_results_and_cancellations_outlast_the_broker_of_the_queue(etcd: Etcd, tmp_path: Path, end: str) -> None:
     """One caller waits in Python, connected to both brokers, and one on the command line at the broker that stays."""

@@ -187,6 +187,8 @@ API_ROUTES: Sequence[ApiRoute] = (
         rights=needs("describe group", "describe topic"), problems=(404,)),
     ApiRoute(queue_calls.LIST_JOBS, queues.list_jobs, "List the jobs in a state", "Queues",
         rights=needs("describe group", "read topic"), problems=(404,), quota="fetch"),
+    ApiRoute(queue_calls.LIST_KEYS, queues.list_keys, "List the keys for which the most jobs wait", "Queues",
+        rights=needs("describe group", "read topic"), problems=(404,), quota="fetch"),
     ApiRoute(queue_calls.DESCRIBE_JOB, queues.describe_job, "Get the state of one job", "Queues",
         rights=needs("describe group", "read topic"), problems=(404,), quota="fetch"),
     ApiRoute(queue_calls.LIST_PARENTS, queues.list_parents, "List the jobs that a job runs after", "Queues",

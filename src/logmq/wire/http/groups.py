@@ -25,7 +25,7 @@ class GroupsQuery(Query, frozen=True):
 
 
 class GroupJobs(Struct, frozen=True):
-    """The sums over the queues of a share group."""
+    """The sums over the queues of a share group. `waiting` counts the `delayed` jobs that wait for other jobs."""
 
     ready: int
     delayed: int
@@ -33,6 +33,7 @@ class GroupJobs(Struct, frozen=True):
     dead: int
     worker_count: int
     problem_count: int
+    waiting: int
 
 
 class GroupLine(Struct, frozen=True):

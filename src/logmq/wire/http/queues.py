@@ -6,13 +6,23 @@ from typing import Annotated, Any, Literal
 
 from msgspec import Meta, Struct
 
-from logmq.limits import HTTP_PAGE_GROUPS_MAX, HTTP_READ_TIME_MAX_MS, JOB_PARENTS_MAX, JOBS_LISTED_MAX, JOBS_TAKEN_MAX
+from logmq.limits import (
+    HTTP_PAGE_GROUPS_MAX,
+    HTTP_READ_TIME_MAX_MS,
+    JOB_PARENTS_MAX,
+    JOB_SEARCH_PAGE_MAX,
+    JOBS_LISTED_MAX,
+    JOBS_TAKEN_MAX,
+)
 from logmq.wire.http.call import Call, Query
 from logmq.wire.http.records import DecodingQuery, RecordAnswer, Values
 from logmq.wire.job_records import JobRecord
 from logmq.wire.job_state import BrokenTask, FailingTask, JobState, QueueCounts, StalledTask
 
 _Secrets = Annotated[bool, Meta(description="true unmasks `record`; false also masks Celery's pickled bodies")]
+_Waiting = Annotated[
+    bool, Meta(description="only the delayed jobs that wait for a key or a parent; with false, only the other jobs")
+]
 
 
 class QueuesQuery(Query, frozen=True):
@@ -30,8 +40,8 @@ class QueueLine(QueueCounts, frozen=True):
     `ready` is an estimate while the queue has a long backlog that it has not read yet. `oldest_ready_ms` is the time
     since which the oldest ready job has been waiting. `problems` are for an operator to look into. A queue that is
     `paused` hands out no jobs, and `rate_limit` is how many may start per second. `put_off` counts the jobs that
-    wait for a worker with other code, up to a limit. `waiting` counts those of the `delayed` jobs that wait for other
-    jobs.
+    wait for a worker with other code, up to a limit. `waiting` counts those of the `delayed` jobs that wait for a key
+    or a parent. `oldest_key_wait_ms` is the time since which the oldest job that waits for its key has been due.
     """
 
     worker_count: int
@@ -44,6 +54,7 @@ class QueueLine(QueueCounts, frozen=True):
     failing_tasks: Annotated[list[FailingTask], Meta(description="those most of whose latest attempts have failed")]
     broken_tasks: Annotated[list[BrokenTask], Meta(description="those of them that fail for most of their latest jobs")]
     stalled_tasks: Annotated[list[StalledTask], Meta(description="those whose jobs keep returning without progress")]
+    oldest_key_wait_ms: int | None
 
 
 class QueuePage(Struct, frozen=True):
@@ -152,6 +163,7 @@ class JobsQuery(DecodingQuery, frozen=True):
     values: Annotated[Values, Meta(description="json: values that are JSON are given as JSON")] = "text"
     search: Annotated[str, Meta(description="a case-insensitive substring of the id, message or error")] = ""
     secrets: _Secrets | None = None
+    waiting: _Waiting | None = None
 
 
 class JobAnswer(Struct, frozen=True, omit_defaults=True):
@@ -223,10 +235,39 @@ class ParentPage(Struct, frozen=True):
 
 
 class JobPage(Struct, frozen=True):
-    """Jobs by partition and offset; `next` is the next page's `after`. In a search, any page can be short or empty."""
+    """Jobs by partition and offset; `next` is the next page's `after`. With a filter, a page can be short or empty."""
 
     jobs: list[JobAnswer]
     next: str | None
+
+
+class KeysQuery(Query, frozen=True):
+    """How many keys to list."""
+
+    limit: Annotated[int, Meta(ge=1, le=JOB_SEARCH_PAGE_MAX, description="the number of keys")] = 20
+
+
+class KeyLine(Struct, frozen=True):
+    """An exclusive key for which jobs wait. The broker keeps only a `hash` of the key and the name of its task.
+
+    `backlog` counts the jobs of the queue that are due and wait for the key, and `oldest_due_ms` is the earliest of
+    their due times. `holder_count` jobs of the group hold the key now. `first_job` is the id of the job that gets the
+    key next. Its `arguments` are written as in a call, shortened, and with secrets masked.
+    """
+
+    hash: str
+    backlog: int
+    oldest_due_ms: int
+    holder_count: int
+    first_job: str
+    task: str | None
+    arguments: str | None
+
+
+class KeyList(Struct, frozen=True):
+    """Keys, the one with the longest backlog first."""
+
+    keys: list[KeyLine]
 
 
 JobIds = Annotated[list[str], Meta(min_length=1, max_length=JOBS_TAKEN_MAX)]
@@ -273,6 +314,7 @@ PAUSE_QUEUE: Call[None] = Call("POST", f"{QUEUE_PATH}/pause")
 RESUME_QUEUE: Call[None] = Call("POST", f"{QUEUE_PATH}/resume")
 QUEUE_HISTORY = Call("GET", f"{QUEUE_PATH}/history", answer=HistoryAnswer)
 LIST_JOBS = Call("GET", f"{QUEUE_PATH}/jobs", query=JobsQuery, answer=JobPage)
+LIST_KEYS = Call("GET", f"{QUEUE_PATH}/keys", query=KeysQuery, answer=KeyList)
 DESCRIBE_JOB = Call("GET", f"{QUEUE_PATH}/jobs/{{job}}", query=JobQuery, answer=JobAnswer)
 FIND_JOB = Call("GET", "/groups/{group}/jobs/{job}", query=FindJobQuery, answer=JobAnswer)
 LIST_PARENTS = Call("GET", f"{QUEUE_PATH}/jobs/{{job}}/parents", query=ParentsQuery, answer=ParentPage)

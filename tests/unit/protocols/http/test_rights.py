@@ -126,6 +126,7 @@ CALLS: dict[str, tuple[str, dict[str, Any], list[str]]] = {
     f"PUT {QUEUE}": (MAILERS, {}, WORK),
     f"DELETE {QUEUE}": (MAILERS, {}, ["delete group:mailers", "read topic:orders"]),
     f"GET {QUEUE}/jobs": (f"{MAILERS}/jobs?state=ready", {}, ["describe group:mailers", "read topic:orders"]),
+    f"GET {QUEUE}/keys": (f"{MAILERS}/keys", {}, ["describe group:mailers", "read topic:orders"]),
     f"GET {QUEUE}/jobs/{{job}}": (f"{MAILERS}/jobs/0-0", {}, ["describe group:mailers", "read topic:orders"]),
     f"GET {QUEUE}/jobs/{{job}}/parents": (
         f"{MAILERS}/jobs/0-0/parents",

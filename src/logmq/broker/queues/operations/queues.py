@@ -31,6 +31,7 @@ from logmq.broker.queues.operations.workers import WAIT_SLICE_MS, WorkerOperatio
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.storing.state_log import StateLog
 from logmq.broker.queues.tools.admin import bring_up_to_date, count_latest
+from logmq.broker.queues.tools.keys import busiest_keys
 from logmq.broker.queues.tools.listing import list_jobs
 from logmq.broker.queues.tools.reports import queue_report
 from logmq.broker.queues.tools.waiting import ended_jobs, wait_for_job
@@ -45,6 +46,7 @@ from logmq.runtime.transit import Share
 from logmq.runtime.turns import in_turns, uninterrupted
 from logmq.storage.engine import LogStore, PendingWork
 from logmq.storage.member_features import MemberFeature
+from logmq.wire.http.queues import KeyList
 from logmq.wire.jobs import (
     NOT_READY,
     NOT_RUNNING,
@@ -307,23 +309,51 @@ class Queues:
         return [one for coordinator in self.coordinators.all().values() for one in coordinator]
 
     async def jobs(
-        self, group: str, topic: str, state: JobState, after: JobId | None = None, count_max: int = 100
+        self,
+        group: str,
+        topic: str,
+        state: JobState,
+        after: JobId | None = None,
+        count_max: int = 100,
+        *,
+        are_waiting: bool | None = None,
     ) -> list[JobReport]:
         """The jobs in a state that follow the id `after`, with their messages. Only an empty list means the end.
 
         Of a long backlog without priorities, only the ready jobs that the queue has read are listed.
+        Among the delayed jobs, `are_waiting` selects those that wait for a key or a parent, or the others. A
+        coordinator of an earlier release ignores that argument.
         Raises: UnknownGroup, UnknownQueue, UnknownTopic, InvalidJobRequest.
         """
         check_range("the number of jobs", count_max, 1, JOBS_LISTED_MAX)
         await self.preconditions.check_exists(group)
-        return await self._jobs(group, topic, state, after, count_max)
+        return await self._jobs(group, topic, state, after, count_max, are_waiting)
 
     @routed("queues.jobs")
     async def _jobs(
-        self, group: str, topic: str, state: JobState, after: JobId | None, count_max: int
+        self,
+        group: str,
+        topic: str,
+        state: JobState,
+        after: JobId | None,
+        count_max: int,
+        are_waiting: bool | None = None,
     ) -> list[JobReport]:
         """On the group's coordinator, list up to `count_max` jobs in a state that follow the id `after`."""
-        return await list_jobs(self.coordinators.of(group).find(group, topic), state, after, count_max)
+        return await list_jobs(self.coordinators.of(group).find(group, topic), state, after, count_max, are_waiting)
+
+    async def busiest_keys(self, group: str, topic: str, count_max: int) -> KeyList:
+        """The exclusive keys for which the most jobs of a queue wait, each with its first job. Secrets are masked.
+
+        Raises: UnknownGroup, UnknownQueue, UnknownTopic; RequestError from a coordinator of an earlier release.
+        """
+        await self.preconditions.check_exists(group)
+        return await self._busiest_keys(group, topic, count_max)
+
+    @routed("queues.busiest_keys")
+    async def _busiest_keys(self, group: str, topic: str, count_max: int) -> KeyList:
+        """On the group's coordinator, find up to `count_max` keys with the longest backlogs in a queue."""
+        return await busiest_keys(self.coordinators.of(group).find(group, topic), count_max)
 
     async def job(
         self, group: str, topic: str, id: JobId, wait_ms: int = 0, *, with_history: bool = False

@@ -3,6 +3,7 @@
 admin.py            what every tool needs: a state that is up to date, and the lists that have the jobs
 reports.py          the counts, partitions, workers and problems of a queue
 listing.py          the jobs in one state
+keys.py             the exclusive keys for which the most jobs wait
 waiting.py          waits until jobs are finished or dead
 changing.py         retries and cancels jobs
 duplicates.py       what those two mean for a duplicate

@@ -19,7 +19,7 @@ from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER, JobList
 from logmq.broker.queues.state.values import Range
 from logmq.broker.queues.state.zones import zones_within
-from logmq.broker.queues.tools.admin import bring_up_to_date, lists_of
+from logmq.broker.queues.tools.admin import bring_up_to_date, lists_of, unstable_jobs
 from logmq.errors import Damaged, OffsetOutOfRange
 from logmq.limits import JOBS_LISTED_SIZE_MAX, READ_SIZE
 from logmq.runtime.turns import in_turns
@@ -29,13 +29,23 @@ _LISTED_PER_STEP = 20
 """Each may take a read, and the decompression of a batch."""
 
 
-async def list_jobs(served: ServedQueue, state: JobState, after: JobId | None, count_max: int) -> list[JobReport]:
-    """The next jobs in a state, in the order of their ids. Raises: UnknownTopic, Unavailable."""
+async def list_jobs(
+    served: ServedQueue, state: JobState, after: JobId | None, count_max: int, are_waiting: bool | None = None
+) -> list[JobReport]:
+    """The next jobs in a state, in the order of their ids. Raises: UnknownTopic, Unavailable.
+
+    Among the delayed jobs, `are_waiting` selects either those that wait for a key or a parent, or the others.
+    """
     await bring_up_to_date(served)
     first, start = (0, 0) if after is None else (after.partition, after.offset + 1)
     listed: list[JobReport] = []
     for index in range(first, served.queue.topic().partition_count):
-        listed += await _page(served, index, state, start if index == first else 0, count_max - len(listed))
+        offset = start if index == first else 0
+        count = count_max - len(listed)
+        if state is JobState.DELAYED and are_waiting is not None:
+            listed += await _delayed_page(served, JobId(index, offset), count, are_waiting=are_waiting)
+        else:
+            listed += await _page(served, index, state, offset, count)
     reports = []
     size = 0
     async for job in in_turns(listed, _LISTED_PER_STEP):
@@ -58,6 +68,21 @@ async def _page(served: ServedQueue, index: int, state: JobState, start: int, co
         JobReport(JobId(index, offset), state, 0, time_ms) for offset, time_ms, _ in islice(unread.entries(0), count)
     ]
     return sorted(known + found, key=attrgetter("id"))[:count]
+
+
+async def _delayed_page(served: ServedQueue, start: JobId, count: int, *, are_waiting: bool) -> list[JobReport]:
+    """The first jobs of a partition from `start` on that wait for other jobs, or else only for their due times."""
+    queue = served.queue
+    index = start.partition
+    gated = await queue.gate.gated_jobs(queue, start, count, are_waiting=are_waiting)
+    queue.topic()  # a queue that was closed meanwhile has forgotten its jobs
+
+    not_gated = [] if are_waiting else [queue.state.partitions[index].delayed, unstable_jobs(served, index).delayed]
+    entries = merge(gated, *[jobs.entries(start.offset) for jobs in not_gated])
+    return [
+        waiting_report(queue, JobId(index, offset), JobState.DELAYED, due_ms, attempts)
+        for offset, due_ms, attempts in islice(entries, count)
+    ]
 
 
 async def _peek(queue: Queue, index: int, offsets: Range, count: int) -> JobList:

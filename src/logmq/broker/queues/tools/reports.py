@@ -73,7 +73,8 @@ def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueRepo
         failing_tasks=failing_tasks,
         broken_tasks=activity.broken_tasks(failing_tasks),
         stalled_tasks=queue.runs.stalled_tasks(),
-        waiting=sum([jobs.gated.count for jobs in partitions]) - sum([one.count for one in early]),
+        waiting=queue.gate.waiting_count(queue),
+        oldest_key_wait_ms=queue.gate.oldest_key_wait_ms(queue),
     )
 
 

@@ -91,7 +91,7 @@ _QUEUE_LINE = {
     "group": "billing", "topic": "orders", "ready": 1, "delayed": 0, "running": 1, "dead": 0,
     "oldest_ready_ms": 1767225600000, "next_due_ms": None, "dead_letter_topic": "dlq.orders.billing", "worker_count": 1,
     "problems": [], "paused": False, "rate_limit": None, "put_off": 0, "waiting": 0, "unattended_ms": 0,
-    "failing_tasks": [], "broken_tasks": [], "stalled_tasks": [],
+    "failing_tasks": [], "broken_tasks": [], "stalled_tasks": [], "oldest_key_wait_ms": None,
 }  # fmt: skip
 _JOB = {
     "id": "0-0", "state": "dead", "attempts": 10, "time_ms": 1767225600000, "error": "card declined", "worker": None,
@@ -247,6 +247,7 @@ EXAMPLES: Mapping[tuple[str, str], Example] = {
         answer={"start_ms": 1767225600000, "interval_ms": 60000, "done": [120, 95], "failed": [0, 2]}
     ),
     ("GET", f"{_QUEUE}/jobs/{{job}}/parents"): Example(answer={"parents": [], "total": 0, "next": None}),
+    ("GET", f"{_QUEUE}/keys"): Example(answer={"keys": []}),
     ("POST", f"{_QUEUE}/jobs/retry"): Example(body={"states": ["dead"]}, answer={"count": 1}),
     ("POST", f"{_QUEUE}/jobs/cancel"): Example(body={"ids": ["0-1"]}, answer={"count": 1}),
     ("GET", "/tasks"): Example(answer={"tasks": [_TASK]}),

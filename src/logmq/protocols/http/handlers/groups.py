@@ -151,6 +151,7 @@ def _share_line(group: GroupOverview, queues: Sequence[QueueReport]) -> GroupLin
         **{state.value: sum([getattr(queue, state) for queue in queues]) for state in JobState},
         worker_count=len({worker.name for queue in queues for worker in queue.workers}),
         problem_count=sum([len(queue.problems) for queue in queues]),
+        waiting=sum([queue.waiting for queue in queues]),
     )
     lag = _lag_fields(_unfinished(queues))
     return GroupLine(group.name, "share", group.state, group.member_count, len(queues), lag[0] or 0, *lag, jobs)

@@ -37,6 +37,7 @@ from logmq.wire.http.queues import (
     JobsQuery,
     JobsToCancel,
     JobsToRetry,
+    KeysQuery,
     ParentAnswer,
     ParentPage,
     ParentsQuery,
@@ -170,9 +171,11 @@ async def list_jobs(request: Request) -> Response:
     if query.search:
         jobs, last = await _search(request, query, after)
     else:
-        jobs = await queues.jobs(*queue, query.state, after, query.limit)
+        jobs = await queues.jobs(*queue, query.state, after, query.limit, are_waiting=query.waiting)
         last = jobs[-1].id if jobs else None
-    has_more = last is not None and await queues.jobs(*queue, query.state, last, 1)
+    has_more = last is not None and await queues.jobs(*queue, query.state, last, 1, are_waiting=query.waiting)
+    if query.waiting is not None:  # a coordinator of an earlier release has listed all delayed jobs
+        jobs = [job for job in jobs if bool(job.waits_for) == query.waiting]
     answers = await _job_answers(context_of(request), queue[1], jobs, view, with_secrets=query.secrets)
     return answer_json(JobPage(answers, str(last) if has_more else None))
 
@@ -181,7 +184,7 @@ async def _search(request: Request, query: JobsQuery, after: JobId | None) -> tu
     """The next jobs that match, and the last job that was examined; None if there are no more."""
     queues, needle, found = context_of(request).broker.queues, query.search.casefold(), list[JobReport]()
     for _ in range(JOBS_SEARCHED_MAX // JOBS_LISTED_MAX):
-        jobs = await queues.jobs(*queue_of(request), query.state, after, JOBS_LISTED_MAX)
+        jobs = await queues.jobs(*queue_of(request), query.state, after, JOBS_LISTED_MAX, are_waiting=query.waiting)
         async for job in in_turns(jobs, _MASKED_PER_TURN):
             if any(needle in text.casefold() for text in _texts_of(job, needle)):
                 found.append(job)
@@ -206,6 +209,12 @@ def _texts_of(job: JobReport, sought: str) -> list[str]:
 def _unescaped(text: str) -> str:
     """A text in which the characters that JSON has escaped by their numbers are spelled out."""
     return _ESCAPES.sub(lambda match: json.loads(f'"{match[0]}"'), text)
+
+
+async def list_keys(request: Request) -> Response:
+    """List the exclusive keys for which the most jobs of a queue wait, each with its first job."""
+    query = query_of(request, KeysQuery)
+    return answer_json(await context_of(request).broker.queues.busiest_keys(*queue_of(request), query.limit))
 
 
 async def describe_job(request: Request) -> Response:

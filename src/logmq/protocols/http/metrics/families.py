@@ -211,6 +211,9 @@ FAMILIES: Mapping[str, Family] = {
     ),
     "logmq_queue_attempt_seconds": Family("histogram", "Time from taking a job to the end of that attempt", _QUEUE),
     "logmq_queue_waiting_jobs": Family("gauge", "Delayed jobs that wait for their parents or their key", _QUEUE),
+    "logmq_queue_oldest_key_wait_seconds": Family(
+        "gauge", "How long the oldest job that waits for its exclusive key has been due; 0 without one", _QUEUE
+    ),
     "logmq_queue_put_off_jobs": Family("gauge", "Jobs that wait for a worker with other code", _QUEUE),
     "logmq_queue_unattended_seconds": Family("gauge", "How long the queue has had ready jobs and no worker", _QUEUE),
     # Schedules

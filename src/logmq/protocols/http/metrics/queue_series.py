@@ -25,6 +25,7 @@ _RATE_LIMIT = "logmq_queue_rate_limit"
 _BY_PRIORITY = "logmq_queue_priority_jobs"
 _DURATIONS = "logmq_queue_attempt_seconds"
 _WAITING = "logmq_queue_waiting_jobs"
+_KEY_WAIT = "logmq_queue_oldest_key_wait_seconds"
 _PUT_OFF = "logmq_queue_put_off_jobs"
 _TASK_STALLED = "logmq_task_stalled_jobs"
 _TASK_OUTCOMES = "logmq_task_outcomes_total"
@@ -52,7 +53,7 @@ async def queue_series(context: HttpContext, *, open_metrics: bool) -> str:
     gauges = _JOBS, _AGE, _WORKERS, _UNATTENDED, _PROBLEMS, _PAUSED, _RATE_LIMIT, _BY_PRIORITY, _PUT_OFF, _WAITING
     reports = await context.broker.queues.reports_here() if len(context.broker.queue_registry) else []
     of_tasks = TASK_FAMILIES if any(report.tasks or report.stalled_tasks for report in reports) else ()
-    lines = Lines(*gauges, *_COUNTERS, _DURATIONS, *of_tasks, open_metrics=open_metrics)
+    lines = Lines(*gauges, _KEY_WAIT, *_COUNTERS, _DURATIONS, *of_tasks, open_metrics=open_metrics)
 
     now_ms = context.clock.now_ms()
     turns = Turns(_SLICE_COUNT)
@@ -71,7 +72,8 @@ async def queue_series(context: HttpContext, *, open_metrics: bool) -> str:
 def _add_queue(lines: Lines, labels: str, report: QueueReport, now_ms: int) -> None:
     lines.of(_JOBS).extend([f'{_JOBS}{{{labels},state="{state}"}} {getattr(report, state)}\n' for state in JobState])
     values = {
-        _AGE: 0 if report.oldest_ready_ms is None else max(0, now_ms - report.oldest_ready_ms) / 1000,
+        _AGE: _age_s(report.oldest_ready_ms, now_ms),
+        _KEY_WAIT: _age_s(report.oldest_key_wait_ms, now_ms),
         _WORKERS: len(report.workers),
         _UNATTENDED: report.unattended_ms / 1000,
         _PROBLEMS: len(report.problems),
@@ -91,6 +93,10 @@ def _add_queue(lines: Lines, labels: str, report: QueueReport, now_ms: int) -> N
             lines.of(_BY_PRIORITY).append(f'{_BY_PRIORITY}{{{labels},priority="{level}"}} {count}\n')
     if any(report.counters.running_counts):  # the histogram would double the series of an unused queue
         _add_histogram(lines, _DURATIONS, labels, report.counters.running_counts, report.counters.running_s)
+
+
+def _age_s(since_ms: int | None, now_ms: int) -> float:
+    return 0 if since_ms is None else max(0, now_ms - since_ms) / 1000
 
 
 def _add_task(lines: Lines, labels: str, counters: TaskCounters, *, mostly_fails: bool, is_broken: bool) -> None:

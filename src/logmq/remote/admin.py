@@ -289,7 +289,7 @@ def _lag_json(lag: GroupLine | GroupAnswer | OffsetAnswer) -> dict[str, Any]:
 
 def _jobs_json(jobs: GroupJobs) -> dict[str, int]:
     counts = {state: getattr(jobs, state) for state in STATES}
-    return counts | {"workers": jobs.worker_count, "problems": jobs.problem_count}
+    return counts | {"workers": jobs.worker_count, "problems": jobs.problem_count, "waiting": jobs.waiting}
 
 
 def details_of(server: Address, describe: HttpRequest[T]) -> T | None:

@@ -69,7 +69,7 @@ def test_the_shell_shows_the_cause_and_how_to_retry_its_jobs(shell):  # noqa: F8
     assert json.loads(shell("failures", "--format=json")) == []
     assert [one["retrying"] for one in json.loads(shell("failures", "--format=json", "--attempts"))] == [5, 1]
     assert len(json.loads(shell("jobs", "--not-retrying", "--format=json"))) == 1
-    assert shell(*suggested(text), "--yes") == "5 jobs made ready\n"
+    assert shell(*suggested(text), "--yes").splitlines()[0] == "5 jobs made ready"
 
 
 def test_a_task_and_a_handler_that_mostly_fail_are_named_also_after_a_restart(shop):

@@ -106,7 +106,8 @@ def test_a_merged_job_stands_for_its_original_days_later(broker, output_of):
     assert "delayed" in output_of("task", "job", merged.uuid).partition("merged into this job:")[2]
     assert f"merged into job {first.uuid}" in output_of("task", "cancel", merged.uuid, code=1)
 
-    assert output_of("task", "retry", merged.uuid) == "1 job made ready\n"
+    printed = output_of("task", "retry", merged.uuid)
+    assert printed.startswith(f"1 job made ready\njob {merged.uuid} was merged into job {first.uuid}, which")
     broker.work(timeout=0)
     assert output_of("task", "wait", merged.uuid) == "indexed\n"
 

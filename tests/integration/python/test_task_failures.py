@@ -131,7 +131,7 @@ def test_the_shell_asks_with_a_count_and_leaves_later_failures_alone(shop, shell
     monkeypatch.setattr(sys, "stdin", Terminal("y\n", fail_another))
     text = shell("retry", "--release=v2")
     assert "Retry 3 jobs (failed; release v2)?" in text
-    assert text.endswith("3 jobs made ready\n")
+    assert text.splitlines()[0].endswith("3 jobs made ready")
     assert sorted([str(group.releases) for group in mq.list_failures()]) == ["{'v1': 1}", "{'v2': 1}"]
 
 
@@ -163,7 +163,7 @@ def test_only_the_groups_that_are_new_in_a_release_are_retried(shop, shell):
     text = shell("failures", "--release=v2")
     assert text.count("new in v2\n") == 1
     assert re.search(r"\nv1 .* 50.0% +1\n", text)
-    assert shell(*suggested(text), "--yes") == "3 jobs made ready\n"
+    assert shell(*suggested(text), "--yes").splitlines()[0] == "3 jobs made ready"
     assert [group.exception for group in mq.list_failures()] == ["PermissionError"]
 
 
@@ -202,7 +202,10 @@ def test_a_bad_release_shows_while_its_jobs_have_attempts_left(shop, shell):
     assert job.uuid in shell(*suggested(shell("jobs", "--release=v3")))
     for words in ("jobs",), ("retry", "--yes"):
         assert "--state delayed --search" in shell(*words, "--release=v3", "--state=delayed", code=1)
-    assert shell(*suggested(text.replace("search ERROR", "search LookupError")), "--yes") == "1 job made ready\n"
+    assert (
+        shell(*suggested(text.replace("search ERROR", "search LookupError")), "--yes").splitlines()[0]
+        == "1 job made ready"
+    )
 
 
 def test_a_retry_says_how_to_retry_the_children_that_stay_failed(shop, shell):
@@ -214,7 +217,7 @@ def test_a_retry_says_how_to_retry_the_children_that_stay_failed(shop, shell):
 
     text = shell("retry", "--release=v3", "--yes")
     assert "still failed: 1 job that never ran" in text
-    assert shell(*suggested(text), "--yes") == "1 job made ready\n"
+    assert shell(*suggested(text), "--yes").splitlines()[0] == "1 job retried"
     assert child.status().state == "waiting"
 
 

@@ -198,7 +198,7 @@ def test_the_shell_answers_the_same(broker, mails, capsys):
     assert "ZeroDivisionError" in output_of("task", "job", dead).partition("OUTCOME")[2]
     assert output_of("task", "wait", done) == output_of("group", "wait", "tasks", "default", done) == "1\n"
 
-    assert output_of("task", "retry", "shop.mail") == "1 job made ready\n"
+    assert output_of("task", "retry", "shop.mail").splitlines()[0] == "1 job made ready"
     assert "no worker serves its queue" in output_of("task", "wait", dead, "--timeout=0", code=124)
     assert output_of("task", "cancel", delayed) == "1 job cancelled\n"
     assert (

@@ -267,7 +267,9 @@ def test_group_shows_retries_and_cancels_jobs(log: Broker, name: str, capsys: An
     assert logmq("group", "cancel", name, name, held.id) == 1
     assert "is running" in capsys.readouterr().err
     held.done()
-    assert printed(capsys, "group", "retry", name, name, "--all", "dead") == "1 job made ready\n"
+    assert printed(capsys, "group", "retry", name, name, "--all", "dead") == (
+        "1 job made ready\njob 0-0 has not started: it is ready, but no worker serves its queue\n"
+    )
     assert "more ready jobs" in printed(capsys, "group", "jobs", name, name, "--limit", "1")
     assert printed(capsys, "group", "cancel", name, name, "0-3") == "1 job cancelled\n"
     assert printed(capsys, "group", "cancel", name, name, "--all", "ready", "-y") == "2 jobs cancelled\n"

@@ -13,7 +13,7 @@ import click
 import msgspec
 
 from logmq.cli.app import CommandGroup
-from logmq.cli.jobs import group_queues
+from logmq.cli.jobs import busy_keys, group_queues
 from logmq.cli.jobs.group_queues import group_argument
 from logmq.cli.options.broker import Target, TopicName, server_option, target_argument
 from logmq.cli.options.parameters import (
@@ -64,14 +64,17 @@ def _print_groups(groups: Sequence[Mapping[str, Any]]) -> None:
         for one in groups
         if "jobs" not in one
     ]
-    counts = (*admin.STATES, "workers", "problems")
-    workers = [[one["name"], *map(one["jobs"].get, counts)] for one in groups if "jobs" in one]
+    workers = [_worker_row(one["name"], one["jobs"]) for one in groups if "jobs" in one]
     if readers:
         print_table(["GROUP", "STATE", "MEMBERS", "LAG"][: len(readers[0])], readers)
     if readers and workers:
         click.echo()
     if workers:
-        print_table(["GROUP", *[group_queues.in_table(name).upper() for name in counts]], workers)
+        print_table(["GROUP", *group_queues.state_headers(), "WORKERS", "PROBLEMS"], workers)
+
+
+def _worker_row(name: str, jobs: Mapping[str, int]) -> list[Cell]:
+    return [name, *group_queues.state_cells(jobs), jobs["workers"], jobs["problems"]]
 
 
 @group.command()
@@ -101,7 +104,7 @@ def _print_queues(document: dict[str, Any]) -> None:
         _print_members(document["readers"])
 
 
-for command in group_queues.COMMANDS:
+for command in (*group_queues.COMMANDS, busy_keys.keys):
     group.add_command(command)
 
 

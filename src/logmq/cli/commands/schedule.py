@@ -7,6 +7,7 @@ import os
 import click
 
 from logmq.cli.app import CommandGroup
+from logmq.cli.jobs.prospects import JobRef, groups_working_on, prospect_of, summed_up
 from logmq.cli.options.broker import server_option, topic_argument
 from logmq.cli.options.parameters import (
     OutputFormat,
@@ -25,6 +26,7 @@ from logmq.client.listings import listed_schedules
 from logmq.client.schedules import set_request
 from logmq.config.quantities import show_duration
 from logmq.remote.calls import call
+from logmq.values.escaping import visible_line
 from logmq.wire.http.schedules import DELETE_SCHEDULE, RUN_SCHEDULE, ScheduleAnswer, check_schedule_name
 from logmq.wire.http.topics import DESCRIBE_TOPIC
 
@@ -113,10 +115,16 @@ def set_schedule(
 def run(topic: str, name: str, server: Address) -> None:
     """Send a schedule's message now. Its next tick stays as it is.
 
-    For a task with `cron` or `every`, `logmq task run` needs only the task's name.
+    For a task with `cron` or `every`, `logmq task run` needs only the task's name. If the job cannot start at once,
+    the command says why.
     """
     placed = call(server, RUN_SCHEDULE(topic=topic, schedule=check_schedule_name(name)))
-    click.echo(f"sent the message of schedule {name} of {topic}, as job {placed.partition}-{placed.offset}", err=True)
+    id = f"{placed.partition}-{placed.offset}"
+    click.echo(f"sent the message of schedule {name} of {topic}, as job {id}", err=True)
+    for group in groups_working_on(server, topic):
+        prospect = prospect_of(server, group, JobRef(topic, id))
+        for line in summed_up([] if prospect is None else [prospect]):
+            click.echo(visible_line(f"in group {group}, {line}"), err=True)
 
 
 @schedule.command()

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from logmq.api.admin.tasks import found_jobs, fully_counted
 from logmq.cli.app import CommandGroup
 from logmq.cli.exits import ExitCode
-from logmq.cli.jobs import task_changes, task_failures, task_job, task_outboxes, task_starting
+from logmq.cli.jobs import task_changes, task_failures, task_job, task_keys, task_outboxes, task_starting
 from logmq.cli.jobs.group_queues import counted_jobs, first_line, one_line
 from logmq.cli.jobs.task_applications import name_others, name_others_with_workers, suggest_or_name_others
 from logmq.cli.jobs.task_selection import (
@@ -60,7 +60,7 @@ def list_tasks(group: str, queue: str | None, server: Address, output: OutputFor
 
     It has every task that a running worker knows, or that has jobs or a schedule. RETRIED counts the failed attempts
     that were followed by another, and FAILED the failed jobs. The counts begin up to a day before the broker started.
-    If any jobs are ready or delayed, the column QUEUED counts them.
+    If any jobs are ready, delayed or waiting, the column QUEUED counts them.
     """
     found = _listed_tasks(server, calls.ApplicationQuery(group, queue))
     tasks = found.tasks
@@ -315,7 +315,7 @@ def _job_row(job: calls.FoundJob) -> list[Cell]:
     return [job.uuid or job.id, task_name, job.queue, job.state, time, arguments, first_line(job.error)]
 
 
-for command in (task_job.job, task_job.wait, task_changes.retry, task_changes.cancel):
+for command in (task_job.job, task_job.wait, task_changes.retry, task_changes.cancel, task_keys.keys):
     task.add_command(command)
 for command in (task_starting.enqueue, task_starting.run, task_starting.rerun):
     task.add_command(command)

@@ -35,6 +35,8 @@ def top(interval_ms: int, server: Address) -> None:
     """Show live throughput, the busiest topics and consumer lag.
 
     Press r, m, s or n to sort by rate, messages, size or name, and q to quit. Without a terminal, it prints once.
+
+    The lag of a queue is its ready jobs. If any jobs wait for a key or a parent, the screen has the column WAITING.
     """
     show = partial(_watch, server) if sys.stdout.isatty() else _print_once
     over_http(server, lambda link: show(link, interval_ms / 1000))

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import json
+import shlex
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from math import inf
 from typing import Any
 
 import click
 from msgspec import Raw
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from logmq.cli.exits import ExitCode
+from logmq.cli.jobs.merged_jobs import has_header
+from logmq.cli.jobs.prospects import SAMPLE_SIZE, JobRef, prospect_of, sample_of_queue, summed_up
 from logmq.cli.options.broker import server_option, topic_argument
 from logmq.cli.options.parameters import (
     CountParameter,
@@ -30,13 +33,15 @@ from logmq.cli.options.typed_names import NameOf, suggest_before_creating
 from logmq.cli.output.details import local_time
 from logmq.cli.output.terminal import Cell, print_json, print_table, text_of, visible_text
 from logmq.client.address import Address
-from logmq.client.http_link import HttpLink
+from logmq.client.errors import too_old
+from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.client.listings import listed_jobs
 from logmq.client.older_brokers import needing_bookmarks, refused_as_too_old
 from logmq.errors import LogMQError, NotAuthorized, UnknownGroup, UnknownTopic
 from logmq.remote.admin import STATES
 from logmq.remote.calls import call
 from logmq.remote.known_names import corrections
+from logmq.values.escaping import visible_line
 from logmq.wire.celery_messages import CELERY_HEADER, arguments_in
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, GroupSettingsChange
@@ -62,6 +67,8 @@ from logmq.wire.job_records import JobRecord
 from logmq.wire.job_state import JobState, StalledTask, as_queue_word, as_task_word, run_count
 from logmq.wire.unset_marks import hide_marks
 
+_SHOWN_STATES = ("ready", "delayed", "waiting", "running", "dead")
+"""The states that a person reads. For the broker and for scripts, a waiting job is delayed."""
 _PREVIEW_SIZE = 40
 _TASK_SIZE = 80
 _ERROR_SIZE = 200
@@ -93,7 +100,7 @@ class StateChoice(click.Choice):
         return self._usual_word(super().convert(word if word in self.choices else value, param, ctx))
 
 
-def _topic_of(server: Address, group: str, name: str) -> str:
+def topic_of(server: Address, group: str, name: str) -> str:
     """The topic that a command means. A queue of tasks can also be given by its own name, such as `default`."""
     try:
         topics = {queue.topic for queue in call(server, LIST_QUEUES_OF_GROUP(group=group)).queues}
@@ -108,8 +115,7 @@ def _topic_of(server: Address, group: str, name: str) -> str:
 
 def print_queues(queues: Sequence[QueueAnswer]) -> None:
     """Print the counts of some queues, their workers and their problems."""
-    states = [in_table(state).upper() for state in STATES]
-    print_table(["TOPIC", *states, "READY SINCE", "NEXT DUE"], list(map(_queue_row, queues)))
+    print_table(["TOPIC", *state_headers(), "READY SINCE", "NEXT DUE"], list(map(_queue_row, queues)))
     workers = [
         (worker.name, queue.topic, worker.running, local_time(worker.since_ms))
         for queue in queues
@@ -122,12 +128,18 @@ def print_queues(queues: Sequence[QueueAnswer]) -> None:
     notes = [f"{copies} are in {one.dead_letter_topic}" for one in queues if one.dead and one.dead_letter_topic]
     notes += [f"{one.topic} is paused" for one in queues if one.paused]
     notes += [f"{one.topic} starts at most {one.rate_limit:g} jobs per second" for one in queues if one.rate_limit]
+    notes += [_key_wait_note(one) for one in queues if one.oldest_key_wait_ms is not None]
     notes += [f"problem in {one.topic}: {problem}" for one in queues for problem in one.problems]
     if notes:
         click.echo(visible_text("\n".join(["", *notes])))
     for queue in queues:
         for stalled in queue.stalled_tasks:
             click.echo(visible_text(stall_warning(stalled, queue.topic)), err=True)
+
+
+def _key_wait_note(queue: QueueAnswer) -> str:
+    command = shlex.join(["logmq", "group", "keys", queue.group, queue.topic])
+    return f"a job of {queue.topic} has waited for its key since {local_time(queue.oldest_key_wait_ms)}; see: {command}"
 
 
 def stall_warning(stalled: StalledTask, queue: str) -> str:
@@ -141,9 +153,22 @@ def in_table(state: str) -> str:
     return as_task_word(state) if sys.stdout.isatty() else state
 
 
+def state_headers() -> list[str]:
+    """The headers of a table's columns that count jobs by state. Scripts rely on a table without WAITING."""
+    return [in_table(state).upper() for state in (_SHOWN_STATES if sys.stdout.isatty() else STATES)]
+
+
+def state_cells(counts: Mapping[str, int]) -> list[Cell]:
+    """The cells under `state_headers`, from the broker's counts, whose delayed jobs include the waiting ones."""
+    if not sys.stdout.isatty():
+        return [counts[state] for state in STATES]
+    shown = {**counts, "delayed": counts["delayed"] - counts["waiting"]}
+    return [shown[state] for state in _SHOWN_STATES]
+
+
 def _queue_row(queue: QueueAnswer) -> Sequence[Cell]:
     since, due = local_time(queue.oldest_ready_ms), local_time(queue.next_due_ms)
-    return queue.topic, queue.ready, queue.delayed, queue.running, queue.dead, since, due
+    return queue.topic, *state_cells(asdict(queue)), since, due
 
 
 # -- jobs --------------------------------------------------------------------------------------------------------------
@@ -152,7 +177,9 @@ def _queue_row(queue: QueueAnswer) -> Sequence[Cell]:
 @click.command()
 @group_argument
 @topic_argument
-@click.option("states", "--state", type=StateChoice(STATES), multiple=True, help="Only this state; can be repeated.")
+@click.option(
+    "states", "--state", type=StateChoice(_SHOWN_STATES), multiple=True, help="Only this state; can be repeated."
+)
 @click.option("--limit", type=CountParameter(min=1), default=20, help="Maximum number of jobs in each state.")
 @click.option("--search", metavar="TEXT", default="", help="Only jobs with this text in their message or error.")
 @click.option("--tasks", is_flag=True, help="Add the column TASK also if the output is not a terminal.")
@@ -171,15 +198,27 @@ def jobs(
     """List the unfinished jobs in a queue.
 
     TIME is when a job became ready, is due, started or failed. The JSON format has the whole messages.
+
+    A waiting job waits for its key or a parent. In JSON, and if the output is not a terminal, such a job is shown as
+    delayed, and `--state delayed` lists it too.
     """
-    topic = _topic_of(server, name, topic)
+    topic = topic_of(server, name, topic)
     kind: type[list[Any]] = list[dict[str, Any]] if output is OutputFormat.JSON else list[JobAnswer]
 
-    async def listed(link: HttpLink) -> dict[str, tuple[list[Any], bool]]:
-        queries = {state: JobsQuery(JobState(state), search=search) for state in states or STATES}
+    async def listed(link: HttpLink, wanted: Sequence[str]) -> dict[str, tuple[list[Any], bool]]:
+        queries = {state: _jobs_query(state, search, splits_delayed=splits_delayed) for state in wanted}
         return {state: await listed_jobs(link, name, topic, query, limit, kind) for state, query in queries.items()}
 
-    pages = call(server, listed)
+    splits_delayed = "waiting" in states or (sys.stdout.isatty() and output is not OutputFormat.JSON)
+    try:
+        pages = call(server, lambda link: listed(link, states or (_SHOWN_STATES if splits_delayed else STATES)))
+    except RequestRefused as error:
+        if error.field != "waiting":
+            raise
+        if "waiting" in states:
+            raise too_old("list waiting jobs apart from delayed ones") from error
+        splits_delayed = False
+        pages = call(server, lambda link: listed(link, states or STATES))
     found = [job for page, _ in pages.values() for job in page]
     if output is OutputFormat.JSON:
         print_json(found)
@@ -192,6 +231,13 @@ def jobs(
         click.echo(
             f"... there are more {' and '.join(map(as_task_word, cut))} jobs; raise --limit to see them", err=True
         )
+
+
+def _jobs_query(state: str, search: str, *, splits_delayed: bool) -> JobsQuery:
+    """The query for the jobs in a state. With `splits_delayed`, the delayed jobs do not include the waiting ones."""
+    if splits_delayed and state in {"delayed", "waiting"}:
+        return JobsQuery(JobState.DELAYED, search=search, waiting=state == "waiting")
+    return JobsQuery(JobState(state), search=search)
 
 
 @click.command()
@@ -210,7 +256,7 @@ def job(name: str, topic: str, id: str, history: bool, server: Address, output: 
     \b
         logmq group job tasks default 0-17
     """
-    request = DESCRIBE_JOB(JobQuery(history=history), group=name, topic=_topic_of(server, name, topic), job=id)
+    request = DESCRIBE_JOB(JobQuery(history=history), group=name, topic=topic_of(server, name, topic), job=id)
     if output is OutputFormat.JSON:
         print_json(call(server, request.with_answer(dict)))
         return
@@ -324,7 +370,7 @@ def wait(name: str, topic: str, id: str, timeout_ms: int | None, server: Address
         logmq group wait tasks default 0-17 --timeout 1m
     """
     suggest_before_creating()  # it waits for a queue that does not exist yet
-    topic = _topic_of(server, name, topic)
+    topic = topic_of(server, name, topic)
     timeout_s = inf if timeout_ms is None else timeout_ms / 1000
     answer = wait_for_end(server, name, topic, id, timeout_s)
     if answer is not None and output is OutputFormat.JSON:
@@ -391,11 +437,6 @@ def _ending_of(job: JobAnswer, timeout_s: float) -> tuple[int, str]:
     return ExitCode.OK, "is finished, and has no result"
 
 
-def has_header(job: JobAnswer, name: str) -> bool:
-    """Whether the job's message is known, and has this header."""
-    return job.record is not None and any(header.name == name for header in job.record.headers)
-
-
 def _print_result(result: object) -> None:
     """Print a string as it is, and any other value as JSON."""
     text = result if isinstance(result, str) else _json_text(result)
@@ -410,7 +451,7 @@ def _print_jobs(found: Sequence[JobAnswer], *, with_tasks: bool) -> None:
     show_value = _arguments_or_value_of if with_tasks else _value_of
     columns: dict[str, list[Cell]] = {
         "ID": [job.id for job in found],
-        "STATE": [in_table(job.state) for job in found],
+        "STATE": ["waiting" if job.waits_for and sys.stdout.isatty() else in_table(job.state) for job in found],
         "ATTEMPTS": [job.attempts for job in found],
         "PRIORITY": [_priority_of(job.record) for job in found],
         "TIME": [local_time(job.time_ms) for job in found],
@@ -477,12 +518,28 @@ def one_line(text: str, size_max: int) -> str:
 def retry(name: str, topic: str, ids: tuple[str, ...], states: tuple[str, ...], fresh: bool, server: Address) -> None:
     """Make failed or delayed jobs ready now.
 
-    A failed job starts again with its first attempt. Other groups are not affected.
+    A failed job starts again with its first attempt. Other groups are not affected. If the jobs cannot start at once,
+    the command says why.
     """
     chosen = JobsToRetry(*_selection(ids, states), fresh=fresh)
+    topic = topic_of(server, name, topic)
+    sample = [JobRef(topic, id) for id in ids[:SAMPLE_SIZE]] or sample_of_queue(server, name, topic, states)
     with needing_bookmarks():
-        count = call(server, RETRY_JOBS(chosen, group=name, topic=_topic_of(server, name, topic))).count
-    click.echo(f"{counted_jobs(count)} made ready", err=True)
+        count = call(server, RETRY_JOBS(chosen, group=name, topic=topic)).count
+    report_retry(server, name, count, sample)
+
+
+def report_retry(server: Address, group: str, count: int, sample: Sequence[JobRef]) -> None:
+    """Say how many jobs were retried, and what happens to them next, judging by the jobs of `sample`."""
+    prospects = [found for job in sample if count and (found := prospect_of(server, group, job))]
+    are_ready = all(one.is_ready for one in prospects)
+    click.echo(f"{counted_jobs(count)} {'made ready' if are_ready else 'retried'}", err=True)
+
+    lines = summed_up(prospects)
+    for line in lines:
+        click.echo(visible_line(line), err=True)
+    if lines and count > len(prospects):
+        click.echo(f"{len(prospects)} of the {counted_jobs(count)} were looked at", err=True)
 
 
 @click.command()
@@ -494,7 +551,7 @@ def retry(name: str, topic: str, ids: tuple[str, ...], states: tuple[str, ...], 
     "--all",
     type=StateChoice(["ready", "delayed", "dead"]),
     multiple=True,
-    help="Cancel all jobs in this state; can be repeated.",
+    help="Cancel all jobs in this state; can be repeated. The delayed jobs include the waiting ones.",
 )
 @click.option("--running", is_flag=True, help="Cancel these jobs even if they are running.")
 @yes_option
@@ -510,9 +567,10 @@ def cancel(
     if running and states:
         raise click.UsageError("--running needs the ids of jobs, and cannot be used with --all")
     suggest_before_creating()
-    topic = _topic_of(server, name, topic)
+    topic = topic_of(server, name, topic)
     if states and not yes:
-        ask_to_delete(f"all {' and '.join(map(as_task_word, states))} jobs of group {name} in {topic}")
+        shown = [*states, "waiting"] if "delayed" in states else states
+        ask_to_delete(f"all {' and '.join(map(as_task_word, shown))} jobs of group {name} in {topic}")
 
     with refused_as_too_old("cancel a running job") if running else nullcontext():
         count = call(server, CANCEL_JOBS(chosen, group=name, topic=topic)).count
@@ -543,7 +601,7 @@ def pause(name: str, topic: str, server: Address) -> None:
 
     Running jobs go on, workers keep waiting, and new jobs are still accepted. The pause survives restarts.
     """
-    topic = _topic_of(server, name, topic)
+    topic = topic_of(server, name, topic)
     call(server, PAUSE_QUEUE(group=name, topic=topic))
     click.echo(f"paused the queue of group {name} for {topic}", err=True)
 
@@ -554,7 +612,7 @@ def pause(name: str, topic: str, server: Address) -> None:
 @server_option
 def resume(name: str, topic: str, server: Address) -> None:
     """Hand out the jobs of a paused queue again."""
-    topic = _topic_of(server, name, topic)
+    topic = topic_of(server, name, topic)
     call(server, RESUME_QUEUE(group=name, topic=topic))
     click.echo(f"resumed the queue of group {name} for {topic}", err=True)
 

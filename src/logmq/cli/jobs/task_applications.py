@@ -21,7 +21,7 @@ from logmq.remote.calls import call
 from logmq.values.escaping import visible_line
 from logmq.wire.http.outboxes import LIST_OUTBOXES, OutboxLine
 from logmq.wire.http.queues import FIND_JOB, QueueLine
-from logmq.wire.http.tasks import DEFAULT_GROUP, LIST_TASKS, ApplicationQuery
+from logmq.wire.http.tasks import DEFAULT_GROUP, LIST_TASKS, ApplicationQuery, queue_name
 from logmq.wire.job_records import as_uuid
 
 _NAMED_MAX = 20
@@ -72,11 +72,22 @@ def require_intended_application(server: Address, group: str, task: str) -> None
         return
 
     others = _others(group, existing)
-    likely = others if len(others) == 1 else [name for name in others if _has_task(server, name, task)]
+    likely = others if len(others) == 1 else [name for name in others if queues_of_task(server, name, task)]
     if likely:
         problem = f"no application was named, and the default application {group} does not exist"
         advice = " or ".join(f"--application {name}" for name in likely)
         raise click.UsageError(visible_line(f"{problem}; pass {advice}, or create it with --application {group}"))
+
+
+def queues_of_task(server: Address, group: str, task: str) -> list[str]:
+    """The names of the queues in which an application lists a task; none if its tasks cannot be listed."""
+    with suppress(LogMQError):
+        tasks = call(server, LIST_TASKS(ApplicationQuery(group))).tasks
+        queues = {queue for one in tasks if one.task == task for queue in one.queues}
+        if queues:  # the group may also work on other topics, to which no task can be sent
+            own = {queue_name(group, one.topic) for one in _task_queues(server) if one.group == group}
+            return sorted(queues & own)
+    return []
 
 
 def name_others(server: Address, group: str) -> None:
@@ -121,13 +132,6 @@ def _task_queues(server: Address) -> list[QueueLine]:
     with suppress(LogMQError):
         return [one for one in call(server, listed_queues) if is_task_queue(one.group, one.topic)]
     return []
-
-
-def _has_task(server: Address, group: str, task: str) -> bool:
-    """Whether an application lists a task; False if its tasks cannot be listed."""
-    with suppress(LogMQError):
-        return any(one.task == task for one in call(server, LIST_TASKS(ApplicationQuery(group))).tasks)
-    return False
 
 
 def _has_job(server: Address, group: str, uuid: str) -> bool:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Sequence
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 import click
 from msgspec.structs import replace
 
 from logmq.cli.jobs import group_queues, task_failures, task_outboxes
 from logmq.cli.jobs.group_queues import counted_jobs
+from logmq.cli.jobs.prospects import JobRef, sample_of_search
 from logmq.cli.jobs.task_applications import application_option, suggest_or_name_others
 from logmq.cli.jobs.task_selection import (
     UNTIL_HELP,
@@ -37,6 +38,14 @@ from logmq.wire.http.queues import CANCEL_JOBS, RETRY_JOBS, JobsToCancel, JobsTo
 from logmq.wire.job_records import as_uuid
 
 _Change: TypeAlias = calls.TaskToRetry | calls.TaskToCancel
+
+
+class _Changed(NamedTuple):
+    """How many jobs a command has changed, and some of them."""
+
+    job_count: int
+    sample: Sequence[JobRef] = ()
+
 
 _target_argument = argument(
     "target",
@@ -71,7 +80,8 @@ def _states_option(accepted: object, default: Sequence[str]) -> Callable[[F], F]
 def retry(server: Address, yes: bool, fresh: bool, **options: Any) -> None:
     """Retry failed jobs, by task, filter or uuid.
 
-    With a filter, it says how many jobs match and asks first. Jobs that fail after that are left alone.
+    With a filter, it says how many jobs match and asks first. Jobs that fail after that are left alone. If the
+    retried jobs cannot start at once, it says why.
 
     \b
         logmq task retry --release v42
@@ -79,11 +89,12 @@ def retry(server: Address, yes: bool, fresh: bool, **options: Any) -> None:
     """
     change = calls.TaskToRetry(**_change_fields(**options), fresh=fresh)
     with needing_bookmarks():
-        count = _change(server, change, yes)
-    if count is None:
+        changed = _change(server, change, yes)
+    if changed is None:
         return
 
-    click.echo(f"{counted_jobs(count)} made ready", err=True)
+    count = changed.job_count
+    group_queues.report_retry(server, change.group, count, changed.sample)
     if not count:
         suggest_or_name_others(server, change.group)
     if count and (change.release or change.failure):
@@ -104,14 +115,16 @@ def cancel(server: Address, yes: bool, refused: bool, **options: Any) -> None:
     --retrying.
     """
     change = calls.TaskToCancel(**_change_fields(**options))
-    count = _cancel_refused(server, change, yes) if refused else _change(server, change, yes)
-    if count is not None:
-        click.echo(f"{counted_jobs(count)} cancelled", err=True)
-    if count == 0:
+    changed = _cancel_refused(server, change, yes) if refused else _change(server, change, yes)
+    if changed is None:
+        return
+
+    click.echo(f"{counted_jobs(changed.job_count)} cancelled", err=True)
+    if not changed.job_count:
         suggest_or_name_others(server, change.group)
 
 
-def _cancel_refused(server: Address, change: calls.TaskToCancel, yes: bool) -> int | None:
+def _cancel_refused(server: Address, change: calls.TaskToCancel, yes: bool) -> _Changed | None:
     if change.states or change.filters().keys() - {"task"}:
         raise click.UsageError("--refused can be narrowed only by a task, the id of a row, or --queue")
     rows = task_outboxes.refused_rows(server, change.group, change.task, change.queue)
@@ -120,7 +133,7 @@ def _cancel_refused(server: Address, change: calls.TaskToCancel, yes: bool) -> i
         return None
     if rows and not yes:
         ask_to_delete(f"{len(rows)} of the refused rows of the outbox")
-    return task_outboxes.cancel(server, change.group, rows)
+    return _Changed(task_outboxes.cancel(server, change.group, rows))
 
 
 def _print_count(server: Address, change: _Change, count: int) -> None:
@@ -144,8 +157,8 @@ def _change_fields(
     return fields | {"search": words or "", "dry_run": dry_run} | filter_fields(**others)
 
 
-def _change(server: Address, change: _Change, yes: bool) -> int | None:
-    """Retry or cancel jobs, and return their number; None after a dry run."""
+def _change(server: Address, change: _Change, yes: bool) -> _Changed | None:
+    """Retry or cancel jobs. Returns None after a dry run."""
     filters = change.filters()
     if not filters:
         raise click.UsageError("name a task or a job, or pass a filter such as --release or --failure")
@@ -157,7 +170,7 @@ def _change(server: Address, change: _Change, yes: bool) -> int | None:
         return None
     is_whole_task = filters.keys() == {"task"}
     if yes or (is_whole_task and isinstance(change, calls.TaskToRetry)):
-        return _send(server, change).count
+        return _change_many(server, change)
 
     try:
         seen = _send(server, replace(change, dry_run=True))
@@ -165,9 +178,14 @@ def _change(server: Address, change: _Change, yes: bool) -> int | None:
         if error.field != "dry_run" or not is_whole_task:
             raise
         ask_to_delete(f"all {_listed(change.chosen_states())} jobs of task {change.task}")  # an older broker
-        return _send(server, change).count
+        return _change_many(server, change)
     _confirm(change, seen.count)
-    return _send(server, replace(change, preview=seen.preview)).count if seen.count else 0
+    return _change_many(server, replace(change, preview=seen.preview)) if seen.count else _Changed(0)
+
+
+def _change_many(server: Address, change: _Change) -> _Changed:
+    sample = sample_of_search(server, change) if isinstance(change, calls.TaskToRetry) else []
+    return _Changed(_send(server, change).count, sample)
 
 
 def _confirm(change: _Change, count: int) -> None:
@@ -198,17 +216,17 @@ def _send(server: Address, change: _Change) -> calls.ChangedJobs:
     )
 
 
-def _change_one(server: Address, change: _Change, job: str) -> int:
+def _change_one(server: Address, change: _Change, job: str) -> _Changed:
     if change.states:
         raise click.UsageError("--state selects among the jobs of a task; leave it out for a single job")
     if change.dry_run or change.filters().keys() != {"task"}:
         raise click.UsageError("filters and --dry-run select among many jobs; leave them out for a single job")
     if isinstance(change, calls.TaskToCancel) and (row := task_outboxes.refused_job(server, change.group, job)):
-        return task_outboxes.cancel(server, change.group, [row])
+        return _Changed(task_outboxes.cancel(server, change.group, [row]))
 
     topic, id = locate_job(server, change.group, change.queue, job)
     if isinstance(change, calls.TaskToRetry):
         request = RETRY_JOBS(JobsToRetry([id], fresh=change.fresh), group=change.group, topic=topic)
     else:
         request = CANCEL_JOBS(JobsToCancel([id], running=True), group=change.group, topic=topic)
-    return call_for_records(server, request).count
+    return _Changed(call_for_records(server, request).count, [JobRef(topic, id)])

@@ -2,28 +2,24 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-from functools import partial
 from math import inf
 
 import click
 import msgspec
 
-from logmq.api.task_queue.merging import Original, merged_into
 from logmq.cli.jobs import group_queues
 from logmq.cli.jobs.group_queues import one_line
-from logmq.cli.jobs.task_selection import is_job_id, locate_job, report_options
+from logmq.cli.jobs.merged_jobs import has_header, last_original, next_original
+from logmq.cli.jobs.task_selection import locate_job, report_options
 from logmq.cli.options.parameters import OutputFormat, argument
 from logmq.cli.output.terminal import Cell, print_json, print_table
 from logmq.client.address import Address
-from logmq.client.http_link import HttpLink
-from logmq.errors import UnknownJob
-from logmq.records.job_headers import AFTER, UNIQUE
-from logmq.remote.calls import call, over_http
+from logmq.records.job_headers import AFTER
+from logmq.remote.calls import call
 from logmq.runtime.clock import monotonic
 from logmq.wire.http import tasks as calls
 from logmq.wire.http.decoding import decode_answer
-from logmq.wire.http.queues import DESCRIBE_JOB, FIND_JOB, LIST_PARENTS, JobAnswer, JobQuery, ParentAnswer, ParentsQuery
+from logmq.wire.http.queues import DESCRIBE_JOB, LIST_PARENTS, JobAnswer, JobQuery, ParentAnswer, ParentsQuery
 
 _PARENTS_SHOWN = 10
 uuid_argument = argument("uuid", metavar="UUID", help="The job's uuid, or its id together with --queue.")
@@ -46,13 +42,10 @@ def job(uuid: str, group: str, queue: str | None, server: Address, output: Outpu
 
     found = call(server, request)
     group_queues.print_job(found, calls.found_state(group, found))
-    if group_queues.has_header(found, AFTER):
+    if has_header(found, AFTER):
         _print_parents(group, _parents_of(server, group, topic, id))
 
-    original = Original(topic, found)
-    with suppress(UnknownJob):  # it has expired, or this user may not read its queue
-        while (following := _merged_into(server, group, *original)) is not None:
-            original = following
+    original = last_original(server, group, topic, found)
     if original.job is not found:
         click.echo("\nmerged into this job:")
         group_queues.print_job(original.job, calls.found_state(group, original.job))
@@ -125,23 +118,10 @@ def wait_and_print(
     deadline_s = monotonic() + timeout_s
     while True:
         answer = group_queues.wait_for_end(server, group, topic, id, max(0, deadline_s - monotonic()))
-        original = None if answer is None else _merged_into(server, group, topic, decode_answer(answer, JobAnswer))
+        original = None if answer is None else next_original(server, group, topic, decode_answer(answer, JobAnswer))
         if original is None:
             break
         topic, id = original.topic, original.job.id
     if answer is not None and output is OutputFormat.JSON:
         _print_as_json(group, answer)
     group_queues.print_end(server, group, topic, id, answer, timeout_s, output)
-
-
-def _merged_into(server: Address, group: str, topic: str, job: JobAnswer) -> Original[JobAnswer] | None:
-    """The job that does the work of a unique job in the queue for `topic`, if that is another one."""
-
-    async def find(link: HttpLink, reference: str) -> Original[JobAnswer]:
-        if is_job_id(reference):
-            return Original(topic, await link.call(DESCRIBE_JOB(group=group, topic=topic, job=reference)))
-        found = await link.call(FIND_JOB(group=group, job=reference))
-        return Original(found.topic or topic, found)
-
-    is_unique = group_queues.has_header(job, UNIQUE)
-    return over_http(server, lambda link: merged_into(job, job.uuid, partial(find, link), is_unique=is_unique))

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import shlex
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import Any, NamedTuple
 
 import click
@@ -14,8 +15,15 @@ import msgspec
 from logmq.api.task_queue.applications import queue_topic
 from logmq.cli.exits import ExitCode
 from logmq.cli.jobs import task_job
-from logmq.cli.jobs.group_queues import has_header, wait_timeout_option
-from logmq.cli.jobs.task_applications import application_option, require_intended_application, suggest_or_name_others
+from logmq.cli.jobs.group_queues import wait_timeout_option
+from logmq.cli.jobs.merged_jobs import has_header
+from logmq.cli.jobs.prospects import prospect_after
+from logmq.cli.jobs.task_applications import (
+    application_option,
+    queues_of_task,
+    require_intended_application,
+    suggest_or_name_others,
+)
 from logmq.cli.jobs.task_selection import is_job_id, locate_job, queue_option
 from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import OutputFormat, argument, confirm_or_exit, format_option, stacked, yes_option
@@ -63,6 +71,15 @@ class _Started(NamedTuple):
     uuid: str | None
 
 
+def _last_value(_context: click.Context, option: click.Parameter, values: Sequence[Any]) -> Any:
+    """The last value of a repeated option, with a warning that the others are dropped."""
+    if len(values) > 1:
+        dropped = "the first is" if len(values) == 2 else "the earlier ones are"
+        click.echo(f"logmq: {option.opts[0]} is repeated, so {dropped} dropped; put all arguments into one", err=True)
+    return values[-1] if values else None
+
+
+_arguments_option = partial(click.option, multiple=True, callback=_last_value)
 _name_argument = argument("name", type=NameOf("task"), help="The task's full name.")
 _start_options = stacked(
     click.option("--wait", is_flag=True, help="Wait for the job, and print its result as `logmq task wait` does."),
@@ -75,18 +92,23 @@ _start_options = stacked(
 
 @click.command()
 @_name_argument
-@click.option("--args", type=Json(list[msgspec.Raw], '[7, "text"]'), help="Positional arguments, as a JSON array.")
-@click.option(
+@_arguments_option("--args", type=Json(list[msgspec.Raw], '[7, "text"]'), help="Positional arguments, as a JSON array.")
+@_arguments_option(
     "--kwargs", type=Json(dict[str, msgspec.Raw], '{"order_id": 7}'), help="Keyword arguments, as a JSON object."
 )
-@click.option("--queue", type=NameOf("queue"), metavar="NAME", default="default", help="The queue for the job.")
+@click.option(
+    "--queue",
+    type=NameOf("queue"),
+    metavar="NAME",
+    help="The queue for the job. By default the task's queue if the broker knows exactly one, and otherwise default.",
+)
 @yes_option
 @_start_options
 def enqueue(
     name: str,
     args: list[msgspec.Raw] | None,
     kwargs: dict[str, msgspec.Raw] | None,
-    queue: str,
+    queue: str | None,
     yes: bool,
     group: str,
     server: Address,
@@ -100,14 +122,14 @@ def enqueue(
     The arguments are not masked: even those that the task declares as secrets appear in the console and in searches.
 
     Like `remote_task`, this does not import the task. So only the worker checks the name and the arguments, no
-    middleware runs here, and the job lacks the queue, priority, unique, exclusive and expires of the task's decorator.
+    middleware runs here, and the job lacks the priority, unique, exclusive and expires of the task's decorator.
 
     If a name looks like a typo, the command says so, and on a terminal asks for confirmation.
     """
     from logmq.api.client import Client  # noqa: PLC0415 - the other subcommands do not need the Python API
 
     _check_waiting(**reporting)
-    queue = queue_name(group, queue)
+    queue = _choose_queue(server, group, name) if queue is None else queue_name(group, queue)
     try:
         client = Client(server, application=group)
         task = client.remote_task(name).using(queue=queue)
@@ -122,6 +144,17 @@ def enqueue(
     with client, _noting_lost_answer(group, name):
         job = task.enqueue(*args or [], **kwargs or {})
     _report(server, group, _Started(name, queue_topic(queue, group), job.id, job.uuid), **reporting)
+
+
+def _choose_queue(server: Address, group: str, task: str) -> str:
+    """The queue for a job if the user has named none. If the task has several, name them."""
+    queues = queues_of_task(server, group, task)
+    if len(queues) == 1:
+        return queues[0]
+    if queues:
+        known = f"the broker knows {task} in the queues {', '.join(queues)}"
+        click.echo(visible_line(f"logmq: {known}; using the queue default, so pass --queue for another"), err=True)
+    return "default"
 
 
 @click.command()
@@ -228,9 +261,17 @@ def _report(
     found = _look_up(server, group, job)
     uuid = job.uuid or (None if found is None else found.uuid)
     reference = uuid or job.id
-    click.echo(visible_line(f"enqueued {job.task} in queue {queue}, as job {reference if wait else job.id}"), err=True)
-    if found is not None and found.wait_reason:
-        click.echo(visible_line(f"the job has not started: {found.wait_reason}"), err=True)
+    prospect = None if found is None else prospect_after(server, group, job.topic, found)
+    if prospect is not None and prospect.merged_into is not None:
+        lines = [f"merged the call of {job.task} into job {prospect.merged_into}, so it does not run separately"]
+        subject = "that job"
+    else:
+        lines = [f"enqueued {job.task} in queue {queue}, as job {reference if wait else job.id}"]
+        subject = "the job"
+    if prospect is not None and prospect.news:
+        lines.append(f"{subject} {prospect.news}")
+    for line in lines:
+        click.echo(visible_line(line), err=True)
 
     if wait:
         task_job.wait_and_print(server, group, job.topic, job.id, timeout_ms, output)

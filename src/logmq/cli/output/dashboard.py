@@ -84,6 +84,8 @@ class GroupRates(NamedTuple):
     lag_bytes: int | None = None
     growth_bytes: float | None = None
     lag_exact: bool = True
+    waiting: int | None = None
+    """How many of its jobs wait for a key or a parent; None if it has no queues."""
 
 
 class SampleRates(NamedTuple):
@@ -135,7 +137,13 @@ def _group_rates(before: GroupLine, now: GroupLine, seconds: float) -> GroupRate
     if now.jobs is not UNSET:  # jobs that are delayed or running are not behind
         growth = _growth((now.jobs if before.jobs is UNSET else before.jobs).ready, now.jobs.ready, seconds)
         return GroupRates(
-            now.group, "Queue", now.jobs.worker_count, now.jobs.ready, growth, lag_exact=now.lag_records_exact
+            now.group,
+            "Queue",
+            now.jobs.worker_count,
+            now.jobs.ready,
+            growth,
+            lag_exact=now.lag_records_exact,
+            waiting=now.jobs.waiting,
         )
     lag, is_comparable = _lag_in_messages(now), before.lag_records_exact == now.lag_records_exact
     growth = _growth(_lag_in_messages(before), lag, seconds) if is_comparable else None
@@ -191,8 +199,12 @@ def topic_rows(rates: SampleRates, order: str) -> list[tuple[Cell, ...]]:
 
 def group_rows(rates: SampleRates, order: str) -> list[tuple[Cell, ...]]:
     """A row for each group under `GROUP_HEADERS`."""
+    return list(map(_group_row, _ordered_groups(rates, order)))
+
+
+def _ordered_groups(rates: SampleRates, order: str) -> Iterable[GroupRates]:
     groups = sorted(rates.groups, key=lambda group: group.name)
-    return list(map(_group_row, groups if order == "n" else _furthest_behind(groups)))
+    return groups if order == "n" else _furthest_behind(groups)
 
 
 def _group_row(group: GroupRates) -> tuple[Cell, ...]:
@@ -205,7 +217,8 @@ def _furthest_behind(groups: Sequence[GroupRates]) -> Iterable[GroupRates]:
     by_messages = sorted([one for one in groups if one.lag], key=lambda one: -(one.lag or 0))
     by_bytes = sorted([one for one in groups if one.lag_bytes], key=lambda one: -(one.lag_bytes or 0))
     behind = [one for pair in zip_longest(by_messages, by_bytes) for one in pair if one is not None]
-    return dict.fromkeys([*behind, *groups])
+    by_waiting = sorted([one for one in groups if one.waiting], key=lambda one: -(one.waiting or 0))
+    return dict.fromkeys([*behind, *by_waiting, *groups])
 
 
 def _whole(rate: float | None) -> int | None:
@@ -241,6 +254,11 @@ def picture(title: str, rates: SampleRates, order: str, height: int) -> Renderab
     from rich.text import Text  # noqa: PLC0415
 
     topics, groups = topic_rows(rates, order), group_rows(rates, order)
+    group_headers: Sequence[str] = GROUP_HEADERS
+    if any(one.waiting for one in rates.groups):
+        group_headers = (*GROUP_HEADERS, "WAITING")
+        groups = [(*_group_row(one), one.waiting) for one in _ordered_groups(rates, order)]
+
     head = [title, *summary(rates), ""]
     row_count = max(2, height - len(head) - 4)  # without both headers, the line between, and the keys
     group_count = min(len(groups), max(row_count // 3, row_count - len(topics)))
@@ -249,7 +267,7 @@ def picture(title: str, rates: SampleRates, order: str, height: int) -> Renderab
         *[Text(line, no_wrap=True, overflow="ellipsis") for line in head],
         _table(TOPIC_HEADERS, topics, row_count - group_count, sizes=(2, 4)),
         Text(),
-        _table(GROUP_HEADERS, groups, group_count, sizes=(5, 6)),
+        _table(group_headers, groups, group_count, sizes=(5, 6)),
         Text(f"sorted by {ORDERS[order].name}   {keys}   q quit", style="reverse"),
     )
 

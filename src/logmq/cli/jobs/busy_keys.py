@@ -1,0 +1,83 @@
+"""`logmq group keys`, which lists the exclusive keys for which the most jobs wait."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import click
+from msgspec.structs import asdict
+
+from logmq.cli.jobs.group_queues import group_argument, one_line, topic_of
+from logmq.cli.options.broker import server_option, topic_argument
+from logmq.cli.options.parameters import CountParameter, OutputFormat, format_option
+from logmq.cli.output.details import local_time
+from logmq.cli.output.terminal import Cell, is_too_wide, print_list
+from logmq.client.address import Address
+from logmq.client.older_brokers import refused_as_too_old
+from logmq.limits import JOB_SEARCH_PAGE_MAX
+from logmq.remote.calls import call
+from logmq.values.escaping import visible_line
+from logmq.wire.http.queues import LIST_KEYS, KeyLine, KeysQuery
+from logmq.wire.http.tasks import queue_name
+
+_ARGUMENTS_SIZE = 60
+_HEADERS = ("KEY", "QUEUE", "BACKLOG", "HOLDERS", "WAITING SINCE", "FIRST JOB", "TASK", "ARGUMENTS")
+
+limit_option = click.option(
+    "--limit", type=CountParameter(min=1, max=JOB_SEARCH_PAGE_MAX), default=10, help="Maximum number of keys."
+)
+
+
+class KeyOfQueue(NamedTuple):
+    """A key, and the name of the queue whose jobs wait for it."""
+
+    queue: str
+    key: KeyLine
+
+
+@click.command()
+@group_argument
+@topic_argument
+@limit_option
+@server_option
+@format_option
+def keys(name: str, topic: str, limit: int, server: Address, output: OutputFormat) -> None:
+    """List the exclusive keys for which the most jobs of a queue wait.
+
+    The broker keeps only a hash of each key, so recognize a key by the task and the arguments of its first job. BACKLOG
+    counts the jobs that are due and wait for the key, and HOLDERS the jobs that have the key now.
+    """
+    print_keys(keys_of(server, name, topic_of(server, name, topic), limit), output)
+
+
+def keys_of(server: Address, group: str, topic: str, limit: int) -> list[KeyOfQueue]:
+    """The busiest keys of one queue. Raises: as `call`."""
+    with refused_as_too_old("list the keys of a queue", ["NOT_FOUND"]):
+        found = call(server, LIST_KEYS(KeysQuery(limit), group=group, topic=topic))
+    return [KeyOfQueue(queue_name(group, topic), key) for key in found.keys]
+
+
+def print_keys(found: Sequence[KeyOfQueue], output: OutputFormat) -> None:
+    """Print keys as a table or as JSON."""
+    rows = [_row(queue, key) for queue, key in found]
+    if output is not OutputFormat.JSON and found and is_too_wide(_HEADERS, rows):
+        for queue, key in found:
+            _print_narrow(queue, key)
+    else:
+        documents = [{"queue": queue, **asdict(key)} for queue, key in found]
+        print_list(output, documents, _HEADERS, rows, "no job waits for a key")
+
+
+def _row(queue: str, key: KeyLine) -> list[Cell]:
+    first_job = [key.first_job, one_line(key.task or "-", 250), one_line(key.arguments or "-", _ARGUMENTS_SIZE)]
+    return [key.hash, queue, key.backlog, key.holder_count, local_time(key.oldest_due_ms), *first_job]
+
+
+def _print_narrow(queue: str, key: KeyLine) -> None:
+    """Print a key for a narrow terminal, where a table would fold the arguments by which the key is recognized."""
+    width = shutil.get_terminal_size().columns
+    click.secho(one_line(f"{key.task or ''}({key.arguments or ''})", width), bold=True)
+    click.echo(f"  {key.backlog:,} waiting since {local_time(key.oldest_due_ms)}, {key.holder_count:,} holding the key")
+    click.echo(visible_line(f"  key {key.hash}, first job {key.first_job} of queue {queue}"))

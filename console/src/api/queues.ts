@@ -4,7 +4,7 @@ import { withoutRepetition } from "../logic/decoded";
 import { hideMarks } from "../logic/json";
 import { fieldsOf } from "../logic/tasks";
 import { call, query, Refusal, segment } from "./client";
-import type { Job, JobPage, JobState, Queue, QueueHistory, Schemas } from "./types";
+import type { Job, JobPage, JobState, ListedState, Queue, QueueHistory, Schemas } from "./types";
 
 /** Queues that one answer may hold, which is as many as a broker can have. */
 const QUEUE_COUNT = 10_000;
@@ -33,16 +33,24 @@ export const setPaused = (queue: QueueName, paused: boolean) =>
 const trimmed = (job: Job): Job => ({ ...job, record: job.record && withoutRepetition(job.record) });
 
 export interface JobsQuery {
-  state: JobState;
+  state: ListedState;
   after: string;
   search?: string;
+  limit?: number;
 }
+
+/** The API counts waiting jobs among the delayed ones, and has a filter that tells them apart. */
+const STATE_FILTERS: Partial<Record<ListedState, object>> = { delayed: { waiting: "false" }, waiting: { state: "delayed", waiting: "true" } };
 
 /** With a search, a page can be empty although more pages follow. */
 export const getJobs = async (queue: QueueName, wanted: JobsQuery, signal: AbortSignal): Promise<JobPage> => {
-  const page = await call<JobPage>(`${pathOf(queue)}/jobs${query({ ...wanted, decode: true, secrets: "false" })}`, { signal });
+  const page = await call<JobPage>(`${pathOf(queue)}/jobs${query({ ...wanted, ...STATE_FILTERS[wanted.state], decode: true, secrets: "false" })}`, { signal });
   return { ...page, jobs: page.jobs.map(trimmed) };
 };
+
+/** The exclusive keys for which the most jobs wait. */
+export const getKeys = async (queue: QueueName, limit: number, signal: AbortSignal) =>
+  (await call<Schemas["KeyList"]>(`${pathOf(queue)}/keys${query({ limit })}`, { signal })).keys;
 
 /** A job with its result, progress and bookmark as JSON text, because parsing would round large numbers. */
 export type JobWithTexts = Job & { resultText?: string | undefined; progressText?: string | undefined; bookmarkText?: string | undefined };

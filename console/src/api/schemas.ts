@@ -285,6 +285,7 @@ export interface components {
             dead: number;
             worker_count: number;
             problem_count: number;
+            waiting: number;
         };
         GroupAnswer: {
             group: string;
@@ -398,6 +399,7 @@ export interface components {
             failing_tasks: components["schemas"]["FailingTask"][];
             broken_tasks: components["schemas"]["BrokenTask"][];
             stalled_tasks: components["schemas"]["StalledTask"][];
+            oldest_key_wait_ms: number | null;
         };
         FailingTask: {
             task: string;
@@ -438,6 +440,7 @@ export interface components {
             failing_tasks: components["schemas"]["FailingTask"][];
             broken_tasks: components["schemas"]["BrokenTask"][];
             stalled_tasks: components["schemas"]["StalledTask"][];
+            oldest_key_wait_ms: number | null;
             partitions: components["schemas"]["QueuePartition"][];
             workers: components["schemas"]["WorkerAnswer"][];
             counters: components["schemas"]["CountersAnswer"];
@@ -520,6 +523,18 @@ export interface components {
             unique?: boolean;
             snoozes?: number;
             interruptions?: number;
+        };
+        KeyList: {
+            keys: components["schemas"]["KeyLine"][];
+        };
+        KeyLine: {
+            hash: string;
+            backlog: number;
+            oldest_due_ms: number;
+            holder_count: number;
+            first_job: string;
+            task: string | null;
+            arguments: string | null;
         };
         ParentPage: {
             parents: components["schemas"]["ParentAnswer"][];

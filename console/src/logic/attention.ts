@@ -4,7 +4,7 @@ import type { Outbox } from "../api/outboxes";
 import type { Schedule } from "../api/schedules";
 import type { GroupRow, QueueRow } from "../api/types";
 import { count, duration, plural } from "./format";
-import { isTaskQueue, OTHER_TASKS, queueName } from "./jobs";
+import { countIn, isTaskQueue, OTHER_TASKS, queueName } from "./jobs";
 import { lagText } from "./lag";
 
 /** A worker that polls is not counted between two requests, so a shorter wait says nothing. */
@@ -14,7 +14,7 @@ const LAG_RECORDS = 1000;
 const LAG_BYTES = 1024 * 1024;
 
 /** The most urgent first. */
-const KINDS = ["problem", "failing", "dead", "put-off", "stalled", "unattended", "paused", "backlog", "lag"] as const;
+const KINDS = ["problem", "failing", "dead", "put-off", "stalled", "unattended", "paused", "backlog", "key", "lag"] as const;
 
 export interface Concern {
   kind: (typeof KINDS)[number];
@@ -62,13 +62,19 @@ function ofQueue(queue: QueueRow, now_ms: number): Concern[] {
 
   // A parked job counts as ready too, and is often the oldest. So the jobs that wait get one line between them.
   const wait_ms = now_ms - (queue.oldest_ready_ms ?? now_ms);
-  const ready = `${plural(queue.ready, "job")} ready${wait_ms > 0 ? ` for up to ${duration(wait_ms)}` : ""}`;
+  const waiting = queue.waiting > 0 ? `, ${count(queue.waiting)} waiting` : "";
+  const ready = `${plural(queue.ready, "job")} ready${wait_ms > 0 ? ` for up to ${duration(wait_ms)}` : ""}${waiting}`;
   // A job whose task no worker has stays ready, and one that a worker has snoozed is delayed.
-  const putOffTab = queue.put_off > queue.delayed ? "ready" : "delayed";
+  const putOffTab = queue.put_off > countIn(queue, "delayed") ? "ready" : "delayed";
   if (queue.paused) add("paused", "Paused", ready, queue.ready);
   else if (isUnattended(queue, now_ms)) add("unattended", "No worker", ready, queue.ready);
   else if (queue.put_off > 0) add("put-off", `${plural(queue.put_off, "job")} parked`, whyParked(queue), queue.put_off, putOffTab);
   else if (wait_ms >= LONG_WAIT_MS) add("backlog", "Backlog", ready, queue.ready);
+
+  const keyWait_ms = now_ms - (queue.oldest_key_wait_ms ?? now_ms);
+  if (!queue.paused && keyWait_ms >= LONG_WAIT_MS) {
+    add("key", `${plural(queue.waiting, "job")} waiting`, `the longest wait for a key is ${duration(keyWait_ms)}`, queue.waiting, "keys");
+  }
   return concerns;
 }
 

@@ -34,6 +34,7 @@ const LOOKS: Record<Concern["kind"], [IconName, "bad" | "warn"]> = {
   unattended: ["user", "warn"],
   paused: ["pause", "warn"],
   backlog: ["clock", "warn"],
+  key: ["clock", "warn"],
   lag: ["groups", "warn"],
 };
 

@@ -5,6 +5,7 @@ import { getQueues } from "../api/queues";
 import type { QueueRow } from "../api/types";
 import { queueCommands } from "../commands";
 import { compact, plural } from "../logic/format";
+import { countIn } from "../logic/jobs";
 import { useResource } from "../resource";
 import { none } from "../session";
 import { SearchBox } from "../ui/controls";
@@ -54,7 +55,7 @@ function Totals({ queues }: { queues: readonly QueueRow[] }) {
   return (
     <dl class="panel totals">
       {JOB_STATES.map((state) => {
-        const total = queues.reduce((sum, row) => sum + row[state], 0);
+        const total = queues.reduce((sum, row) => sum + countIn(row, state), 0);
         return (
           <div key={state}>
             <dt>{STATES[state]}</dt>

@@ -2,8 +2,10 @@
 
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
+import { prospectsInAllQueues } from "../api/prospects";
 import { getSchedules, getUnattended, runSchedule, type Schedule } from "../api/schedules";
 import { duration, plural, timestamp } from "../logic/format";
+import { withProspects } from "../logic/prospects";
 import { taskOf } from "../logic/tasks";
 import { useResource } from "../resource";
 import { link } from "../router";
@@ -144,8 +146,8 @@ function ScheduleDialog({ schedule, onClose }: { schedule: Schedule; onClose: ()
       <FormDialog
         title={`Run ${name} now?`}
         action="Run now"
-        submit={() => runSchedule(schedule)}
-        done={`Sent the message of ${name}`}
+        submit={async () => prospectsInAllQueues(topic, await runSchedule(schedule))}
+        done={(prospects) => withProspects(`Sent the message of ${name}`, prospects)}
         ifUnknown={`The message may already have been sent. Before you try again, look at the newest messages of ${topic}.`}
         onClose={onClose}
       >

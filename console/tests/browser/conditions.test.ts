@@ -51,9 +51,9 @@ test("a job that waits for others reads so, cannot be run, and does not ask for 
   await view.goto("#/tasks/jobs?task=join_pages");
   await expect.poll(() => view.rows("Jobs").locator(".cell-state").innerText()).toMatch(/^waiting\s+for 1 of its 2 parents/);
 
-  await view.goto(pageOf("documents", "delayed"));
-  await expect.poll(() => view.rows("Jobs").locator(".cell-time").allInnerTexts()).toEqual(["waiting", "waiting"]);
-  await page.getByRole("link", { name: "2 waiting for other jobs" }).waitFor();
+  await view.goto(pageOf("documents", "waiting"));
+  await expect.poll(() => view.rows("Jobs").locator(".cell-note").allInnerTexts()).toEqual([expect.stringMatching(/^waits for/), expect.stringMatching(/^waits for/)]);
+  await page.getByRole("link", { name: /^Waiting\s*2$/ }).waitFor();
   await page.getByRole("button", { name: "Cancel all…" }).waitFor();
   expect(await page.getByRole("button", { name: /^Run/ }).count()).toBe(0);
   // The warning is based on this time.
@@ -65,7 +65,7 @@ test("a job leads to its parents, also in other queues", async () => {
   const view = await openConsole({ url: broker.url });
   const dialog = view.page.getByRole("dialog");
   const parents = dialog.getByRole("region", { name: "Parents" });
-  await view.goto(`${pageOf("documents", "delayed")}?job=0-1`);
+  await view.goto(`${pageOf("documents", "waiting")}?job=0-1`);
   await expect.poll(() => parents.getByRole("listitem").allInnerTexts()).toEqual([expect.stringMatching(/waiting\s+join_pages/)]);
 
   await parents.getByRole("link").click();
@@ -115,6 +115,86 @@ test("expired jobs are counted and can be filtered", async () => {
   await view.goto("#/tasks/jobs");
   await view.page.getByLabel("State", { exact: true }).selectOption("expired");
   await expect.poll(() => view.rows("Jobs").allInnerTexts()).toEqual([expect.stringMatching(/send_code.*expired/s)]);
+});
+
+test("waiting jobs have their own count, tab and keys, and cancelling the delayed jobs leaves them alone", async () => {
+  for (const exclusive of ["acme", "acme", "acme", "bolt", "bolt"]) await enqueue("exports", "export", { exclusive });
+  await enqueue("exports", "export", { delay: "1h" });
+  await take("exports");
+  await until(pathOf("exports"), { delayed: 4, waiting: 3 });
+  const view = await openConsole({ url: broker.url });
+  const { page } = view;
+  await view.goto("#/tasks?queue=exports");
+  await page.getByRole("link", { name: "1 delayed" }).waitFor();
+  await page.getByRole("link", { name: "3 waiting" }).click();
+  await expect.poll(() => view.rows("Jobs").count()).toBe(3);
+
+  await view.goto(pageOf("exports", "delayed"));
+  await expect.poll(() => view.rows("Jobs").locator(".cell-id").allInnerTexts()).toEqual(["0-5"]);
+  await page.getByRole("button", { name: "Cancel all…" }).click();
+  await page.getByRole("button", { name: "Cancel 1 job" }).click();
+  await until(pathOf("exports"), { delayed: 3, waiting: 3 });
+
+  await page.getByRole("link", { name: "Busiest keys" }).click();
+  await expect.poll(() => view.rows("Busiest keys").locator(".cell-backlog").allInnerTexts()).toEqual(["2", "1"]);
+  await expectUsable(view);
+  await view.rows("Busiest keys").first().click();
+  await expect.poll(() => page.getByRole("dialog").locator(".definitions").innerText()).toMatch(/State\s+waiting.*Id\s+0-1/s);
+});
+
+test("cancelling all waiting jobs leaves the delayed ones alone, also in a queue without tasks", async () => {
+  const path = "/groups/printers/queues/letters";
+  const record = (name: string, value: string) => ({ value: "text", headers: [{ name: `logmq-job-${name}`, value }] });
+  await broker.call("POST", "/topics/letters/records", { records: [record("exclusive", "a"), record("exclusive", "a"), record("delay", "1h")] });
+  await broker.call("PUT", path);
+  await until(path, { ready: 1, delayed: 2, waiting: 1 });
+  const view = await openConsole({ url: broker.url });
+  await view.goto("#/queues/printers/letters/waiting");
+  await view.page.getByRole("button", { name: "Cancel all…" }).click();
+  await view.page.getByRole("button", { name: "Cancel 1 job" }).click();
+  await until(path, { ready: 1, delayed: 1, waiting: 0 });
+});
+
+test("a retry says that its job waits for a key, and that the queue is paused", async () => {
+  await enqueue("ledgers", "book", { exclusive: "acme" });
+  await broker.call("POST", `${pathOf("ledgers")}/reject`, { receipt: await take("ledgers") });
+  const holder = await enqueue("ledgers", "book", { exclusive: "acme" });
+  await until(pathOf("ledgers"), { ready: 1, dead: 1 });
+  await broker.call("POST", `${pathOf("ledgers")}/pause`);
+  const view = await openConsole({ url: broker.url });
+  await view.goto(pageOf("ledgers", "dead"));
+  await view.page.getByRole("button", { name: "Retry job 0-0" }).click();
+  await expect.poll(() => view.page.locator(".toast").innerText()).toMatch(new RegExp(`^Job 0-0 was retried.*waits for job ${holder}.*its queue is paused`));
+});
+
+test("a run that is merged names the job that does its work and when that runs, and a copy that its queue is paused", async () => {
+  const headers = [{ name: "logmq-job-unique", value: "feed" }];
+  await broker.call("PUT", "/topics/tasks.queue.feeds/schedules/task:poll", { cron: "0 3 29 2 *", value: { task: "poll" }, headers, is_task: true });
+  await enqueue("feeds", "poll");
+  await broker.call("POST", `${pathOf("feeds")}/done`, { receipt: await take("feeds") });
+  const later = await enqueue("feeds", "poll", { unique: "feed" });
+  await until(pathOf("feeds"), { ready: 1 });
+  await broker.call("POST", `${pathOf("feeds")}/release`, { receipt: await take("feeds"), delay_ms: 3_600_000 });
+  await broker.call("POST", `${pathOf("feeds")}/pause`);
+  const view = await openConsole({ url: broker.url });
+  const { page } = view;
+  await view.goto("#/tasks?task=poll");
+  await page.getByRole("button", { name: "Run now…" }).click();
+  await page.getByRole("button", { name: "Run now", exact: true }).click();
+  await page.getByText(`Merged the call into job ${later}. That job has not started: it is delayed until`).waitFor();
+
+  await view.goto(`${pageOf("feeds", "ready")}?job=0-0`);
+  await page.getByRole("button", { name: "Run again…" }).click();
+  await page.getByRole("button", { name: "Run again", exact: true }).click();
+  await page.getByText(/Enqueued again as .* That job has not started: it is ready, but its queue is paused/).waitFor();
+});
+
+test("on a phone, the list of tasks shows that a task has no worker", async () => {
+  await enqueue("orphans", "orphan");
+  await broker.call("PUT", pathOf("orphans"));
+  const view = await openConsole({ url: broker.url, size: PHONE });
+  await view.goto("#/tasks?queue=orphans");
+  await view.rows("Tasks").locator(".badge", { hasText: "no worker" }).waitFor({ state: "visible" });
 });
 
 test("20,000 parents come in pages, and their header is cut short", async () => {

@@ -167,7 +167,7 @@ test("jobs with attempts left and jobs that never ran are pointed out", async ()
 
   await click(view, "Retry those…");
   await click(view, "Retry 1 job");
-  await view.page.getByText("Made 1 job ready").waitFor();
+  await view.page.getByText(/^Retried 1 job\. Job 0-2 /).waitFor();
   await view.page.getByRole("link", { name: "Show all releases" }).click();
   await view.page.getByRole("link", { name: "List retrying jobs" }).click();
   await view.rows("Jobs").getByText("not yet").waitFor();
@@ -202,7 +202,7 @@ test("workers are listed across queues, their group is not empty, and the queues
   await view.rows("Groups").filter({ hasText: "tasks" }).getByText("Active").waitFor();
 
   await view.goto("#/queues");
-  await expect.poll(() => view.rows("Queues").first().locator(".cell:visible").count()).toBe(5);
+  await expect.poll(() => view.rows("Queues").first().locator(".cell:visible").count()).toBe(6);
 });
 
 test("a schedule is run now, and shows how its runs have ended", async () => {

@@ -1,16 +1,19 @@
 /** Retrying and cancelling jobs: what each state allows, and the question that comes first. */
 
 import { useRef, useState } from "preact/hooks";
+import { prospectsOf, sampleOfQueue } from "../../api/prospects";
 import { changeJobs, changeRemainingJobs, newIdempotencyKey, type JobAction, type QueueName } from "../../api/queues";
-import type { Job, JobState } from "../../api/types";
+import type { Job, JobState, ListedState } from "../../api/types";
 import { plural } from "../../logic/format";
 import { isBeingCancelled, stateWord } from "../../logic/jobs";
+import { retriedText, withProspects, type Prospect } from "../../logic/prospects";
 import { FormDialog } from "../../ui/form-dialog";
 
 /** What can be done with many jobs at once. */
-export const ACTIONS: Record<Job["state"], JobAction[]> = {
+export const ACTIONS: Record<Job["state"] | ListedState, JobAction[]> = {
   ready: ["cancel"],
   delayed: ["retry", "cancel"],
+  waiting: ["cancel"],
   running: [],
   dead: ["retry", "cancel"],
   finished: [],
@@ -18,19 +21,19 @@ export const ACTIONS: Record<Job["state"], JobAction[]> = {
 
 /** Running jobs are cancelled one at a time. A job that waits for others cannot be made to run. */
 export function actionsOf(job: Job): JobAction[] {
-  if (job.waits_for) return ["cancel"];
+  if (job.waits_for) return ACTIONS.waiting;
   return job.state === "running" && !isBeingCancelled(job) ? ["cancel"] : ACTIONS[job.state];
 }
 
 /** A delayed job may never have been tried, so it is not "retried". */
-export function verbOf(action: JobAction, state: Job["state"]): string {
+export function verbOf(action: JobAction, state: Job["state"] | ListedState): string {
   if (action === "cancel") return "Cancel";
   return state === "dead" ? "Retry" : "Run";
 }
 
 export interface Question {
   action: JobAction;
-  state: JobState;
+  state: ListedState;
   /** Null for all jobs in the state. */
   ids: string[] | null;
   /** The text by which these jobs were found, or "". */
@@ -39,7 +42,7 @@ export interface Question {
 
 interface ConfirmProps extends Question {
   /** The counts are needed if the question is about all jobs in a state. */
-  queue: QueueName & Partial<Record<JobState | "waiting", number>>;
+  queue: QueueName & Partial<Record<ListedState, number>>;
   /** Whether the jobs lose their bookmarks. */
   fresh?: true;
   onDone: () => void;
@@ -53,18 +56,23 @@ export function Confirm({ action, state, ids, search, queue, fresh, onDone, onCl
   // After a lost response, the button repeats the same request, and keeps its label.
   const [key] = useState(newIdempotencyKey);
   const submittedCount = useRef<number | null>(null);
-  const submit = () => {
-    submittedCount.current ??= queue[state] ?? 0;
-    if (ids === null) return changeJobs(queue, action, { states: [state] }, key);
+  const change = () => {
+    if (ids === null) return changeJobs(queue, action, { states: [state as JobState] }, key);
     if (state === "running") return changeJobs(queue, action, { ids, running: true }, key);
     if (fresh) return changeJobs(queue, action, { ids, fresh }, key);
     return isOne ? changeJobs(queue, action, { ids }, key) : changeRemainingJobs(queue, action, ids, key);
   };
-  const outcome = (changed: number) => {
+  const submit = async () => {
+    submittedCount.current ??= queue[state] ?? 0;
+    const sample = action === "retry" ? await sampleOfQueue(queue, state, ids) : [];
+    const changed = await change();
+    return { changed, prospects: changed > 0 ? await prospectsOf(queue.group, sample) : [] };
+  };
+  const outcome = ({ changed, prospects }: { changed: number; prospects: Prospect[] }) => {
     const jobs = isOne && changed === 1 ? what : plural(changed, "job");
     const skipped = (ids?.length ?? changed) - changed;
-    const done = action === "cancel" ? `Cancelled ${jobs}` : `Made ${jobs} ready`;
-    return skipped > 0 ? `${done}; ${plural(skipped, "job was", "jobs were")} no longer ${stateWord(state)}` : done;
+    const done = action === "cancel" ? `Cancelled ${jobs}` : retriedText(jobs, prospects);
+    return withProspects(skipped > 0 ? `${done}; ${plural(skipped, "job was", "jobs were")} no longer ${stateWord(state)}` : done, prospects);
   };
   return (
     <FormDialog
@@ -85,8 +93,8 @@ export function Confirm({ action, state, ids, search, queue, fresh, onDone, onCl
         <p>The workers of this group will never get {isOne ? "it" : "them"}. No messages are deleted, and other groups are not affected.</p>
       ) : (
         <p>
-          {isOne ? "It becomes" : "They become"} ready now{state === "dead" && ", starting again with the first attempt"}. Other groups are not affected.
-          {ids === null && state === "delayed" && !!queue.waiting && " Jobs that wait for other jobs only lose their delay, and keep waiting."}
+          {isOne ? "It becomes" : "They become"} ready now{state === "dead" && ", starting again with the first attempt"}. A job with a key or a parent may still have to wait
+          for other jobs. Other groups are not affected.
         </p>
       )}
     </FormDialog>

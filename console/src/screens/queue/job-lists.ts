@@ -3,14 +3,14 @@
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
 import { getJobs, type QueueName } from "../../api/queues";
-import type { Job, JobState } from "../../api/types";
+import type { Job, ListedState } from "../../api/types";
 import { useResource } from "../../resource";
 
 const REFRESH_MS = 3000;
 /** A search pauses whenever it has found so many more jobs. */
 const FOUND_STEP = 100;
 
-export function useJobPage(queue: QueueName, state: JobState) {
+export function useJobPage(queue: QueueName, state: ListedState) {
   /** The id after which each page starts, up to the one that is shown. */
   const cursors = useSignal<string[]>([""]);
   const after = cursors.value.at(-1)!;
@@ -36,7 +36,7 @@ interface Found {
 const NOTHING_YET: Found = { jobs: [], after: "", isRunning: true, error: null };
 
 /** The broker examines a limited number of jobs for each request, so a search takes many of them in a long queue. */
-export function useJobSearch(queue: QueueName, state: JobState, search: string) {
+export function useJobSearch(queue: QueueName, state: ListedState, search: string) {
   const found = useSignal(NOTHING_YET);
   const underWay = useRef<AbortController | null>(null);
 

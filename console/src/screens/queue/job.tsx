@@ -3,11 +3,11 @@
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { brokerNow } from "../../api/clock";
+import { getOriginal } from "../../api/prospects";
 import { getJob, type JobWithTexts, type QueueName } from "../../api/queues";
-import { findJob } from "../../api/tasks";
 import type { Job, JobRecord, JobState } from "../../api/types";
 import { ago, count, span, timestamp } from "../../logic/format";
-import { hasParents, isBeingCancelled, isTaskQueue, isUuid, partsOfError, shownState, type ShownState } from "../../logic/jobs";
+import { hasParents, isBeingCancelled, isTaskQueue, partsOfError, shownState, type ShownState } from "../../logic/jobs";
 import { canRunAgain } from "../../logic/tasks";
 import { useResource } from "../../resource";
 import { useMayUseTopic } from "../../session";
@@ -20,7 +20,7 @@ import { Contents } from "../topic/message";
 import { PayloadView } from "../topic/payload-view";
 import { actionsOf, Confirm } from "./job-actions";
 import { JobLink, Parents, WithJobLinks } from "./related-jobs";
-import { RunAgain } from "./run-again";
+import { CopyNotice, RunAgain, type Copy } from "./run-again";
 import { StateBadge } from "./state-badge";
 import { summaryFacts } from "./summary";
 
@@ -57,9 +57,9 @@ export function JobDialog({ queue, id, listed, buttons, stateOf = shownState, on
 
   const isRestarting = useSignal(false);
   const isCopying = useSignal(false);
-  const copyId = useSignal("");
+  const copy = useSignal<Copy | null>(null);
   const mayCopy = useMayUseTopic(job && canRunAgain(queue, job) ? queue.topic : undefined, "read", "write");
-  if (job && isCopying.value) return <RunAgain queue={queue} job={job} onEnqueued={(id) => (copyId.value = id)} onClose={() => (isCopying.value = false)} />;
+  if (job && isCopying.value) return <RunAgain queue={queue} job={job} onEnqueued={(made) => (copy.value = made)} onClose={() => (isCopying.value = false)} />;
   if (job && isRestarting.value) return <Confirm fresh action="retry" state={job.state as JobState} ids={[job.id]} search="" queue={queue} onDone={reload} onClose={onClose} />;
   const mayChange = actions.length > 0;
   if (mayChange && job?.bookmark !== undefined && actionsOf(job).includes("retry")) {
@@ -79,13 +79,7 @@ export function JobDialog({ queue, id, listed, buttons, stateOf = shownState, on
   return (
     <Dialog title={(isTaskQueue(queue) && job?.task) || `Job ${job?.id ?? id}`} look="wide" actions={actions.length > 0 && actions} onClose={onClose}>
       {error.value !== null && <Problem error={error.value} onRetry={reload} />}
-      {copyId.value && (
-        <Notice>
-          <p>
-            Enqueued again as <JobLink queue={queue} id={copyId.value} />.
-          </p>
-        </Notice>
-      )}
+      {copy.value && <CopyNotice queue={queue} copy={copy.value} />}
       {job ? <JobDetails queue={queue} job={job} stateOf={stateOf} /> : error.value === null && <Waiting />}
     </Dialog>
   );
@@ -149,12 +143,7 @@ function JobDetails({ queue, job, stateOf }: { queue: QueueName; job: JobWithTex
 function Original({ queue, merged, stateOf }: { queue: QueueName; merged: JobWithTexts; stateOf: (job: Job) => ShownState }) {
   const state = useSignal<Job["state"]>("ready");
   const load = async (signal: AbortSignal) => {
-    let topic = queue.topic;
-    let found = merged;
-    for (let id = found.ended?.duplicate_of; id; id = found.ended?.duplicate_of) {
-      if (isUuid(id)) topic = (await findJob(queue.group, id, signal)).topic;
-      found = await getJob({ group: queue.group, topic }, id, signal);
-    }
+    const found = (await getOriginal(queue, merged, signal)).job;
     state.value = found.state;
     return found;
   };

@@ -5,36 +5,40 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import { words } from "../../api/client";
 import { brokerNow } from "../../api/clock";
+import { prospectsOf } from "../../api/prospects";
 import { changeJobs, newIdempotencyKey, type JobAction } from "../../api/queues";
-import type { Job, JobState, Queue } from "../../api/types";
+import { NO_FILTER } from "../../api/tasks";
+import type { Job, JobState, ListedState, Queue } from "../../api/types";
 import { ago, compact, count, plural, timestamp } from "../../logic/format";
-import { isBeingCancelled, isTaskQueue, namesJob, partsOfError, stateWord } from "../../logic/jobs";
+import { isBeingCancelled, isTaskQueue, namesJob, partsOfError, queueName, stateWord } from "../../logic/jobs";
+import { areReady, withProspects } from "../../logic/prospects";
 import { useRested } from "../../resource";
 import { remember } from "../../router";
 import { Button, SearchBox } from "../../ui/controls";
 import { Grid, type Column } from "../../ui/grid";
 import { Empty, Notice, Problem, Waiting } from "../../ui/page";
 import { say } from "../../ui/toast";
+import { ChangeJobs } from "../tasks/change-jobs";
 import { Marked } from "../topic/payload-view";
 import { JobDialog, TIMES } from "./job";
 import { ACTIONS, actionsOf, Confirm, verbOf, type Question } from "./job-actions";
 import { useJobPage, useJobSearch } from "./job-lists";
-import { StateBadge } from "./state-badge";
 import { Summary } from "./summary";
 
 const PRIORITIES_SHOWN = 3;
 /** The broker keeps this many ready jobs in memory, and may not list those behind them. */
 const READY_LISTED = 100_000;
-const MEANINGS: Record<JobState, string> = {
+const MEANINGS: Record<ListedState, string> = {
   ready: "Ready jobs wait for a worker, or for an earlier job with the same key.",
-  delayed: "Delayed jobs wait for their due time, their next attempt or other jobs.",
+  delayed: "Delayed jobs wait for their due time or their next attempt.",
+  waiting: "Waiting jobs wait for their parents, or for other jobs that hold their exclusive key.",
   running: "Workers hold the running jobs. If a lock expires, its job is retried.",
   dead: "Failed jobs were rejected or have no attempts left.",
 };
 
 interface JobsProps {
   queue: Queue;
-  state: JobState;
+  state: ListedState;
   /** The address can have a `search`, and the id of a `job` to open. */
   query: URLSearchParams;
   mayChange: boolean;
@@ -83,13 +87,8 @@ interface ListProps extends Omit<JobsProps, "query"> {
 function AllJobs(props: ListProps) {
   const { queue, state, onChange } = props;
   const { jobs, error, reload, previous, next } = useJobPage(queue, state);
-  const waiting = state === "delayed" && queue.waiting > 0 && (
-    <span class="chip">
-      <b>{compact(queue.waiting)}</b> waiting for other jobs
-    </span>
-  );
   return (
-    <JobList {...props} jobs={jobs ?? []} status={state === "ready" ? <Priorities queue={queue} /> : waiting} onChanged={() => (reload(), onChange())}>
+    <JobList {...props} jobs={jobs ?? []} status={state === "ready" && <Priorities queue={queue} />} onChanged={() => (reload(), onChange())}>
       {error !== null && <Problem error={error} onRetry={reload} />}
       {jobs === null && error === null && <Waiting />}
       {jobs?.length === 0 && !previous && (
@@ -169,12 +168,15 @@ function JobList({ queue, state, search, isTyping, jobs, status, mayChange, open
   const asking = useSignal<Question | null>(null);
   const failure = useSignal<unknown>(null);
 
-  const act = async (action: JobAction, state: JobState, ids: string[] | null, search = "") => {
+  const act = async (action: JobAction, state: ListedState, ids: string[] | null, search = "") => {
     onOpen(null);
     failure.value = null;
     if (action === "cancel" || ids?.length !== 1) return void (asking.value = { action, state, ids, search });
     try {
-      say((await changeJobs(queue, action, { ids }, newIdempotencyKey())) ? `Job ${ids[0]} is ready` : `Job ${ids[0]} is no longer ${stateWord(state)}`);
+      const changed = await changeJobs(queue, action, { ids }, newIdempotencyKey());
+      const prospects = changed ? await prospectsOf(queue.group, ids.map((id) => ({ topic: queue.topic, id }))) : [];
+      const retried = `Job ${ids[0]} ${areReady(prospects) ? "is ready" : "was retried"}`;
+      say(changed ? withProspects(retried, prospects) : `Job ${ids[0]} is no longer ${stateWord(state)}`);
       onChanged(ids);
     } catch (refusal) {
       failure.value = words(refusal);
@@ -190,8 +192,7 @@ function JobList({ queue, state, search, isTyping, jobs, status, mayChange, open
     ));
   const buttonForMany = (action: JobAction) => {
     const ids = jobs.filter((job) => actionsOf(job).includes(action)).map((job) => job.id);
-    const hasMoreToRun = !search && state === "delayed" && queue.delayed > queue.waiting;
-    if (ids.length === 0 && !hasMoreToRun) return null;
+    if (ids.length === 0) return null;
     return (
       <Button key={action} disabled={isTyping} onClick={() => void act(action, state, search ? ids : null, search)}>
         {verbOf(action, state)} {search ? plural(ids.length, "job") : "all"}…
@@ -199,6 +200,9 @@ function JobList({ queue, state, search, isTyping, jobs, status, mayChange, open
     );
   };
   const question = asking.value;
+  // A queue's own calls for all delayed jobs would change the waiting ones too. Those of a search tell the two apart.
+  const needsSearch = question?.ids === null && (state === "waiting" || (state === "delayed" && queue.waiting > 0));
+  const closing = { onDone: () => onChanged(question?.ids ?? null), onClose: () => (asking.value = null) };
 
   return (
     <>
@@ -223,12 +227,13 @@ function JobList({ queue, state, search, isTyping, jobs, status, mayChange, open
       {open !== null && namesJob(open) && (
         <JobDialog key={open} queue={queue} id={open} listed={jobs.find((job) => job.id === open)} buttons={(job) => buttons(job, "plain")} onClose={() => onOpen(null)} />
       )}
-      {question && <Confirm {...question} queue={queue} onDone={() => onChanged(question.ids)} onClose={() => (asking.value = null)} />}
+      {question && needsSearch && <ChangeJobs filter={{ ...NO_FILTER, group: queue.group, queue: queueName(queue), state }} action={question.action} {...closing} />}
+      {question && !needsSearch && <Confirm {...question} queue={queue} {...closing} />}
     </>
   );
 }
 
-function columnsOf(state: JobState, hasTasks: boolean, search: string, buttons: (job: Job) => ComponentChildren): Column<Job>[] {
+function columnsOf(state: ListedState, hasTasks: boolean, search: string, buttons: (job: Job) => ComponentChildren): Column<Job>[] {
   const error: Column<Job> = {
     title: state === "dead" ? "Last error" : "Note",
     name: "note",
@@ -240,16 +245,13 @@ function columnsOf(state: JobState, hasTasks: boolean, search: string, buttons: 
   const worker: Column<Job> = { title: "Worker", name: "note", cell: (job) => job.worker };
   const actions = (job: Job) => (isBeingCancelled(job) ? <span class="quiet">cancelled</span> : buttons(job));
   const value = ({ record, task }: Job) => (record ? <Summary message={record} isTask={hasTasks && !!task} search={search} /> : <span class="none">no longer stored</span>);
-  const time = ({ time_ms, waits_for }: Job) => {
-    if (waits_for) return <StateBadge state="waiting" />;
-    return time_ms !== null && <time title={timestamp(time_ms)}>{ago(time_ms, brokerNow())}</time>;
-  };
+  const time = ({ time_ms }: Job) => !!time_ms && <time title={timestamp(time_ms)}>{ago(time_ms, brokerNow())}</time>;
   return [
     { title: "Job", name: "id", cell: (job) => job.id },
     { title: "Message", name: "value", cell: value },
     state === "running" ? worker : error,
     { title: "Attempts", name: "attempts", end: true, cell: (job) => count(job.attempts) },
-    { title: TIMES[state], name: "time", end: true, cell: time },
+    { title: TIMES[state === "waiting" ? "delayed" : state], name: "time", end: true, cell: time },
     { title: "Actions", name: "actions", end: true, untitled: true, cell: actions },
   ];
 }

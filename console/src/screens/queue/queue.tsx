@@ -7,7 +7,7 @@ import { getQueue, type QueueName } from "../../api/queues";
 import type { Queue, QueueWorker } from "../../api/types";
 import { isUnattended } from "../../logic/attention";
 import { count, duration, plural } from "../../logic/format";
-import { isTaskQueue, queueName, rateText, TASK_GROUP } from "../../logic/jobs";
+import { countIn, isTaskQueue, queueName, rateText, TASK_GROUP } from "../../logic/jobs";
 import { useResource } from "../../resource";
 import { link } from "../../router";
 import { Badge, Empty, Notice, Page, Problem, Tabs, Waiting } from "../../ui/page";
@@ -16,11 +16,13 @@ import { tasksLink } from "../tasks/links";
 import { QueueControls } from "./controls";
 import { History } from "./history";
 import { Jobs } from "./jobs";
+import { Keys } from "./keys";
 import { JOB_STATES, queueLink, STATES } from "./queue-table";
 
 const REFRESH_MS = 2000;
 const WORKERS_SHOWN = 200;
-const TABS = { ...STATES, workers: "Workers", schedules: "Schedules" };
+const TABS = { ...STATES, keys: "Busiest keys", workers: "Workers", schedules: "Schedules" };
+type Tab = keyof typeof TABS;
 
 interface QueueProps extends QueueName {
   tab: string | undefined;
@@ -33,7 +35,8 @@ export function QueueScreen({ group, topic, tab, query }: QueueProps) {
   // The group may come into being while this page is open.
   const operations = useResource(`${group} ${queue !== null}`, (signal) => getGroup(group, signal)).data.value?.operations ?? [];
   const missing = isMissing(error.value);
-  const tabs = Object.keys(TABS) as (keyof typeof TABS)[];
+  const hasKeys = tab === "keys" || (queue?.oldest_key_wait_ms ?? null) !== null;
+  const tabs = (Object.keys(TABS) as Tab[]).filter((each) => each !== "keys" || hasKeys);
   const shown = tabs.find((each) => each === tab) ?? "ready";
   return (
     <Page
@@ -64,10 +67,11 @@ export function QueueScreen({ group, topic, tab, query }: QueueProps) {
             tabs={tabs.map((each) => ({
               href: queueLink(queue, each),
               title: TABS[each],
-              count: each === "schedules" ? undefined : queue[each === "workers" ? "worker_count" : each],
+              count: countOfTab(queue, each),
               current: each === shown,
             }))}
           />
+          {shown === "keys" && <Keys queue={queue} />}
           {shown === "workers" && <Workers workers={queue.workers} />}
           {shown === "schedules" && <Schedules topic={topic} />}
           {JOB_STATES.map(
@@ -77,6 +81,11 @@ export function QueueScreen({ group, topic, tab, query }: QueueProps) {
       )}
     </Page>
   );
+}
+
+function countOfTab(queue: Queue, tab: Tab): number | undefined {
+  if (tab === "keys" || tab === "schedules") return undefined;
+  return tab === "workers" ? queue.worker_count : countIn(queue, tab);
 }
 
 function NoWorker({ queue }: { queue: Queue }) {
@@ -103,7 +112,7 @@ function QueueFacts({ queue }: { queue: Queue }) {
       <a href={link("groups", queue.group)}>group {queue.group}</a>
       {queue.rate_limit !== null && <span>limited to {rateText(queue.rate_limit)}</span>}
       {queue.oldest_ready_ms !== null && <span>longest wait {duration(brokerNow() - queue.oldest_ready_ms)}</span>}
-      {queue.waiting > 0 && <a href={queueLink(queue, "delayed")}>{count(queue.waiting)} waiting for other jobs</a>}
+      {queue.oldest_key_wait_ms !== null && <a href={queueLink(queue, "keys")}>longest wait for a key {duration(brokerNow() - queue.oldest_key_wait_ms)}</a>}
       {isTaskQueue(queue) && <a href={tasksLink("jobs", { group: queue.group, queue: queueName(queue) })}>all jobs</a>}
       <a href={link("topics", queue.topic)}>topic</a>
       {queue.dead_letter_topic !== null && queue.dead > 0 && <a href={link("topics", queue.dead_letter_topic)}>topic of failed jobs</a>}

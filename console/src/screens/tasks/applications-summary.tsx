@@ -3,8 +3,9 @@
 import { getTaskHistory } from "../../api/application";
 import { query, words } from "../../api/client";
 import { brokerNow } from "../../api/clock";
-import type { QueueRow } from "../../api/types";
+import type { ListedState, QueueRow } from "../../api/types";
 import { compact, count, duration, plural } from "../../logic/format";
+import { countIn } from "../../logic/jobs";
 import { useResource } from "../../resource";
 import { link } from "../../router";
 import { Chart } from "../../ui/chart";
@@ -36,7 +37,7 @@ function Summary({ group, queues, withChart }: { group: string; queues: QueueRow
   const hour = data.value?.hour;
   const now_ms = brokerNow();
   const wait_ms = now_ms - Math.min(...queues.map((queue) => queue.oldest_ready_ms ?? now_ms));
-  const sum = (field: "ready" | "running" | "delayed") => count(total(queues.map((queue) => queue[field])));
+  const sum = (state: ListedState) => count(total(queues.map((queue) => countIn(queue, state))));
   return (
     <section class="panel jobs-summary" aria-label={`Jobs of ${group}`}>
       <h2>
@@ -50,7 +51,7 @@ function Summary({ group, queues, withChart }: { group: string; queues: QueueRow
           <b>{hour ? count(total(hour.failed)) : "–"}</b> failed{hour && `, ${count(total(hour.retried))} retried`}
         </p>
         <p class="figure">
-          <b>{sum("ready")}</b> ready, {sum("running")} running, {sum("delayed")} delayed
+          <b>{sum("ready")}</b> ready, {sum("running")} running, {sum("delayed")} delayed{queues.some((queue) => queue.waiting > 0) && `, ${sum("waiting")} waiting`}
         </p>
         <p class="figure">
           <b>{wait_ms > 0 ? duration(wait_ms) : "–"}</b> longest wait

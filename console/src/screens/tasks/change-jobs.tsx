@@ -2,10 +2,12 @@
 
 import { useSignal } from "@preact/signals";
 import { getGroup } from "../../api/broker";
+import { prospectsOf, sampleOfSearch } from "../../api/prospects";
 import type { JobAction } from "../../api/queues";
 import { changeJobs, countJobs } from "../../api/application";
 import { BY_ATTEMPTS, type JobFilter, type TaskState } from "../../api/tasks";
 import { plural, timestamp } from "../../logic/format";
+import { retriedText, withProspects } from "../../logic/prospects";
 import { useResource } from "../../resource";
 import { FormDialog } from "../../ui/form-dialog";
 import { Facts, Problem } from "../../ui/page";
@@ -54,7 +56,11 @@ export function ChangeJobs({ filter, failureName, shown = [], action, onDone, on
 
   const submit = async () => {
     try {
-      return await changeJobs(filter, action, chosen, counted!.preview!);
+      const sample = action === "retry" ? await sampleOfSearch(filter, chosen) : [];
+      const changed = await changeJobs(filter, action, chosen, counted!.preview!);
+      if (action === "cancel") return `Cancelled ${plural(changed, "job")}`;
+      const prospects = changed > 0 ? await prospectsOf(filter.group, sample) : [];
+      return withProspects(retriedText(plural(changed, "job"), prospects), prospects);
     } catch (failure) {
       reload();
       throw failure;
@@ -71,7 +77,7 @@ export function ChangeJobs({ filter, failureName, shown = [], action, onDone, on
       danger={action === "cancel"}
       disabled={!counted?.count}
       submit={submit}
-      done={(changed) => (action === "cancel" ? `Cancelled ${plural(changed, "job")}` : `Made ${plural(changed, "job")} ready`)}
+      done={(text) => text}
       onDone={onDone}
       onClose={onClose}
     >
@@ -114,6 +120,6 @@ function factsOf(filter: JobFilter, failure: string, state: string): [string, st
 function effectOf(action: JobAction, count: number | undefined): string {
   if (count === undefined) return "Counting…";
   if (count === 0) return "The queues hold no such job.";
-  const effect = action === "retry" ? "They become ready now, and failed ones start again with their first attempt." : "They will not run, and running ones are told to stop.";
+  const effect = action === "retry" ? "They become ready now, unless they wait for a key or a parent. Failed ones start again with their first attempt." : "They will not run, and running ones are told to stop.";
   return `${effect} Jobs that arrive or fail after this count are left alone.`;
 }

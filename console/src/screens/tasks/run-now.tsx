@@ -2,8 +2,10 @@
 
 import { useSignal } from "@preact/signals";
 import { getTasks } from "../../api/application";
+import { prospectsOf } from "../../api/prospects";
 import { runSchedule } from "../../api/schedules";
 import type { Scope } from "../../api/tasks";
+import { startedText } from "../../logic/prospects";
 import { lostJobAdvice } from "../../logic/tasks";
 import { useResource } from "../../resource";
 import { useMayUseTopic } from "../../session";
@@ -23,6 +25,8 @@ export function RunNow({ scope, task }: { scope: Scope; task: string }) {
   const submit = async () => {
     const { partition, offset } = await runSchedule(schedule);
     id.value = `${partition}-${offset}`;
+    const [prospect] = await prospectsOf(scope.group, [{ topic: schedule.topic, id: id.value }]);
+    return startedText(`Enqueued ${task}`, prospect);
   };
   return (
     <>
@@ -35,8 +39,8 @@ export function RunNow({ scope, task }: { scope: Scope; task: string }) {
         Run now…
       </Button>
       {isAsking.value && (
-        <FormDialog title={`Run ${task} now?`} action="Run now" submit={submit} done={`Enqueued ${task}`} ifUnknown={lostJobAdvice(task)} onClose={() => (isAsking.value = false)}>
-          <p>One more job of this task is enqueued. The next scheduled run stays as it is.</p>
+        <FormDialog title={`Run ${task} now?`} action="Run now" submit={submit} done={(text) => text} ifUnknown={lostJobAdvice(task)} onClose={() => (isAsking.value = false)}>
+          <p>One more job of this task is enqueued, unless the task is unique and already has a job that has not started. The next scheduled run stays as it is.</p>
         </FormDialog>
       )}
     </>

@@ -12,7 +12,7 @@ import { none } from "../../session";
 import { SearchBox } from "../../ui/controls";
 import { Figure } from "../../ui/figure";
 import { Grid, type Column, type Sorting } from "../../ui/grid";
-import { Empty, Problem, Waiting } from "../../ui/page";
+import { Badge, Empty, Problem, Waiting } from "../../ui/page";
 import { tasksLink } from "./links";
 
 const REFRESH_MS = 3000;
@@ -90,9 +90,12 @@ function factsOf({ lacks_worker, queued, queued_exact, queues, schedule }: TaskR
 function columnsOf(linkOf: (row: TaskRow) => string): Column<TaskRow>[] {
   const name = (row: TaskRow) => (
     <div class="two-lines">
-      <a class="name" href={linkOf(row)} title={row.task} tabIndex={-1}>
-        {row.task}
-      </a>
+      <span class="task-name">
+        <a class="name" href={linkOf(row)} title={row.task} tabIndex={-1}>
+          {row.task}
+        </a>
+        {row.lacks_worker && <Badge tone="warn">no worker</Badge>}
+      </span>
       <span class="quiet" title={factsOf(row)}>
         {factsOf(row)}
       </span>
@@ -108,7 +111,7 @@ function columnsOf(linkOf: (row: TaskRow) => string): Column<TaskRow>[] {
     figure("Failed", "failed", (row) => <Figure value={row.failed} show={compact} />),
     figure("Expired", "expired", (row) => <Figure value={row.expired} show={compact} />),
     figure("Duration", "duration", (row) => <Times times={row.running} />),
-    figure("Waiting", "waiting", (row) => <Times times={row.waiting} />),
+    figure("Wait", "waiting", (row) => <Times times={row.waiting} />),
   ];
 }
 

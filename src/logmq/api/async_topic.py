@@ -29,6 +29,7 @@ from logmq.api.session.handles import (
     TransactionBlock,
     check_with_receipt,
     filling_of,
+    is_plain_sequence,
     one_call,
 )
 from logmq.api.session.session import ClientSession
@@ -145,7 +146,8 @@ class AsyncTopic(TopicHandle[T]):
 
         `items` is an iterable or an async iterable. It can be of any length, because it is consumed only as fast as the
         broker accepts messages. `key` is one key for all messages, or a function that returns the key for a value.
-        The other arguments apply to all messages, and have the same meaning as in `send`.
+        The other arguments apply to all messages, and have the same meaning as in `send`. A list or a tuple is faster
+        than another iterable, since its values are encoded many at a time.
 
         The call is not atomic. If a message fails, it raises `SendError`, which lists the messages that were stored.
 
@@ -170,13 +172,15 @@ class AsyncTopic(TopicHandle[T]):
         with hooks.sending(hooks.SendCall(self, headers)) as call:
             with one_call(pending):
                 async with AsyncBuffer(pending, self):
-                    if isinstance(items, AsyncIterable):
+                    if is_plain_sequence(items):
+                        await pending.add_all(items, None, key_of, call.headers, partition)
+                    elif isinstance(items, AsyncIterable):
                         async for item in items:
-                            if pending.add(item, key_of(item), call.headers, None, partition):
+                            if pending.add((item,), None, key_of, call.headers, None, partition):
                                 await pending.drain()
                     else:
                         for item in items:
-                            if pending.add(item, key_of(item), call.headers, None, partition):
+                            if pending.add((item,), None, key_of, call.headers, None, partition):
                                 await pending.drain()
             return call.returning(pending.taken_count)
 
@@ -559,11 +563,11 @@ class AsyncBuffer(Generic[T]):
         if delay is not None or due is not None or dedup_id is not None or priority is not None:  # saves a call
             headers = with_job_headers(headers, delay, due, dedup_id, priority)
         if hooks.for_messages is None:
-            if self._pending.add(value, key, headers, timestamp, partition):
+            if self._pending.add((value,), key, None, headers, timestamp, partition):
                 await self._pending.drain()
             return
         with hooks.sending(hooks.SendCall(self._topic, headers, value, is_deferred=True)) as call:
-            if self._pending.add(value, key, call.headers, timestamp, partition):
+            if self._pending.add((value,), key, None, call.headers, timestamp, partition):
                 await self._pending.drain()
 
     async def flush(self) -> None:

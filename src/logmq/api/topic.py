@@ -30,6 +30,7 @@ from logmq.api.session.handles import (
     TransactionBlock,
     check_with_receipt,
     filling_of,
+    is_plain_sequence,
     one_call,
 )
 from logmq.api.session.runner import SessionThread
@@ -135,7 +136,8 @@ class Topic(TopicHandle[T]):
 
         `items` can be of any length, because it is consumed only as fast as the broker accepts messages. `key` is one
         key for all messages, or a function that returns the key for a value. The other arguments apply to all
-        messages, and have the same meaning as in `send`.
+        messages, and have the same meaning as in `send`. A list or a tuple is faster than another iterable, since its
+        values are encoded many at a time.
 
         The call is not atomic. If a message fails, it raises `SendError`, which lists the messages that were stored.
 
@@ -159,9 +161,14 @@ class Topic(TopicHandle[T]):
         pending = runner.session.buffer(self._codec, runner.call_soon)
         with hooks.sending(hooks.SendCall(self, headers)) as call:
             with one_call(pending, runner.call_soon), Buffer(pending, runner, self):
-                for item in items:
-                    if pending.add(item, key_of(item), call.headers, None, partition):
+                if is_plain_sequence(items):
+                    start = 0
+                    while start := pending.add_until_full(items, start, None, key_of, call.headers, partition):
                         runner.call(pending.drain())
+                else:
+                    for item in items:
+                        if pending.add((item,), None, key_of, call.headers, None, partition):
+                            runner.call(pending.drain())
             return call.returning(pending.taken_count)
 
     def buffered(self) -> Buffer[T]:
@@ -560,11 +567,11 @@ class Buffer(Generic[T]):
         if delay is not None or due is not None or dedup_id is not None or priority is not None:  # saves a call
             headers = with_job_headers(headers, delay, due, dedup_id, priority)
         if hooks.for_messages is None:
-            if self._pending.add(value, key, headers, timestamp, partition):
+            if self._pending.add((value,), key, None, headers, timestamp, partition):
                 self._runner.call(self._pending.drain())
             return
         with hooks.sending(hooks.SendCall(self._topic, headers, value, is_deferred=True)) as call:
-            if self._pending.add(value, key, call.headers, timestamp, partition):
+            if self._pending.add((value,), key, None, call.headers, timestamp, partition):
                 self._runner.call(self._pending.drain())
 
     def flush(self) -> None:

@@ -24,6 +24,8 @@ RecordOutcome: TypeAlias = Literal["done", "retried", "failed", "cancelled", "ex
 _Headers: TypeAlias = Iterable[tuple[str, bytes | None]]
 
 TASK_NAME_LENGTH_MAX = 250
+_VARIANTS = {f"{number:x}": "89ab"[number % 4] for number in range(16)}
+"""The digit that marks a UUID's variant, for each random digit."""
 _UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
 _HEX_UUID = re.compile(r"([0-9a-f]{8})([0-9a-f]{4})([0-9a-f]{4})([0-9a-f]{4})([0-9a-f]{12})")
 
@@ -61,10 +63,19 @@ class JobRecord(Struct, frozen=True, omit_defaults=True, gc=False):
 
 def new_uuid(now_ms: int) -> str:
     """A UUID of version 7 (RFC 9562): the time, by which a broker finds the job quickly, and 74 random bits."""
-    random = random_bytes(10).hex()
+    return new_uuids(now_ms, 1)[0]
+
+
+def new_uuids(now_ms: int, count: int) -> list[str]:
+    """Several UUIDs of version 7 for the same time."""
     time = f"{now_ms:012x}"
-    variant = "89ab"[int(random[3], 16) % 4]
-    return f"{time[:8]}-{time[8:]}-7{random[:3]}-{variant}{random[4:7]}-{random[8:]}"
+    start = f"{time[:8]}-{time[8:]}-7"
+    digits = random_bytes(10 * count).hex()
+    uuids = []
+    for at in range(0, len(digits), 20):
+        variant = _VARIANTS[digits[at + 3]]
+        uuids.append(f"{start}{digits[at : at + 3]}-{variant}{digits[at + 4 : at + 7]}-{digits[at + 8 : at + 20]}")
+    return uuids
 
 
 def as_uuid(text: object) -> str | None:

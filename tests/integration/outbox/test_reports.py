@@ -65,7 +65,7 @@ def set_claims(shop, until_ms: int) -> None:
 def test_a_relay_reports_the_backlog_and_its_age(shop, monkeypatch):
     now_ms = shop.log._time_source()()
     with monkeypatch.context() as patch:
-        patch.setattr("logmq.api.task_queue.definition.new_uuid", lambda _: new_uuid(now_ms - 3_600_000))
+        patch.setattr("logmq.api.task_queue.definition.new_uuids", lambda *_: [new_uuid(now_ms - 3_600_000)])
         shop.order(1)
     shop.order(2, 3)
     set_claims(shop, now_ms + 5000)  # another relay has them

@@ -42,7 +42,7 @@ BACKLOG_BUDGETS = {
     },
     8: {
         "test: encodings": 1.05,
-        "test: calls": 29.5,
+        "test: calls": 16.5,
         "broker: syncs": 0.16,
         "broker: writes": 0.18,
         "broker: callbacks": 0.75,
@@ -56,7 +56,7 @@ BACKLOG_BUDGETS = {
 }
 """By the worker's concurrency."""
 
-CLUSTER_BUDGET = {"brokers: calls": 48, "worker: encodings": 3.1, "worker: calls": 104}
+CLUSTER_BUDGET = {"brokers: calls": 48, "worker: encodings": 3.1, "worker: calls": 92}
 """With 50 slots, for a task that returns None."""
 
 ROUND_TRIP_BUDGET = {

@@ -11,17 +11,21 @@ from datetime import datetime, timedelta
 from functools import partial
 from pathlib import PurePath
 from types import GenericAlias, UnionType
-from typing import Any, NamedTuple, Union, get_args, get_origin
+from typing import Any, Union, get_args, get_origin
 
 import msgspec
 from msgspec import inspect
 
+from logmq.api.arguments.conversions import Conversions, Refusal
 from logmq.api.arguments.json_losses import Loss, fields_of, find_loss, is_secret
 from logmq.api.arguments.plans import PlanCache, generic_origin
 from logmq.values.arguments import checked, native
 
 Encoder = Callable[[Any], bytes]
 Decoder = Callable[[bytes], Any]
+
+_INVALID = (ValueError, msgspec.DecodeError)
+"""What decoders raise for a value that does not fit their type. pydantic raises a kind of ValueError."""
 
 
 class UnencodableError(TypeError):
@@ -39,24 +43,28 @@ class UnencodableError(TypeError):
         return type(self), self.args, state
 
 
-class Conversions(NamedTuple):
-    """How the values of one type become bytes, and back."""
-
-    encode: Encoder
-    decode: Decoder
-
-
 def json_conversions(kind: Any, name: str) -> Conversions:
-    """The conversions for a type, of which `encode` refuses what would lose information. Raises: TypeError."""
+    """The conversions for a type, which refuse what would lose information. Raises: TypeError."""
     decode = json_decoder(kind, name)
     checks = ValueChecks(kind, name)
 
-    def encode(value: object) -> bytes:
-        encoded = _encode(checks.accepted(value))
-        checks.refuse_loss(value, encoded, decode)
-        return encoded
+    def first_loss(values: list[Any], encoded: list[bytes]) -> Refusal | None:
+        """Decode all values. Most read back equal, which a single comparison shows for all of them."""
+        decoded = []
+        try:
+            for data in encoded:
+                decoded.append(decode(data))
+        except Exception as error:  # validators of the user's types may raise anything
+            return checks.first_difference(values, decoded) or Refusal(len(decoded), checks.unreadable(error))
 
-    return Conversions(encode, decode)
+        try:
+            if values == decoded and not checks.members:
+                return None
+        except Exception:  # a comparison may raise too, and the closer look finds out for which value
+            pass
+        return checks.first_difference(values, decoded)
+
+    return Conversions(checks.required, checks.accepted, _encode, decode, first_loss)
 
 
 class ValueChecks:
@@ -65,22 +73,37 @@ class ValueChecks:
     def __init__(self, kind: Any, name: str) -> None:
         is_class = isinstance(kind, type) and get_origin(kind) is None and not is_typed_dict(kind)
         self._name = name
-        self._required = generic_origin(kind) if is_class and kind not in (Any, float) else object
-        self._members = get_args(kind) if get_origin(kind) in (Union, UnionType) else ()
+        self.required = generic_origin(kind) if is_class and kind not in (Any, float) else object
+        self.members = get_args(kind) if get_origin(kind) in (Union, UnionType) else ()
 
     def accepted(self, value: object) -> object:
         """What to encode for a value. Raises: TypeError: it has another class."""
-        return value if type(value) is self._required else checked(value, self._required, "the value")
+        return value if type(value) is self.required else checked(value, self.required, "the value")
 
     def refuse_loss(self, value: object, encoded: bytes, decode: Decoder) -> None:
         """Raise `TypeError` unless decoding gives all of a value's information back."""
         try:
             decoded = decode(encoded)
-        except (ValueError, msgspec.DecodeError) as error:  # pydantic raises a kind of ValueError
-            raise TypeError(f"the value is not a valid {self._name}: {error}") from None
+        except _INVALID as error:
+            raise self.unreadable(error) from None
+        self._refuse_difference(value, decoded)
 
+    def unreadable(self, error: Exception) -> Exception:
+        """The error for a value whose decoding has raised `error`."""
+        return TypeError(f"the value is not a valid {self._name}: {error}") if isinstance(error, _INVALID) else error
+
+    def first_difference(self, values: list[Any], decoded: list[Any]) -> Refusal | None:
+        """Take a closer look at each value that was decoded, and find the first that has lost information."""
+        for position, read_back in enumerate(decoded):
+            try:
+                self._refuse_difference(values[position], read_back)
+            except Exception as error:
+                return Refusal(position, error)
+        return None
+
+    def _refuse_difference(self, value: object, decoded: object) -> None:
         loss = find_loss(value, decoded, as_json)
-        if type(value) in self._members and type(value) is not type(decoded) and fields_of(value) is not None:
+        if type(value) in self.members and type(value) is not type(decoded) and fields_of(value) is not None:
             loss = Loss("", value, decoded)  # in a union, the class is information too
         if loss is not None:
             raise TypeError(f"{loss}; convert it yourself, or declare a type that can hold it")

@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 
+from logmq.api.arguments.conversions import Conversions
 from logmq.api.kafka.batches import NULL, VARINTS
 from logmq.api.record import Record, UndecodableMessage
 from logmq.client.errors import DecodeError
@@ -23,6 +24,8 @@ from logmq.values.arguments import check_count, check_seconds, checked, payload_
 from logmq.wire.follow_ups import is_in_job
 
 _NO_HEADERS = b"\x00"
+_OVERHEAD_SIZE = 150
+"""The memory that a message takes beside its bytes."""
 _EXCLUSIVE_NAME = job_headers.EXCLUSIVE.encode()
 
 
@@ -40,16 +43,16 @@ class Outgoing(msgspec.Struct, gc=False):
     """Key, value and headers as they stand in a record."""
     timestamp_ms: int
     partition: int | None
-    optional_size: int = 0
-    """The size of the `OptionalHeaders` at the end of the body, unless a plain topic refuses the message anyway."""
-    heir: Any = None
-    """Becomes the owner if the time is up while the broker may have stored the message. See repeating.py."""
-    exclusive_key: bytes | None = None
-    """A job's exclusive key, from its headers. It chooses the partition if nothing else does."""
     has_chosen_time: bool = False
     """Whether the caller gave the timestamp."""
     is_follow_up: bool = False
     """Whether a running job sends it."""
+    optional_size: int = 0
+    """The size of the `OptionalHeaders` at the end of the body, unless a plain topic refuses the message anyway."""
+    exclusive_key: bytes | None = None
+    """A job's exclusive key, from its headers. It chooses the partition if nothing else does."""
+    heir: Any = None
+    """Becomes the owner if the time is up while the broker may have stored the message. See repeating.py."""
 
     def drop_optional_headers(self) -> None:
         """Leave them out, if it has any."""
@@ -66,69 +69,117 @@ class ValueCodec:
         self.kind = kind
         self.type_name: str = kind.__name__ if isinstance(kind, type) else str(kind)
         self.now_ms = now_ms
-        self._encode, self._decode = _conversions(self.topic, kind, self.type_name)
+        self._conversions = _conversions(self.topic, kind, self.type_name)
+        self.decode = self._conversions.read
+        """Turns stored bytes into a value. Validators of the user's types may raise anything."""
         self.is_raw = kind is bytes
 
     def outgoing(
         self, owner: object, now_ms: int, value: Any, key: Any, headers: Any, timestamp: Any, partition: Any
     ) -> Outgoing:
         """Check and encode the arguments of `send`. `now_ms` is the default time. Raises: TypeError, ValueError."""
-        if key is None:
-            key_size = NULL
-        else:
-            # The usual types are tested here, since a call for each message would slow `send_many` down.
-            if type(key) is str:
-                key = key.encode("utf-8", "surrogateescape")
-            elif type(key) is not bytes:
-                key = bytes_of(key, "key")
-            key_size = VARINTS[len(key)]
+        messages, _, error = self.chunk(owner, now_ms, (value,), key, None, headers, timestamp, partition)
+        if error is not None:
+            raise error
+        return messages[0]
 
-        if value is None:
-            value = b""
-            value_size = NULL
-        else:
-            if type(value) is not bytes or not self.is_raw:
-                value = self._encode(value)
-            value_size = VARINTS[len(value)]
+    def chunk(  # noqa: PLR0912 - a call for each message would slow `send_many` down
+        self,
+        owner: object,
+        now_ms: int,
+        values: Sequence[Any],
+        key: Any,
+        key_of: Callable[[Any], Any] | None,
+        headers: Any,
+        timestamp: Any,
+        partition: Any,
+        size_max: int = 0,
+    ) -> tuple[list[Outgoing], int, Exception | None]:
+        """Check and encode the first of these values, until their messages take more than `size_max` bytes of memory.
 
+        `key_of` returns a value's key in place of `key`. The other arguments are those of `send`, for all values.
+
+        Returns the messages, their memory, and the error of the value after them if that value is the reason to stop.
+        Raises: TypeError, ValueError, if an argument for all values is wrong.
+        """
+        encoded_headers = _NO_HEADERS
         optional_size = 0
         exclusive_key = None
-        if headers is None:
-            encoded_headers = _NO_HEADERS
-        else:
+        if headers is not None:
             encoded_headers = _headers(headers)
-            if type(headers) is OptionalHeaders and key is None and value_size is not NULL:
-                optional_size = len(encoded_headers)
-            if key is None and encoded_headers.rfind(_EXCLUSIVE_NAME) >= 0:  # saves most messages the next step
+            optional_size = len(encoded_headers) if type(headers) is OptionalHeaders else 0
+            if encoded_headers.rfind(_EXCLUSIVE_NAME) >= 0:  # saves most messages the next step
                 by_name = dict(header_bytes(headers))
                 exclusive_key = by_name.get(job_headers.LINE) or by_name.get(job_headers.EXCLUSIVE)
-        body = b"".join((key_size, key or b"", value_size, value, encoded_headers))
-
         if partition is not None:
             partition = check_count(partition, "partition")
-        time_ms = now_ms if timestamp is None else _ms(timestamp)
         has_time = timestamp is not None
-        return Outgoing(
-            owner, 0, key, body, time_ms, partition, optional_size, None, exclusive_key, has_time, is_in_job.get()
-        )
+        time_ms = _ms(timestamp) if has_time else now_ms
+        in_job = is_in_job.get()
+
+        conversions = self._conversions
+        exact_type = conversions.exact_type
+        write = conversions.write
+        messages: list[Outgoing] = []
+        given: list[Any] = []
+        written: list[bytes] = []
+        size = 0
+        failure = None
+        try:
+            for value in values:
+                raw_key = key if key_of is None else key_of(value)
+                if type(raw_key) is str:
+                    raw_key = raw_key.encode("utf-8", "surrogateescape")
+                elif raw_key is not None and type(raw_key) is not bytes:
+                    raw_key = bytes_of(raw_key, "key")
+
+                if value is None:
+                    data, value_size = b"", NULL
+                else:
+                    data = write(value if type(value) is exact_type else conversions.accept(value))
+                    value_size = VARINTS[len(data)]
+                    given.append(value)
+                    written.append(data)
+
+                if raw_key is None:
+                    body = b"".join((NULL, value_size, data, encoded_headers))
+                    droppable_size = 0 if value is None else optional_size
+                    message = Outgoing(
+                        owner, 0, None, body, time_ms, partition, has_time, in_job, droppable_size, exclusive_key
+                    )
+                else:
+                    body = b"".join((VARINTS[len(raw_key)], raw_key, value_size, data, encoded_headers))
+                    message = Outgoing(owner, 0, raw_key, body, time_ms, partition, has_time, in_job)
+                messages.append(message)
+                if (size := size + len(body) + _OVERHEAD_SIZE) > size_max:
+                    break
+        except Exception as error:
+            failure = error
+
+        if (first_loss := conversions.first_loss) is not None and (refusal := first_loss(given, written)) is not None:
+            positions = [position for position, value in enumerate(values) if value is not None]
+            return messages[: positions[refusal.position]], size, refusal.error
+        return messages, size, failure
 
     def encode(self, value: Any) -> bytes:
         """A value of the topic's type as bytes. Raises: TypeError, ValueError."""
-        return self._encode(value)
+        return self._conversions.encode(value)
 
     def typed(self, record: Record[Any]) -> Record[Any]:
         """The record, whose value is bytes, with a value of the topic's type."""
-        raw = record.value
-        if raw is None:
-            return record
-        try:
-            record.value = self._decode(raw)
-        except Exception as cause:  # validators of the user's types may raise anything
-            reason = f"is not of type {self.type_name}: {cause}"
-            record.value = DecodeError(record.topic, record.partition, record.offset, raw, reason)
-            record.value.__cause__ = cause.with_traceback(None)
-            return UndecodableMessage(*msgspec.structs.astuple(record))
+        if record.value is not None:
+            try:
+                record.value = self.decode(record.value)
+            except Exception as cause:  # validators of the user's types may raise anything
+                return self.undecodable(record, cause)
         return record
+
+    def undecodable(self, record: Record[Any], cause: Exception) -> Record[Any]:
+        """What a reader gets for a record whose bytes could not be decoded: reading its value raises."""
+        reason = f"is not of type {self.type_name}: {cause}"
+        record.value = DecodeError(record.topic, record.partition, record.offset, record.value, reason)
+        record.value.__cause__ = cause.with_traceback(None)
+        return UndecodableMessage(*msgspec.structs.astuple(record))
 
 
 def topic_name(name: object) -> str:
@@ -231,12 +282,12 @@ def milliseconds(time: datetime) -> int:
 # -- the types of values -----------------------------------------------------------------------------------------------
 
 
-def _conversions(topic: str, kind: Any, name: str) -> tuple[Callable[[Any], bytes], Callable[[bytes], Any]]:
+def _conversions(topic: str, kind: Any, name: str) -> Conversions:
     """How to encode and decode values of a type. Raises: TypeError."""
     if kind is bytes:
-        return _raw, bytes
+        return Conversions(bytes, _raw, bytes.__bytes__, bytes)
     if kind is str:
-        return lambda value: checked(value, str, "the value").encode(), bytes.decode
+        return Conversions(str, lambda value: checked(value, str, "the value"), str.encode, bytes.decode)
     from logmq.api.arguments import json_values, unions  # noqa: PLC0415 - topics of bytes and text do not need them
 
     conversions = json_values.json_conversions(kind, name)

@@ -22,8 +22,7 @@ _LINGER_S = 0.005
 _TICK_S = 0.0005
 """Messages within this time share one reading of the date, which costs a tenth as much as a whole message."""
 _UNANSWERED_SIZE_MAX = 3 * MIB
-_OVERHEAD_SIZE = 150
-"""The memory that a message takes beside its bytes."""
+_CHUNK_COUNT_MAX = 1000
 _NUMBER = attrgetter("number")
 
 
@@ -36,7 +35,7 @@ class _Flush:
 
 
 class SendBuffer:
-    """Collects messages for the sender, and keeps track of their outcomes. Only `add` is thread-safe.
+    """Collects messages for the sender, and keeps track of their outcomes. Only adding is thread-safe.
 
     `call_soon` runs a function on the loop. The buffer is in `unfinished` while it has something to send or to report.
     No message after one that has failed is sent any more, so in each partition the stored ones have no gap.
@@ -49,7 +48,7 @@ class SendBuffer:
         unfinished: set[SendBuffer],
         call_soon: Callable[[Callable[[], None]], object],
     ) -> None:
-        self._outgoing = codec.outgoing
+        self._chunk = codec.chunk
         self._now_ms = codec.now_ms
         self._next_tick_s = 0.0
         self._time_ms = 0
@@ -72,27 +71,72 @@ class SendBuffer:
         self.waiting_since_s = 0.0
         self.is_withdrawn = False
 
-    def add(self, value: Any, key: Any, headers: Any, timestamp: Any, partition: Any) -> bool:
-        """Take a message; returns whether the caller must now wait for `drain`. Raises: TypeError, SendError."""
+    def add(
+        self,
+        values: Sequence[Any],
+        key: Any,
+        key_of: Callable[[Any], Any] | None,
+        headers: Any,
+        timestamp: Any,
+        partition: Any,
+    ) -> int:
+        """Take the first of these values, as many as fit. The arguments are those of `ValueCodec.chunk`.
+
+        Returns 0 if the caller can go on with further values. Otherwise the caller must first wait for `drain`, and the
+        result is the number of values that were taken.
+        Raises: SendError; the error of a wrong value, after the values before that value have been taken.
+        """
         if self.error is not None:
             raise self.error
         if (now_s := SYSTEM_CLOCK.monotonic()) >= self._next_tick_s:
             self._time_ms = self._now_ms()
             self._next_tick_s = now_s + _TICK_S
-        message = self._outgoing(self, self._time_ms, value, key, headers, timestamp, partition)
+        messages, size, error = self._chunk(
+            self, self._time_ms, values, key, key_of, headers, timestamp, partition, self._chunk_left
+        )
 
-        # In this order, either closing finds the message, or this finds that the client is closing.
-        self._added.append(message)
-        self._unfinished.add(self)
-        if not self._is_lingering:
-            self._is_lingering = True
-            try:
-                self._call_soon(self._linger)
-            except BaseException:  # the client is closed, which the next message must find out too
-                self._is_lingering = False
-                raise
-        self._chunk_left = left = self._chunk_left - len(message.body) - _OVERHEAD_SIZE
-        return left < 0 or self._sender.is_closing
+        if messages:
+            # In this order, either closing finds the messages, or this finds that the client is closing.
+            self._added.extend(messages)
+            self._unfinished.add(self)
+            if not self._is_lingering:
+                self._is_lingering = True
+                try:
+                    self._call_soon(self._linger)
+                except BaseException:  # the client is closed, which the next message must find out too
+                    self._is_lingering = False
+                    raise
+            self._chunk_left -= size
+        if error is not None:
+            raise error
+        return len(messages) if len(messages) < len(values) or self._chunk_left < 0 or self._sender.is_closing else 0
+
+    def add_until_full(
+        self,
+        values: Sequence[Any],
+        start: int,
+        key: Any,
+        key_of: Callable[[Any], Any] | None,
+        headers: Any,
+        partition: Any,
+    ) -> int:
+        """Take the values from the index `start` on, a chunk at a time. Raises: as `add`.
+
+        Returns 0 once all are taken, and otherwise the index at which to go on after `drain`.
+        """
+        while chunk := values[start : start + _CHUNK_COUNT_MAX]:
+            if taken_count := self.add(chunk, key, key_of, headers, None, partition):
+                return start + taken_count
+            start += len(chunk)
+        return 0
+
+    async def add_all(
+        self, values: Sequence[Any], key: Any, key_of: Callable[[Any], Any] | None, headers: Any, partition: Any
+    ) -> None:
+        """On the event loop, take all these values, and wait whenever too many are unanswered. Raises: as `add`."""
+        start = 0
+        while start := self.add_until_full(values, start, key, key_of, headers, partition):
+            await self.drain()
 
     async def drain(self) -> None:
         """Send what was added, and wait while too much is unanswered. Raises: SendError."""

@@ -8,7 +8,18 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from operator import call
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeAlias, TypedDict, TypeVar, runtime_checkable
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Generic,
+    NamedTuple,
+    Protocol,
+    TypeAlias,
+    TypedDict,
+    TypeGuard,
+    TypeVar,
+    runtime_checkable,
+)
 
 from logmq.api import hooks
 from logmq.api.arguments import positions
@@ -245,6 +256,14 @@ def one_call(pending: SendBuffer, call_soon: Callable[[Callable[[], None]], obje
         raise
 
 
+def is_plain_sequence(items: object) -> TypeGuard[Sequence[Any]]:
+    """Whether `send_many` may take many items at once.
+
+    Any other iterable may yield slowly, or may change an item after it has yielded that item.
+    """
+    return type(items) is list or type(items) is tuple
+
+
 def filling_of(size: int, wait: Duration) -> Filling:
     """Check the arguments of `batches`. Raises: TypeError, ValueError."""
     return Filling(check_count(size, "size", 1), check_seconds(wait, "wait"))
@@ -257,7 +276,8 @@ class FeedReader(ABC, Generic[T]):
         self._feed = feed
         self._topic = topic  # which keeps its client open
         self._session = session
-        self._typed = None if codec.is_raw else codec.typed
+        self._codec = codec
+        self._decode = None if codec.is_raw else codec.decode
         self._cursor = PartitionCursor(-1, 0)
         self._loops: set[weakref.ref[Any]] = set()
         """The `for` loops that are running."""
@@ -307,8 +327,11 @@ class FeedReader(ABC, Generic[T]):
             return None
         record = cursor.records.popleft()
         cursor.handed = record.next_offset
-        if self._typed is not None:
-            record = self._typed(record)
+        if (decode := self._decode) is not None and (raw := record.value) is not None:
+            try:  # as in `ValueCodec.typed`, without a call for each message
+                record.value = decode(raw)
+            except Exception as cause:
+                record = self._codec.undecodable(record, cause)
         if hooks.for_messages is not None:
             self._note_received(record)
         return record
@@ -327,8 +350,8 @@ class FeedReader(ABC, Generic[T]):
         cursor.handed = batch[-1].next_offset
         if count > 1:
             cursor.batch_end = cursor.handed
-        if self._typed is not None:
-            batch = list(map(self._typed, batch))
+        if self._decode is not None:
+            batch = list(map(self._codec.typed, batch))
         self._note_received(batch)
         return batch
 

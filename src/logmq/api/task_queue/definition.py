@@ -22,7 +22,7 @@ from logmq.api.task_queue.signature import TaskSignature
 from logmq.api.task_queue.task_client import TaskClient
 from logmq.diagnostics.log_relay import logger
 from logmq.runtime.clock import SYSTEM_CLOCK
-from logmq.wire.job_records import new_uuid
+from logmq.wire.job_records import new_uuids
 
 _log = logger("logmq.jobs")
 
@@ -146,14 +146,21 @@ class TaskDefinition(Definition):
             self._warn_of_replacement(replacement)
         return self.signature.call_of(args, kwargs)
 
-    def message(self, call: Call, *, for_schedule: bool = False) -> TaskMessage:
-        """Return the message of a new job for an encoded call, with a new uuid unless it is for a schedule.
+    def messages(self, calls: Sequence[Call], *, for_schedule: bool = False) -> list[TaskMessage]:
+        """Return the message of a new job for each encoded call, with a new uuid unless it is for a schedule.
 
         Every way of enqueueing gets its messages from here.
         """
-        uuid = "" if for_schedule else new_uuid(SYSTEM_CLOCK.now_ms())  # the broker gives each tick one
-        value = encode(Call(call.task, call.args, call.kwargs, uuid or None, call.secrets, call.names))
-        return TaskMessage(self.topic, value, self.sending.key, self.sending.headers(), uuid)
+        count = len(calls)
+        uuids = [""] * count if for_schedule else new_uuids(SYSTEM_CLOCK.now_ms(), count)  # each tick gets its own
+        topic = self.topic
+        key = self.sending.key
+        headers = self.sending.headers()
+        messages = []
+        for call, uuid in zip(calls, uuids, strict=True):
+            value = encode(Call(call.task, call.args, call.kwargs, uuid or None, call.secrets, call.names))
+            messages.append(TaskMessage(topic, value, key, [*headers], uuid))
+        return messages
 
     def _warn_of_replacement(self, replacement: Callable[..., object]) -> None:
         """Warn once that the task was defined again, if the new function may behave differently.

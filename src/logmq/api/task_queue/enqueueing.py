@@ -6,6 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from copy import deepcopy
+from itertools import groupby
+from operator import attrgetter
 from operator import call as call_now
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
@@ -29,6 +31,10 @@ if TYPE_CHECKING:
 
 J_co = TypeVar("J_co", covariant=True)
 J = TypeVar("J", TaskJob[Any], AsyncTaskJob[Any])
+
+_TASK = attrgetter("task")
+_ENCODED = attrgetter("encoded")
+_KEY_AND_HEADERS = attrgetter("key", "headers")
 
 
 class PendingCall(NamedTuple):
@@ -100,7 +106,9 @@ def enqueueing(
     Within the block, the caller sends the messages, adds them to an outbox, or gives them to a schedule. The client's
     middleware surrounds the block.
     """
-    messages = [one.task.message(one.encoded, for_schedule=for_schedule) for one in calls]
+    messages: list[TaskMessage] = []
+    for task, run in groupby(calls, _TASK):
+        messages += task.messages(list(map(_ENCODED, run)), for_schedule=for_schedule)
     if calls and client.registry.middleware:
         return _within_middleware(client, calls, messages)
 
@@ -230,10 +238,9 @@ class _Bulk:
         buffer = _IdBuffer(session, topic, indexes, self._ids)
         try:
             with one_call(buffer):
-                for index in indexes:
-                    message = self._messages[index]
-                    if buffer.add(message.value, message.key, shared_headers + message.headers or None, None, None):
-                        await buffer.drain()
+                for (key, headers), alike in groupby(map(self._messages.__getitem__, indexes), _KEY_AND_HEADERS):
+                    values = [message.value for message in alike]
+                    await buffer.add_all(values, key, None, shared_headers + headers or None, None)
                 await buffer.flush()
         except SendError as error:
             cause = error.__cause__

@@ -1,0 +1,129 @@
+"""`send_many` takes a list a chunk at a time, and nothing that a user sees shows that."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from itertools import count
+
+import pydantic
+import pytest
+from tests.support.waiting import until
+
+import logmq
+
+BAD_AT = 1500
+"""In the middle of the second chunk."""
+
+
+@dataclass
+class Click:
+    id: int
+
+
+@dataclass
+class View:
+    id: int
+
+
+@pytest.fixture
+def mq(logmq_broker):
+    with logmq.Client(logmq_broker.address) as client:
+        yield client
+
+
+def outcome_of(topic, items, **options):
+    """The error of a call, and the keys and values that the call has stored."""
+    try:
+        topic.send_many(items, **options)
+        error = None
+    except Exception as raised:
+        error = (type(raised), str(raised), raised.__notes__)
+    return error, [(one.key, one.value) for one in topic.read()]
+
+
+def key_of(value):
+    if value == {"id": "no key"}:
+        raise StopIteration
+    return 7 if value == {"id": "wrong key"} else "k"
+
+
+@pytest.mark.parametrize(
+    "bad",
+    [[1], {"id": object()}, {"id": float("nan")}, {"id": "no key"}, {"id": "wrong key"}],
+    ids=["class", "unencodable", "loss", "key function", "key"],
+)
+def test_a_list_fails_like_a_generator(mq, logmq_topic, bad):
+    """Tombstones, and values that come back in another form, lie before the bad value. A later value is bad too."""
+    good = [None, {"id": (1, 2)}, {"at": datetime(2030, 1, 1, tzinfo=UTC)}, *[{"id": n} for n in range(BAD_AT - 3)]]
+    values = [*good[3:], *good[:3], bad, {"id": float("inf")}, {"id": object()}]
+
+    error, stored = outcome_of(mq.topic(logmq_topic, dict), values, key=key_of)
+    assert (error, stored) == outcome_of(mq.topic(f"{logmq_topic}-2", dict), iter(values), key=key_of)
+    assert error[2] == [f"send_many stored the first {BAD_AT} messages before this error"]
+    assert len(stored) == BAD_AT
+
+
+def test_an_equal_value_of_another_class_of_a_union_is_refused(mq, logmq_topic):
+    class Equal(View):
+        def __eq__(self, other):
+            return True
+
+        __hash__ = None
+
+    with pytest.raises(TypeError, match="would be read back as"):
+        mq.topic(logmq_topic, Click | Equal).send_many([Click(1), Equal(2)])
+    assert [one.value for one in mq.topic(logmq_topic, dict).read()] == [{"id": 1}]
+
+
+def test_key_functions_and_validators_run_once_for_each_value(mq, logmq_topic):
+    validated = []
+
+    class Order(pydantic.BaseModel):
+        id: int
+
+        @pydantic.field_validator("id")
+        @classmethod
+        def refuse_the_last(cls, id: int) -> int:
+            validated.append(id)
+            if id == BAD_AT:
+                raise ValueError("too late")
+            return id
+
+    numbers = count()
+    orders = [Order.model_construct(id=number) for number in range(BAD_AT + 1)]
+    with pytest.raises(TypeError, match="too late"):
+        mq.topic(logmq_topic, Order).send_many(orders, key=lambda _: str(next(numbers)))
+
+    assert validated == list(range(BAD_AT + 1))
+    assert [one.key for one in mq.topic(logmq_topic).read()] == list(map(str, range(BAD_AT)))
+
+
+def test_a_generator_may_change_its_one_object_and_wait_for_its_messages(mq, logmq_topic):
+    topic = mq.topic(logmq_topic, dict)
+
+    def events():
+        event = {}
+        for number in range(3):
+            event["id"] = number
+            yield event
+            until(lambda: len(list(topic.read())) > number)  # noqa: B023 - it is called at once
+
+    assert topic.send_many(events(), key=lambda event: str(event["id"])) == 3
+    assert [(one.key, one.value["id"]) for one in topic.read()] == [("0", 0), ("1", 1), ("2", 2)]
+
+
+def test_large_values_behind_small_ones_are_not_encoded_all_at_once(mq, logmq_topic):
+    """The key function sees how far the call is ahead of the broker."""
+    topic = mq.topic(logmq_topic, str)
+    large = "x" * 500_000
+    ahead = []
+    numbers = count()
+
+    def note_lead(value: str) -> str:
+        if (number := next(numbers)) >= 3000:
+            ahead.append(number - mq.describe_topic(logmq_topic).partitions[0].end_offset)
+        return "k"
+
+    topic.send_many(["x"] * 3000 + [large] * 40, key=note_lead)
+    assert max(ahead[20:]) < 15

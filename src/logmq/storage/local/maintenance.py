@@ -16,6 +16,7 @@ from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import RetriableError, Unavailable, UnknownTopic
 from logmq.limits import JOURNAL_FILE_COUNT_MAX
 from logmq.model import Format, TopicPartition
+from logmq.runtime.background import shielded
 from logmq.runtime.clock import Clock, DateChanges
 from logmq.runtime.pacing import Backoff
 from logmq.storage.engine import HeldFrom
@@ -258,7 +259,22 @@ class LocalMaintenance:
             self._checkpoint_task = None
 
     async def write_checkpoint(self) -> None:
-        """Write a checkpoint beside commits. Needs the lock. Raises: OSError, Unavailable."""
+        """Write a checkpoint beside commits. Needs the lock. Raises: OSError, Unavailable.
+
+        If the caller is cancelled, it keeps the lock until the checkpoint has ended. No other can begin before that.
+        """
+        writing = self._loop.create_task(self._write_checkpoint())
+        try:
+            await shielded(writing)
+        except asyncio.CancelledError:
+            while not writing.done():
+                with suppress(asyncio.CancelledError):
+                    await asyncio.wait([writing])
+            if not writing.cancelled():
+                writing.exception()  # nobody waits for it, and the next checkpoint meets a lasting error again
+            raise
+
+    async def _write_checkpoint(self) -> None:
         plan = await self.run_job(self._begin_plan)
         await self._loop.run_in_executor(self._executor, self._checkpointer.write, plan)
         await self.run_job(lambda: self._checkpointer.finish(plan))

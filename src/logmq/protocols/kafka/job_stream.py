@@ -6,7 +6,7 @@ the user's rights or quotas have changed. So an idle worker costs the same with 
 
 A worker gets a job in place of a finished one only when that one's outcome is durable. On a single broker, the credit
 waits for that. In a cluster it need not, since the job waits for its own lock, which is stored after the outcome or
-in the same commit.
+in the same commit. For the same reason, a single broker can *reserve* jobs that wait for their locks anyway.
 
 Only the credit for free slots waits at the queues. An offer to prefetch is good for one take, when its credit is.
 """
@@ -25,6 +25,7 @@ import msgspec
 from msgspec.structs import replace
 
 from logmq.broker.queues.core.demand import Demand
+from logmq.broker.queues.serving.reservation import Reservation
 from logmq.errors import LogMQError, NotAuthorized
 from logmq.limits import JOBS_TAKEN_MAX, UNKNOWN_TASKS_NAMED_MAX
 from logmq.protocols.jobs import give_back, require_work, returns_of, with_payer
@@ -46,12 +47,13 @@ Failure = Callable[[LogMQError], JobsResponse]
 class Update:
     """A worker's request on a stream, and its response once that is ready. It implements the protocol `Later`."""
 
-    __slots__ = ("callback", "frame", "has_missed_turn", "request", "response")
+    __slots__ = ("callback", "frame", "has_missed_turn", "request", "reservation", "response")
 
     def __init__(self, frame: Frame, request: JobsRequest) -> None:
         self.frame = frame
         self.request = request
         self.has_missed_turn = False
+        self.reservation: Reservation | None = None
         self.response: JobsResponse | None = None
         self.callback: Callable[[Any], object] | None = None
 
@@ -326,10 +328,30 @@ class JobStream(Demand):
                 self.request.topics,
                 partial(self._answer, update),
                 is_urgent=request.is_urgent,
+                reserve=partial(self._reserve, update),
             )
         except LogMQError as error:
             self._answer(update, error)
         return update
+
+    def _reserve(self, update: Update) -> bool:
+        """Lock the jobs that an update's limit allows, so that they are sent with its answer. Returns whether any are.
+
+        The stream must have no other way to get jobs until then, because the locks carry the id of its next delivery.
+        """
+        is_only_way = self.is_waiting and not self.credit and len(self._unanswered) == 1
+        count = min(update.request.limit - self._sent_count, JOBS_TAKEN_MAX)
+        if is_only_way and count > 0 and not self._has_ended:
+            update.reservation = self._context.broker.queues.workers.reserve(self.group, self, count)
+        return update.reservation is not None
+
+    def _end_reservation(self, reservation: Reservation) -> None:
+        """Send the reserved jobs, which are now stored as locked, unless the worker has changed its mind meanwhile."""
+        limit = min([update.request.limit for update in self._unanswered])
+        if self._has_ended or limit - self._sent_count < reservation.count or not self._context.outlet.is_open():
+            reservation.give_back()
+        else:
+            self._deliver(reservation.deliver())
 
     def _is_about_to_deliver(self) -> bool:
         """Whether a queue has woken the stream because it has jobs for this worker.
@@ -370,6 +392,8 @@ class JobStream(Demand):
         if isinstance(outcome, LogMQError):
             update.response = self._failure(outcome)
             self.end()
+            if update.reservation is not None:
+                update.reservation.give_back()
         else:
             refusals: list[Any] = outcome
             if any(outcome):
@@ -379,6 +403,8 @@ class JobStream(Demand):
                 update.response.unknown_tasks = self._pop_unknown_tasks()
             if self._kept_locks is not None:
                 self._kept_locks.acknowledged(self.group, update.request.acks, outcome, self._context)
+            if update.reservation is not None:
+                self._end_reservation(update.reservation)
             self._raise_limit()
 
     def _pop_unknown_tasks(self) -> tuple[tuple[str, str], ...]:

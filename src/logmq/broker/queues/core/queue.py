@@ -735,21 +735,33 @@ class Queue:
 
         Call `advance` before choosing the worker. Nothing may wake that worker until `start_ordinary` has served it.
         """
-        partitions = demand.request.topics[self.state.topic]
-        if partitions is not None and index not in partitions:
-            return []
         if batching is not None and (self._may_delay(batching) or self.batches.may_choose(index)):
+            return []
+        offsets = self._next_untried_jobs(index, demand.request, demand.credit if batching is None else batching.size)
+        conditional = self.state.partitions[index].conditional
+        return [] if conditional.count and any(map(conditional.get, offsets)) else offsets
+
+    def next_jobs_to_reserve(self, index: int, request: TakeRequest, count: int) -> list[int]:
+        """The ascending offsets of up to `count` next jobs of a partition; empty if they need a take.
+
+        Unlike `next_ordinary_jobs`, this allows jobs that have passed the gate, so the caller must wait for a commit.
+        A unique job still needs a take, which first reads the calls that may be merged into the job.
+        """
+        offsets = sorted(self._next_untried_jobs(index, request, count))
+        return [] if self.state.partitions[index].unique_keys.get_many(offsets).offsets else offsets
+
+    def _next_untried_jobs(self, index: int, request: TakeRequest, count: int) -> list[int]:
+        """The offsets of a partition's next jobs, if it takes no read to choose them and none has had an attempt."""
+        partitions = request.topics[self.state.topic]
+        if partitions is not None and index not in partitions:
             return []
         if self.settings.is_ordered or (self.state.has_priorities and self._may_have_ranked_jobs()):
             return []
         if self.parking.is_in_use and self._demand_for_parked() is not None:
             return []
 
-        offsets, attempts = self._choose_jobs(index, demand.credit if batching is None else batching.size)
-        conditional = self.state.partitions[index].conditional
-        if any(attempts) or (conditional.count and any(map(conditional.get, offsets))):
-            return []
-        return offsets
+        offsets, attempts = self._choose_jobs(index, count)
+        return [] if any(attempts) else offsets
 
     def _may_have_ranked_jobs(self) -> bool:
         """Whether the next job of any partition has a priority, or the gate may be about to release such a job."""
@@ -776,6 +788,14 @@ class Queue:
         self.note_served()
         self.waiters[demand] = self.waiters.pop(demand)
         demand.receive(self.taken(lock, messages, demand.request, is_plain=is_plain))
+
+    def lock_reserved(self, index: int, offsets: list[int], demand: Demand) -> Lock:
+        """Lock the jobs from `next_jobs_to_reserve`. The lock cannot expire before `deliver` is called."""
+        lock = self._new_lock(index, demand.request, demand.request_id, len(offsets), dict.fromkeys(offsets, 1))
+        self._undelivered.add(lock)
+        self.apply(Locked(self.state.number, lock))
+        self.note_served()
+        return lock
 
     def taken(self, lock: Lock, messages: Selection, request: TakeRequest, *, is_plain: bool) -> Taken:
         """Count the jobs of a lock as taken, and build the `Taken` that carries their messages to the worker."""

@@ -16,6 +16,7 @@ from logmq.broker.queues.core.demand import Demand
 from logmq.broker.queues.core.queue import TOKEN_MIN
 from logmq.broker.queues.operations.ack_checks import check_acks, with_invalid
 from logmq.broker.queues.operations.preconditions import Preconditions
+from logmq.broker.queues.serving.reservation import Reservation
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
@@ -199,12 +200,20 @@ class WorkerOperations:
         return [None] * len(acks)
 
     def acknowledge_here(
-        self, group: str, acks: Sequence[Ack], topics: Collection[str], then: Acknowledged, *, is_urgent: bool
+        self,
+        group: str,
+        acks: Sequence[Ack],
+        topics: Collection[str],
+        then: Acknowledged,
+        *,
+        is_urgent: bool,
+        reserve: Callable[[], bool] = bool,
     ) -> None:
         """Apply the acknowledgements of a worker of these topics, and call `then` once they are stored.
 
         `then` gets the error of each acknowledgement, or the failure to store them. Unlike `acknowledge`, this needs no
-        asyncio task.
+        asyncio task. `reserve` may be called in between, to lock the worker's next jobs in the same commit. It returns
+        whether it has locked any.
 
         If no job waits for the worker, the acknowledgements wait a moment for a commit to share, unless `is_urgent`.
         Raises: InvalidJobRequest; NotCoordinator, unless this broker has the group's queues.
@@ -221,9 +230,20 @@ class WorkerOperations:
             self.returning.start(_store_dead_letters(coordinator, failing, errors, then))
         else:
             # In a cluster the worker's next jobs do not wait for this, and their locks should share its commit.
-            holds_up_jobs = self._logs.alone and coordinator.has_backlog(group, topics)
+            holds_up_jobs = self._logs.alone and (reserve() or coordinator.has_backlog(group, topics))
             may_wait = not (is_urgent or holds_up_jobs)
             coordinator.log.when_stored(lambda failure: then(failure or errors), may_wait=may_wait)
+
+    def reserve(self, group: str, demand: Demand, count: int) -> Reservation | None:
+        """Lock up to `count` jobs for a worker of a single broker, if they can share the commit of its outcomes.
+
+        A worker of several queues gets none, since a take has to choose among its queues.
+        """
+        if len(demand.request.topics) == 1:
+            (topic,) = demand.request.topics
+            with suppress(LogMQError):  # a take gets the error
+                return self.coordinators.of(group).find(group, topic).reserve(demand, count)
+        return None
 
     async def _acknowledge_again(self, group: str, worker: str, acks: list[Ack]) -> list[LogMQError | None]:
         """Repeat acknowledgements whose outcome is unknown, as after a change of coordinators.

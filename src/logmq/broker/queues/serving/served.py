@@ -27,6 +27,7 @@ from logmq.broker.queues.records.task_names import TaskNames
 from logmq.broker.queues.records.uuids import Uuids
 from logmq.broker.queues.serving.attendance import Attendance
 from logmq.broker.queues.serving.history import History
+from logmq.broker.queues.serving.reservation import Reservation
 from logmq.broker.queues.serving.senders import Senders
 from logmq.broker.queues.serving.unknown_tasks import UnknownTasks
 from logmq.broker.queues.state.values import Lock, Range
@@ -215,10 +216,7 @@ class ServedQueue:
         """
         queue = self.queue
         partitions = queue.state.partitions
-        ready = [index for index, jobs in partitions.items() if jobs.ready.count]
-        if len(ready) > 1:
-            ready.sort(key=lambda index: (index < self._turn, index))
-        for index in ready:
+        for index in self._ready_in_turn():
             while queue.waiters and partitions[index].ready.count:
                 if not self._send_from_memory(topic, index, next(iter(queue.waiters))):
                     queue.wake()
@@ -226,6 +224,13 @@ class ServedQueue:
                 self._turn = (index + 1) % topic.partition_count
         if queue.parking.is_in_use or queue.settings.is_ordered:  # a take may find jobs although none is ready
             queue.wake()
+
+    def _ready_in_turn(self) -> list[int]:
+        """The partitions that have ready jobs, in the order of their turns."""
+        ready = [index for index, jobs in self.queue.state.partitions.items() if jobs.ready.count]
+        if len(ready) > 1:
+            ready.sort(key=lambda index: (index < self._turn, index))
+        return ready
 
     def _send_from_memory(self, topic: TopicMetadata, index: int, demand: Demand) -> bool:
         """Lock the next jobs of a partition and send them to a worker, if they are ordinary and cached.
@@ -240,19 +245,60 @@ class ServedQueue:
         if batching is not None and len(offsets) < batching.size and not self.intake.is_at_end:
             return False  # a take reads more jobs for the batch
         wanted_count = demand.credit if batching is None else batching.size
-        if self.intake.may_have_urgent_jobs(topic, wanted_count) or not demand.may_receive(topic.name, index):
+        if self.intake.may_have_urgent_jobs(topic, wanted_count):
             return False
-
         size_max = min(request.size_max, queue.context.logs.transit.answer_size_max)
-        messages = queue.context.reader.select_cached(topic, index, offsets, size_max)
-        if messages is None or self.intake.isolation.is_in_doubt(index, messages):
-            return False
-        if queue.parking.unfit_for(request.profile, index, messages):
+        if (messages := self._cached_messages(topic, index, offsets, demand, size_max)) is None:
             return False
 
         self.intake.note_take()
         queue.start_ordinary(index, messages, demand, batching, is_plain=topic.format is Format.PLAIN)
         return True
+
+    def _cached_messages(
+        self, topic: TopicMetadata, index: int, offsets: list[int], demand: Demand, size_max: int
+    ) -> Selection | None:
+        """The messages of some ready jobs, if all are cached, fit into `size_max` bytes, and may go to this worker."""
+        if not demand.may_receive(topic.name, index):
+            return None
+        messages = self.queue.context.reader.select_cached(topic, index, offsets, size_max)
+        if messages is None or self.intake.isolation.is_in_doubt(index, messages):
+            return None
+        return None if self.queue.parking.unfit_for(demand.request.profile, index, messages) else messages
+
+    def reserve(self, demand: Demand, count: int) -> Reservation | None:
+        """Lock up to `count` jobs from memory for a worker whose outcomes are about to be stored.
+
+        Returns None if no job has passed the gate, since other jobs need no commit, or if the jobs need a take. Only
+        for a single broker. Raises: UnknownTopic.
+        """
+        queue = self.queue
+        request = demand.request
+        if request.batching or not any(jobs.cleared.count for jobs in queue.state.partitions.values()):
+            return None
+        queue.advance()
+        self.intake.enter_arrivals()
+        topic = queue.topic()
+        if self.intake.may_have_urgent_jobs(topic, count):
+            return None
+
+        reservation = Reservation(queue)
+        size_left = min(request.size_max, TRANSIT_SMALL_SIZE)  # which needs no share of the memory for answers
+        for index in self._ready_in_turn():
+            offsets = queue.next_jobs_to_reserve(index, request, count - reservation.count)
+            messages = self._cached_messages(topic, index, offsets, demand, size_left) if offsets else None
+            if messages is None:
+                break
+            lock = queue.lock_reserved(index, offsets, demand)
+            reservation.add(lock, queue.taken(lock, messages, request, is_plain=topic.format is Format.PLAIN))
+            size_left -= messages.size
+            self._turn = (index + 1) % topic.partition_count
+        if not reservation.count:
+            return None
+
+        self.intake.note_take()
+        self.intake.watch_again()
+        return reservation
 
     def remove_demand(self, demand: Demand) -> None:
         """Take a worker's demand out of the line of those that wait for this queue's jobs, if it is there."""

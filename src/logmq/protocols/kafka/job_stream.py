@@ -98,6 +98,8 @@ class JobStream(Demand):
         """The request whose `prefetch` the next take uses."""
         self._is_prefetching = False
         """Whether the latest take has used an offer."""
+        self._tries_to_reserve = False
+        """Whether the latest jobs have come from a take or a reservation. Jobs from memory need no commit."""
         self._unanswered: deque[Update] = deque()
         self._heard_s = self._loop.time()
         self._follow_up_s = start.follow_up_ms / 1000 or inf
@@ -163,6 +165,7 @@ class JobStream(Demand):
 
     def receive(self, taken: Taken) -> None:
         """Send the worker the jobs that a queue has locked for it, and reduce its credit."""
+        self._tries_to_reserve = False
         self._deliver([taken])
 
     def _deliver(self, taken: list[Taken]) -> None:
@@ -236,6 +239,7 @@ class JobStream(Demand):
             return []
         request = replace(self.request, count_max=self.credit, id=self.request_id, wait_ms=0, prefetch=prefetch)
         taken = await self._take(request)
+        self._tries_to_reserve |= bool(taken)
         if credit_used([one for one in taken if not one.is_prefetched]) <= self.credit and context.outlet.is_open():
             return taken
         await give_back(context.broker, self.group, returns_of(taken))  # the worker has changed its mind meanwhile
@@ -328,7 +332,7 @@ class JobStream(Demand):
                 self.request.topics,
                 partial(self._answer, update),
                 is_urgent=request.is_urgent,
-                reserve=partial(self._reserve, update),
+                reserve=partial(self._reserve, update) if self._tries_to_reserve else bool,
             )
         except LogMQError as error:
             self._answer(update, error)

@@ -167,4 +167,4 @@ async def test_a_key_has_one_timer_and_is_forgotten_one_interval_after_its_last_
     await asyncio.sleep(1.8)
     assert rates._allowed_s
     await asyncio.sleep(0.3)
-    assert (rates._allowed_s, rates._lines, rates._checks, rates._timer) == ({}, {}, [], None)
+    assert (rates._allowed_s, rates.lines, rates._checks, rates._timer) == ({}, {}, [], None)

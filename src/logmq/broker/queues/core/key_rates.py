@@ -55,18 +55,13 @@ class KeyRates:
         self._clock = clock
         self._allowed_s: dict[int, float] = {}
         """For each key, from when on it allows its next start."""
-        self._lines: dict[int, list[_Paced]] = {}
+        self.lines: dict[int, list[_Paced]] = {}
         """For each key with paced jobs, a heap of them."""
         self._checks: list[tuple[float, int]] = []
         """A heap with one item for each key in `_allowed_s`: when to release its next job, or to forget the key."""
         self._numbers = count()
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s = inf
-
-    @property
-    def has_lines(self) -> bool:
-        """False only if no job is paced."""
-        return bool(self._lines)
 
     def hold_back(self, jobs: PartitionState, offsets: list[int], wake: Callable[[], None]) -> bool:
         """Pace those of a partition's next ready jobs that may not start now. Returns whether there were any.
@@ -82,7 +77,7 @@ class KeyRates:
             rank = _rank_of(jobs, offset)
             if _is_too_early(next_s, now_s) or (first is not None and first.rank < rank):
                 self._watch(key, now_s)
-                heappush(self._lines.setdefault(key, []), _Paced(rank, next(self._numbers), interval_s, jobs, wake))
+                heappush(self.lines.setdefault(key, []), _Paced(rank, next(self._numbers), interval_s, jobs, wake))
                 jobs.pace(offset)
             else:
                 allowed_s[key] = _after_start(next_s, now_s, interval_s)
@@ -104,8 +99,8 @@ class KeyRates:
 
     def empty_lines(self) -> None:
         """Make all paced jobs ready, so that nothing refers to a queue that has closed. Takes will pace them again."""
-        partitions = {paced.jobs: paced.wake for line in self._lines.values() for paced in line}
-        self._lines.clear()
+        partitions = {paced.jobs: paced.wake for line in self.lines.values() for paced in line}
+        self.lines.clear()
         for jobs, wake in partitions.items():
             jobs.ready.add(jobs.paced.pop_range(0))
             wake()
@@ -155,13 +150,13 @@ class KeyRates:
 
     def _first_in_line(self, key: int) -> _Paced | None:
         """The next paced job of a key. Jobs before it that are no longer paced are dropped, as is an empty line."""
-        if (line := self._lines.get(key)) is None:
+        if (line := self.lines.get(key)) is None:
             return None
         while line:
             if line[0].jobs.paced.get(line[0].rank.offset):
                 return line[0]
             heappop(line)
-        del self._lines[key]
+        del self.lines[key]
         return None
 
     def _watch(self, key: int, check_s: float) -> None:

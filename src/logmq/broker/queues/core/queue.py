@@ -397,7 +397,7 @@ class Queue:
             self._expire_locks()
         if self._due_ms != NEVER and not self._is_promoting and self.has_due_jobs:
             self._promote()
-        if self.gate.rates.has_lines:
+        if self.gate.rates.lines:
             self.gate.rates.advance()
 
     def _adopt_rate(self) -> None:
@@ -726,34 +726,23 @@ class Queue:
             self._set_timer(max(_TIMER_MIN_S, wait_s))
         return wait_s > 0
 
-    def next_ordinary_jobs(self, index: int, demand: Demand, batching: Batching | None) -> list[int]:
-        """The offsets of the jobs that a waiting worker gets next from a partition; empty if they need a take.
+    def next_ordinary_jobs(
+        self, index: int, request: TakeRequest, count: int, batching: Batching | None, *, will_commit: bool = False
+    ) -> list[int]:
+        """The offsets of up to `count` jobs that a worker gets next from a partition; empty if they need a take.
 
         A take is needed to compare priorities, to offer parked jobs, and for a job that has had an attempt, which may
         have to run alone. A take also waits for a commit if a job has passed the gate, or the queue runs keys in order.
-        With `batching`, the jobs are one batch, unless a take has to choose the jobs of that batch or its time.
+        With `will_commit`, the caller does so for jobs that have passed the gate. Unique jobs still need a take, which
+        first reads the calls that may be merged into them. With `batching`, the jobs are one batch, unless a take has
+        to choose the jobs of that batch or its time.
 
         Call `advance` before choosing the worker. Nothing may wake that worker until `start_ordinary` has served it.
         """
-        if batching is not None and (self._may_delay(batching) or self.batches.may_choose(index)):
-            return []
-        offsets = self._next_untried_jobs(index, demand.request, demand.credit if batching is None else batching.size)
-        conditional = self.state.partitions[index].conditional
-        return [] if conditional.count and any(map(conditional.get, offsets)) else offsets
-
-    def next_jobs_to_reserve(self, index: int, request: TakeRequest, count: int) -> list[int]:
-        """The ascending offsets of up to `count` next jobs of a partition; empty if they need a take.
-
-        Unlike `next_ordinary_jobs`, this allows jobs that have passed the gate, so the caller must wait for a commit.
-        A unique job still needs a take, which first reads the calls that may be merged into the job.
-        """
-        offsets = sorted(self._next_untried_jobs(index, request, count))
-        return [] if self.state.partitions[index].unique_keys.get_many(offsets).offsets else offsets
-
-    def _next_untried_jobs(self, index: int, request: TakeRequest, count: int) -> list[int]:
-        """The offsets of a partition's next jobs, if it takes no read to choose them and none has had an attempt."""
         partitions = request.topics[self.state.topic]
         if partitions is not None and index not in partitions:
+            return []
+        if batching is not None and (self._may_delay(batching) or self.batches.may_choose(index)):
             return []
         if self.settings.is_ordered or (self.state.has_priorities and self._may_have_ranked_jobs()):
             return []
@@ -761,7 +750,11 @@ class Queue:
             return []
 
         offsets, attempts = self._choose_jobs(index, count)
-        return [] if any(attempts) else offsets
+        jobs = self.state.partitions[index]
+        need_take = jobs.unique_keys if will_commit else jobs.conditional
+        if any(attempts) or (need_take.count and any(map(need_take.get, offsets))):
+            return []
+        return sorted(offsets)
 
     def _may_have_ranked_jobs(self) -> bool:
         """Whether the next job of any partition has a priority, or the gate may be about to release such a job."""
@@ -790,7 +783,7 @@ class Queue:
         demand.receive(self.taken(lock, messages, demand.request, is_plain=is_plain))
 
     def lock_reserved(self, index: int, offsets: list[int], demand: Demand) -> Lock:
-        """Lock the jobs from `next_jobs_to_reserve`. The lock cannot expire before `deliver` is called."""
+        """Lock jobs from `next_ordinary_jobs` that wait for a commit. The lock cannot expire before `deliver`."""
         lock = self._new_lock(index, demand.request, demand.request_id, len(offsets), dict.fromkeys(offsets, 1))
         self._undelivered.add(lock)
         self.apply(Locked(self.state.number, lock))
@@ -873,7 +866,9 @@ class Queue:
         count_max = min(count, self.eligible_count(jobs, is_batch=is_batch))
         budget = JOBS_PER_STEP
         while count_max > 0 and jobs.ready.count and budget > 0:
-            offsets, attempts = self._front_in_key_order(index, count_max)
+            _, ready = jobs.most_urgent()
+            has_order = self.settings.is_ordered or self.chains.orders is not None
+            offsets, attempts = self._front_in_key_order(index, count_max) if has_order else ready.front(count_max)
             paced_count = jobs.paced.count
             if not (jobs.start_intervals.count and self.gate.rates.hold_back(jobs, offsets, self.wake)):
                 return offsets, attempts
@@ -883,8 +878,8 @@ class Queue:
     def _front_in_key_order(self, index: int, count_max: int) -> tuple[list[int], list[int]]:
         """The offsets and the used attempts of the next ready jobs of a partition, of which there must be some.
 
-        If the queue runs keys in order, jobs are left out until the keys before them have been read, and ready jobs
-        that turn out to be behind another job with their key are blocked.
+        Jobs are left out until the keys before them have been read, and ready jobs that turn out to be behind another
+        job with their key are blocked.
         """
         _, ready = self.state.partitions[index].most_urgent()
         offsets, attempts = ready.front(count_max)

@@ -216,7 +216,10 @@ class ServedQueue:
         """
         queue = self.queue
         partitions = queue.state.partitions
-        for index in self._ready_in_turn():
+        ready = [index for index, jobs in partitions.items() if jobs.ready.count]
+        if len(ready) > 1:
+            ready.sort(key=self._place_in_turn)
+        for index in ready:
             while queue.waiters and partitions[index].ready.count:
                 if not self._send_from_memory(topic, index, next(iter(queue.waiters))):
                     queue.wake()
@@ -225,12 +228,9 @@ class ServedQueue:
         if queue.parking.is_in_use or queue.settings.is_ordered:  # a take may find jobs although none is ready
             queue.wake()
 
-    def _ready_in_turn(self) -> list[int]:
-        """The partitions that have ready jobs, in the order of their turns."""
-        ready = [index for index, jobs in self.queue.state.partitions.items() if jobs.ready.count]
-        if len(ready) > 1:
-            ready.sort(key=lambda index: (index < self._turn, index))
-        return ready
+    def _place_in_turn(self, index: int) -> tuple[bool, int]:
+        """A key that sorts partitions in the order of their turns."""
+        return index < self._turn, index
 
     def _send_from_memory(self, topic: TopicMetadata, index: int, demand: Demand) -> bool:
         """Lock the next jobs of a partition and send them to a worker, if they are ordinary and cached.
@@ -240,11 +240,11 @@ class ServedQueue:
         queue = self.queue
         request = demand.request
         batching = queue.batching_of(request) if request.batching else None
-        if not (offsets := queue.next_ordinary_jobs(index, demand, batching)):
+        wanted_count = demand.credit if batching is None else batching.size
+        if not (offsets := queue.next_ordinary_jobs(index, request, wanted_count, batching)):
             return False
         if batching is not None and len(offsets) < batching.size and not self.intake.is_at_end:
             return False  # a take reads more jobs for the batch
-        wanted_count = demand.credit if batching is None else batching.size
         if self.intake.may_have_urgent_jobs(topic, wanted_count):
             return False
         size_max = min(request.size_max, queue.context.logs.transit.answer_size_max)
@@ -284,8 +284,9 @@ class ServedQueue:
 
         reservation = Reservation(queue)
         size_left = min(request.size_max, TRANSIT_SMALL_SIZE)  # which needs no share of the memory for answers
-        for index in self._ready_in_turn():
-            offsets = queue.next_jobs_to_reserve(index, request, count - reservation.count)
+        ready = [index for index, jobs in queue.state.partitions.items() if jobs.ready.count]
+        for index in sorted(ready, key=self._place_in_turn):
+            offsets = queue.next_ordinary_jobs(index, request, count - reservation.count, None, will_commit=True)
             messages = self._cached_messages(topic, index, offsets, demand, size_left) if offsets else None
             if messages is None:
                 break

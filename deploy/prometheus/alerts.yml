@@ -185,8 +185,8 @@ groups:
         annotations:
           summary: "A job of {{ $labels.consumergroup }} in {{ $labels.topic }} has waited for its key for {{ $value | humanizeDuration }}"
           description: >-
-            A key has a long backlog, or the job that holds it does not end. List the keys with:
-            logmq group keys {{ $labels.consumergroup }} {{ $labels.topic }}
+            A key has a long backlog, or the job that holds it does not end.
+            `logmq group keys {{ $labels.consumergroup }} {{ $labels.topic }}` lists the keys.
 
       - alert: LogMQNoWorker
         # Raise this time and the next if your workers take longer to restart, or run only now and then.

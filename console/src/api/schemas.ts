@@ -211,7 +211,7 @@ export interface components {
             is_caught_up?: boolean;
         };
         PartitionerAnswer: {
-            partitioner: "crc32" | "murmur2";
+            partitioner: "crc32" | "fnv1a" | "murmur2";
             boundaries?: number[][];
         };
         KeysToPlace: {
@@ -223,6 +223,8 @@ export interface components {
             partitioner: "crc32" | "murmur2";
             has_strays: boolean;
             version: number;
+            exact_hash?: string | null;
+            warning?: string | null;
         };
         NewTransaction: {
             records?: components["schemas"]["TopicRecord"][];
@@ -285,7 +287,7 @@ export interface components {
             dead: number;
             worker_count: number;
             problem_count: number;
-            waiting: number;
+            waiting: number | null;
         };
         GroupAnswer: {
             group: string;

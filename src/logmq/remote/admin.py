@@ -287,7 +287,7 @@ def _lag_json(lag: GroupLine | GroupAnswer | OffsetAnswer) -> dict[str, Any]:
     return {"lag_messages": lag.lag_records, "lag_messages_exact": lag.lag_records_exact, "lag_bytes": lag.lag_bytes}
 
 
-def _jobs_json(jobs: GroupJobs) -> dict[str, int]:
+def _jobs_json(jobs: GroupJobs) -> dict[str, int | None]:
     counts = {state: getattr(jobs, state) for state in STATES}
     return counts | {"workers": jobs.worker_count, "problems": jobs.problem_count, "waiting": jobs.waiting}
 

@@ -127,3 +127,10 @@ def test_a_retried_job_that_waits_for_its_key_is_not_called_ready(broker, run, w
     headline, reason = run(*words, failed.uuid).err.splitlines()
     assert headline == "1 job retried"
     assert reason.startswith(f"job {failed.uuid} has not started: it waits for job {holder.uuid}")
+
+
+def test_a_retry_with_a_malformed_filter_is_refused_by_the_broker(broker, capsys):
+    broker.task(name="pay", max_attempts=1)(fail).enqueue()
+    broker.work(timeout=0)
+    assert command("task", "retry", "--failure=nonsense", "--yes", "--server", broker.address) != 0
+    assert "INVALID_INPUT" in capsys.readouterr().err

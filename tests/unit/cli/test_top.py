@@ -105,6 +105,15 @@ def test_screen_fits_the_terminal(width: int, height: int) -> None:
     assert "topic-199" in text and "group-29\\u001b[2J" in text and "q quit" in lines[-1]
 
 
+@pytest.mark.parametrize(("count", "last_column"), [(18_000, ["WAITING", "18,000"]), (0, ["GROWTH/S", "-"])])
+def test_jobs_that_wait_for_others_get_a_column(count: int, last_column: list[str]) -> None:
+    line = answer(GroupLine, group="shop", jobs={"ready": 2, "delayed": count, "waiting": count})
+    sample = Sample(0.0, counters(0), {}, {"shop": line})
+    written = io.StringIO()
+    Console(file=written, width=80).print(picture("LogMQ", rates(sample, sample), "r", 24))
+    assert [line.split()[-1] for line in written.getvalue().splitlines()[-3:-1]] == last_column
+
+
 def test_each_key_selects_a_sort_order() -> None:
     """Groups are sorted by lag, or by name."""
     firsts = {order: str(topic_rows(MANY, order)[0][0])[:9] for order in "rmsn"}

@@ -73,7 +73,7 @@ def _print_groups(groups: Sequence[Mapping[str, Any]]) -> None:
         print_table(["GROUP", *group_queues.state_headers(), "WORKERS", "PROBLEMS"], workers)
 
 
-def _worker_row(name: str, jobs: Mapping[str, int]) -> list[Cell]:
+def _worker_row(name: str, jobs: Mapping[str, int | None]) -> list[Cell]:
     return [name, *group_queues.state_cells(jobs), jobs["workers"], jobs["problems"]]
 
 

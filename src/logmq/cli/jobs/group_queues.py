@@ -158,11 +158,12 @@ def state_headers() -> list[str]:
     return [in_table(state).upper() for state in (_SHOWN_STATES if sys.stdout.isatty() else STATES)]
 
 
-def state_cells(counts: Mapping[str, int]) -> list[Cell]:
+def state_cells(counts: Mapping[str, Any]) -> list[Cell]:
     """The cells under `state_headers`, from the broker's counts, whose delayed jobs include the waiting ones."""
     if not sys.stdout.isatty():
         return [counts[state] for state in STATES]
-    shown = {**counts, "delayed": counts["delayed"] - counts["waiting"]}
+    waiting_count = counts["waiting"] or 0  # an older broker does not report it for a whole group
+    shown = {**counts, "delayed": counts["delayed"] - waiting_count}
     return [shown[state] for state in _SHOWN_STATES]
 
 

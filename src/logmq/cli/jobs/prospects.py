@@ -8,9 +8,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import NamedTuple
-
-import msgspec
+from typing import Any, NamedTuple
 
 from logmq.cli.jobs.merged_jobs import last_original
 from logmq.client.address import Address
@@ -74,8 +72,8 @@ def sample_of_search(server: Address, change: calls.TaskToRetry) -> list[JobRef]
             name = calls.queue_name(change.group, queue.topic)
             states = [state for state in change.chosen_states() if getattr(queue, QUEUE_STATES[state])]
             for state in states if change.queue in {None, name, queue.topic} else ():
-                fields = {**change.filters(), "group": change.group, "queue": name, "state": state}
-                query = msgspec.convert({**fields, "limit": SAMPLE_SIZE}, calls.JobSearchQuery)
+                fields: dict[str, Any] = {**change.filters(), "queue": name, "state": state}
+                query = calls.JobSearchQuery(change.group, limit=SAMPLE_SIZE, **fields)
                 sample += [JobRef(job.topic, job.id) for job in call(server, calls.SEARCH_JOBS(query)).jobs]
     return sample
 

@@ -85,7 +85,7 @@ class GroupRates(NamedTuple):
     growth_bytes: float | None = None
     lag_exact: bool = True
     waiting: int | None = None
-    """How many of its jobs wait for a key or a parent; None if it has no queues."""
+    """How many of its jobs wait for a key or a parent; None if it has no queues, or the broker is too old to say."""
 
 
 class SampleRates(NamedTuple):

@@ -33,7 +33,7 @@ class GroupJobs(Struct, frozen=True):
     dead: int
     worker_count: int
     problem_count: int
-    waiting: int
+    waiting: Annotated[int | None, Meta(description="brokers up to 0.13.0 lack it")]
 
 
 class GroupLine(Struct, frozen=True):

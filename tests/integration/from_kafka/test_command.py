@@ -24,6 +24,8 @@ from tests.support.ports import refusing_address
 from logmq.records import batches
 from logmq.records.batches import Compression
 
+pytestmark = pytest.mark.slow
+
 
 def from_kafka(address: str, *more: str) -> tuple[int, str]:
     return logmq("migrate", "from-kafka", f"--from={address}", *more)
@@ -43,7 +45,6 @@ def test_wrong_options_are_refused(arguments: list[str], message: str) -> None:
     assert (code, message in output, "secret" in output) == (2, True, False), output
 
 
-@pytest.mark.slow
 def test_an_absent_source_leaves_no_directory(tmp_path: Path) -> None:
     code, output = from_kafka(refusing_address(), f"--data-dir={tmp_path / 'copy'}")
     assert (code, "Connection refused" in output) == (3, True), output

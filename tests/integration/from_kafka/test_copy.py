@@ -7,10 +7,13 @@ import re
 import subprocess
 import sys
 import time
+from contextlib import closing
 from itertools import count
 from random import Random
 
+import confluent_kafka
 import pytest
+from bench.kafka import apache
 from confluent_kafka import TopicPartition
 from tests.integration.broker import BrokerProcess, environment, logmq
 from tests.integration.from_kafka.cluster import Cluster
@@ -397,6 +400,20 @@ def test_a_look_writes_nothing_and_names_what_is_not_kept(source: Cluster, move:
     assert re.search(rf"topics that were not chosen: .*{name}-other", output)
     assert f"min.insync.replicas=1, which makes no difference in LogMQ, of: {name}" in output
     assert f"topics {name}-A and {name}-a differ only in case" in output
+
+
+def test_a_share_group_is_named_as_not_copied(
+    source: Cluster, move: Move, name: str, kafka_version: str | None
+) -> None:
+    if kafka_version == apache.VERSION_3 or not hasattr(confluent_kafka, "ShareConsumer"):
+        pytest.skip("there are no share groups")
+    source.create(name)
+    with closing(confluent_kafka.ShareConsumer({"bootstrap.servers": source.address, "group.id": name})) as consumer:
+        consumer.subscribe([name])
+        for _ in attempts(pause_s=0):
+            consumer.poll(0.5)
+            if re.search(rf"^- share groups.*: .*{name}", move.command("--dry-run")[1], re.MULTILINE):
+                break
 
 
 def test_killed_runs_end_in_a_whole_copy(source: Cluster, move: Move, name: str) -> None:

@@ -7,6 +7,7 @@ import shlex
 import subprocess
 import sys
 import textwrap
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -27,6 +28,8 @@ PAGE = (Path(__file__).parents[3] / "docs" / "events" / "kafka-clients.md").read
 LOGMQ = f'logmq() {{ {shlex.quote(sys.executable)} -m logmq "$@"; }}\n'
 LARGE = Random(1).randbytes(1_000_000).hex().encode()
 WAIT_S = 240
+OUTAGE_S = 20
+"""After some seconds without the target, MirrorMaker stops its tasks, which later go on from their stored offsets."""
 
 
 def blocks(word: str) -> list[str]:
@@ -129,6 +132,7 @@ def test_mirror_maker_copies_exactly_once_into_a_broker_that_restarts(kafka: Clu
                 await_more_than(4000 * (restart + 1) - 1000)
                 kafka.send_numbers("orders", range(4000 * (restart + 1), 4000 * (restart + 2)))
                 running.kill()
+            time.sleep(OUTAGE_S)
 
         with broker():
             until(lambda: has_equal_checksums(kafka, ours, tmp_path), WAIT_S, pause_s=1)

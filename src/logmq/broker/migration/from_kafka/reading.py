@@ -37,7 +37,7 @@ _CONSUMER = {
     "auto.offset.reset": "earliest",
     "enable.partition.eof": True,
     "check.crcs": True,
-    "fetch.max.bytes": 8 * MIB,
+    "fetch.max.bytes": 2 * MIB,  # the client decompresses a whole response at once
     "queued.max.messages.kbytes": 32 * MIB // KIB,
     "fetch.wait.max.ms": 10,
     "fetch.queue.backoff.ms": 5,  # by default, the client pauses for a second whenever its queue is full

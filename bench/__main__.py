@@ -66,6 +66,8 @@ SCENARIOS = {
     "prefetch": Scenario("prefetch", 3, "workers with and without prefetching, on slow disks, networks and clusters"),
     "router": Scenario("router", 3, "tasks with results through nginx with TLS, against a direct connection"),
     "fan-in": Scenario("tasks", 3, "one job after 10,000 others, against Celery's chord on Redis"),
+    "tenants": Scenario("tenants", 3, "tasks with exclusive keys, and one tenant's wait behind another's backlog"),
+    "many-tenants": Scenario("tenants", 1, "a million exclusive keys"),
     "schedules": Scenario("schedules", 1, "the ticks of 10,000 schedules"),
     "celery": Scenario("celery", 3, "Celery on LogMQ and on Redis"),
     "first-send": Scenario("celery", 7, "the processor time of a process's first send, against Redis"),

@@ -1,4 +1,4 @@
-"""What exclusive keys cost: the rate of a backlog, another tenant's wait behind a large one, and the memory of a job."""
+"""What exclusive keys cost: the rate of a backlog, another tenant's wait behind a large one, and a job's memory."""
 
 from __future__ import annotations
 

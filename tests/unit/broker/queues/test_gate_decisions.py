@@ -14,7 +14,8 @@ from tests.unit.broker.queues.test_gate import OTHER, call, numbers, prepare, ru
 from logmq.broker.producing.contents import Content
 from logmq.broker.producing.rules import RecordRefused
 from logmq.broker.queues.core.chains import Chains
-from logmq.broker.queues.gate import conditions, parent_watch, uniqueness
+from logmq.broker.queues.core.key_lines import KeyLines
+from logmq.broker.queues.gate import conditions, exclusion, parent_watch, uniqueness
 from logmq.broker.queues.gate.exclusion import Exclusion
 from logmq.broker.queues.gate.jobs import Job
 from logmq.broker.queues.intake import intake, lookahead
@@ -457,6 +458,22 @@ async def test_a_line_in_which_nobody_can_borrow_the_key_is_searched_once(
 
     await rig.send(call(30), key=b"b", exclusive="x", max_per_key=10)
     assert numbers(await rig.take(100, wait_ms=5000)) == [30]
+
+
+@pytest.mark.parametrize(("modulus", "searches_max"), [(1 << 16, 2), (7, 10)])
+@on_one_broker
+async def test_a_job_leaves_a_line_of_jobs_with_one_due_time_without_walking_through_it(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch, modulus: int, searches_max: int
+) -> None:
+    monkeypatch.setattr(exclusion, "_JOBS_PER_TURN", 1)
+    monkeypatch.setattr(exclusion, "_TURN_MODULUS", modulus)
+    await prepare(rig)
+    await rig.send(*map(call, range(50)), exclusive="x")
+    await asyncio.sleep(1)
+    searches = record_calls(monkeypatch, KeyLines, "discard")
+    assert await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, 48)]) == 1
+    assert len(searches) <= searches_max
+    assert await run_all(rig) == [[number] for number in range(50) if number != 48]
 
 
 @on_one_broker

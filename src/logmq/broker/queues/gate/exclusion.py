@@ -13,7 +13,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Iterator
 from heapq import heappop, heappush
-from itertools import count, takewhile
+from itertools import takewhile
 from typing import TypeAlias
 
 from logmq.broker.queues.core.busy_key import BusyKey
@@ -34,6 +34,8 @@ _UNSTARTED = 1 << 62
 """The place of a job that waits is one of these two plus its due time."""
 _WAITING = _RETRYING
 """The lowest of those places."""
+_TURN_MODULUS = 1 << 16
+"""A `JobList` has room for only so much of a turn beside a due time."""
 _SORTED_COUNT = 10_000
 """So many jobs that have become due together are put in order before the first of them gets its key."""
 _JOBS_PER_TURN = 500
@@ -54,11 +56,11 @@ class Exclusion:
         self.early: dict[Source, DueList] = {}
         """The jobs that are not in a line yet, with their due times."""
         self.in_line = defaultdict[Source, JobList](JobList)
-        """The jobs that are due and wait in a line, as `PartitionState.gated` had them when they joined it."""
+        """The jobs that are due and wait in a line, each with its due time and its turn modulo `_TURN_MODULUS`."""
         self._clock = clock
         self._lines = KeyLines(_ROW_WIDTH)
         """A key, a place, a turn, the number of a source, and an offset. Jobs that join together share a turn."""
-        self._next_turns = count(1)
+        self._turn = 0
         self._contended: dict[int, None] = {}
         """The keys that have more than holders in their lines."""
         self._unlendable = set[int]()
@@ -136,14 +138,15 @@ class Exclusion:
         if waiting is None:
             return
 
-        # The job's turn is not kept, but is one of the few with which jobs have joined at its place.
-        _, due_ms, attempts = waiting
-        place = _place(due_ms, attempts)
-        turn = 0
+        # No job at this place has a lower turn than the first, and few are `_TURN_MODULUS` turns later.
+        _, due_ms, short_turn = waiting
+        place = _place(due_ms, source.jobs.gated.attempts_of(offset) or 0)
+        first = self._lines.first_from((key, place))
+        assert first is not None
+        turn = first[2] + (short_turn - first[2]) % _TURN_MODULUS
         while not self._lines.discard((key, place, turn, source.number, offset)):
-            following = self._lines.first_from((key, place, turn + 1))
-            assert following is not None
-            turn = following[2]
+            turn += _TURN_MODULUS
+            assert turn <= self._turn
 
     def pass_keys_on(self) -> None:
         """Release the jobs for which others have made room."""
@@ -239,8 +242,8 @@ class Exclusion:
                 self._freed[key] = None  # the new first job in line may have a higher limit
             if arrivals:
                 self._join(key, [row for row, _, _ in arrivals])
-                for (_, place, _, number, offset), attempts, _ in arrivals:
-                    joined[number].append((offset, place % _RETRYING, attempts))
+                for (_, place, turn, number, offset), _, _ in arrivals:
+                    joined[number].append((offset, place % _RETRYING, turn % _TURN_MODULUS))
 
         for number, jobs in joined.items():
             self.in_line[self._sources[number]].add(Columns.of(sorted(jobs)))
@@ -252,7 +255,7 @@ class Exclusion:
         for due_ms, number, offset in due:
             by_source[number][offset] = due_ms
 
-        turn = next(self._next_turns)
+        turn = self._turn = self._turn + 1
         arrivals = defaultdict[int, list[_Arrival]](list)
         for number, times_ms in by_source.items():
             source = self._sources[number]
@@ -437,8 +440,9 @@ class Exclusion:
         queue, index = source
         queue.apply(Requeued(queue.state.number, index, Columns.of([job]).pack(), is_delayed=True, is_gated=True))
         self.early[source].remove([offset])
-        self._join(key, [(key, _place(due_ms, attempts), next(self._next_turns), source.number, offset)])
-        self.in_line[source].put(*job)
+        self._turn += 1
+        self._join(key, [(key, _place(due_ms, attempts), self._turn, source.number, offset)])
+        self.in_line[source].put(offset, due_ms, self._turn % _TURN_MODULUS)
 
     def _rows_from(self, start: Row) -> Iterator[Row]:
         """Yield the rows of a line from `start` on. The line may change between two rows."""

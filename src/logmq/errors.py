@@ -475,7 +475,8 @@ class GroupInUse(RequestError):
 
     def __init__(self, group: str, kind: str) -> None:
         use = "works on queues, so it cannot read logs" if kind == "share" else "reads logs, so it cannot take jobs"
-        super().__init__(f"group {group!r} {use}; choose another name, or delete the group")
+        advice = "" if kind == "share" else " (to give a handler's group a position, use `logmq group seek --handler`)"
+        super().__init__(f"group {group!r} {use}; choose another name, or delete the group{advice}")
         self.group = group
 
 

@@ -10,6 +10,7 @@ import httpx
 import pytest
 from tests.unit.cli.logmq_command import logmq
 
+from logmq import Client
 from logmq.testing import Broker
 
 ZONE = timezone(timedelta(hours=9))
@@ -85,3 +86,43 @@ def test_seek_refuses_a_time_in_the_future(http: httpx.Client, logmq_topic: str)
     assert logmq("group", "seek", logmq_topic, logmq_topic, "earliest") == 0
     assert logmq("group", "seek", logmq_topic, logmq_topic, (datetime.now(UTC) + timedelta(hours=1)).isoformat()) == 2
     assert offsets(http, logmq_topic) == [0, 0]
+
+
+def test_a_handler_goes_on_where_a_consumer_has_stopped(http, logmq_broker, logmq_topic, capsys) -> None:
+    """The consumer has committed nothing in partition 1. The handler also gets the repeated deduplication id."""
+    old, new = f"{logmq_topic}-loop", f"{logmq_topic}-handler"
+    handled = []
+    with Client(logmq_broker.address) as mq:
+        mq.alter_topic(logmq_topic, 2)
+        topic = mq.topic(logmq_topic, int)
+        for number in range(4):
+            topic.send(number, key="k", partition=0, dedup_id="same")
+        topic.send(9, key="other", partition=1)
+        with topic.subscribe(old, auto_commit=False) as messages:
+            second = next(one for one in messages if one.value == 1)
+            messages.commit(second)
+            assert logmq("group", "seek", new, logmq_topic, "--handler", "--from-group", old) == 2
+            assert "has active members" in capsys.readouterr().err
+
+        assert logmq("group", "seek", new, logmq_topic, "--handler", "--from-group", old) == 0
+        assert f"has committed nothing in {logmq_topic}/1" in capsys.readouterr().err
+
+        @topic.handler(group=new, name="handle")
+        def handle(number: int) -> None:
+            handled.append(number)
+
+        mq.work(timeout=0, raise_errors=True)
+    assert sorted(handled) == [2, 3, 9]
+
+
+def test_a_group_of_consumers_is_not_changed_for_handlers(http, logmq_topic, capsys) -> None:
+    group = f"{logmq_topic}-loop"
+    assert logmq("group", "seek", group, logmq_topic, "earliest") == 0
+    assert logmq("group", "seek", group, logmq_topic, "earliest", "--handler") == 2
+    assert "choose another name, or delete the group" in capsys.readouterr().err
+    assert all(one["source"] == "default" for one in http.get(f"/groups/{group}/settings").json()["settings"])
+
+
+@pytest.mark.parametrize("words", [[], ["latest", "--from-group", "other"]])
+def test_seek_needs_exactly_one_position(http, logmq_topic, words) -> None:
+    assert logmq("group", "seek", "g", logmq_topic, *words) == 2

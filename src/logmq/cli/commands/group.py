@@ -13,7 +13,7 @@ import click
 import msgspec
 
 from logmq.cli.app import CommandGroup
-from logmq.cli.jobs import busy_keys, group_queues
+from logmq.cli.jobs import busy_keys, group_positions, group_queues
 from logmq.cli.jobs.group_queues import group_argument
 from logmq.cli.options.broker import Target, TopicName, server_option, target_argument
 from logmq.cli.options.parameters import (
@@ -26,7 +26,7 @@ from logmq.cli.options.parameters import (
     show_time,
     yes_option,
 )
-from logmq.cli.options.typed_names import suggest_before_creating
+from logmq.cli.options.typed_names import NameOf, suggest_before_creating
 from logmq.cli.output.details import count_cell, end_header, print_transactions
 from logmq.cli.output.terminal import Cell, print_json, print_table
 from logmq.client.address import Address
@@ -111,31 +111,63 @@ for command in (*group_queues.COMMANDS, busy_keys.keys):
 @group.command()
 @group_argument
 @target_argument
-@argument("position", type=Position(), help="An offset, earliest, latest, an age such as 2h, or a date and time.")
+@argument(
+    "position",
+    type=Position(),
+    required=False,
+    help="An offset, earliest, latest, an age such as 2h, or a date and time.",
+)
+@click.option(
+    "source",
+    "--from-group",
+    type=NameOf("group"),
+    metavar="GROUP",
+    help="In place of POSITION, where this group has got to.",
+)
+@click.option(
+    "is_handler", "--handler", is_flag=True, help="The group is for handlers, so create its queue if necessary."
+)
 @server_option
-def seek(name: str, target: Target, position: str, server: Address) -> None:
+def seek(
+    name: str, target: Target, position: str | None, source: str | None, is_handler: bool, server: Address
+) -> None:
     """Set a group's committed offsets.
 
     The group must have no active members. All partitions of the topic are moved, unless you name one. In a queue,
     the messages before the position count as done, and the others become new jobs.
 
+    A new group becomes a group of consumers, which no handler can use. To let a handler go on where a consumer has
+    stopped, give the handler a new group, and run this before its first worker starts:
+
+    \b
+        logmq group seek billing-handler orders --handler --from-group billing
+
     A time such as 'yesterday 14:00' or 2026-01-31T14:00 is in this machine's time zone, unless it ends with Z or an
     offset such as +01:00.
     """
+    if (position is None) == (source is None):
+        raise click.UsageError(
+            "Missing argument 'POSITION'." if source is None else "pass POSITION or --from-group, not both"
+        )
     check_group(name)
-    suggest_before_creating()
-    if position.startswith("@"):
+    if source is None:
+        suggest_before_creating()
+    if position is not None and position.startswith("@"):
         _announce_time(int(position[1:]))
     described = admin.describe_partitions(server, target.topic)
     partitions = [one for one in described if target.index in {None, one["partition"]}]
     if not partitions:
         raise click.UsageError(f"topic {target.topic} has no partition {target.index}")
 
-    if is_offset(position):
+    if source is not None:
+        offsets = group_positions.committed_by(server, source, target.topic, partitions)
+    elif position is not None and is_offset(position):
         offsets = {one["partition"]: _offset(target.topic, one, position) for one in partitions}
     else:
         indexes = [one["partition"] for one in partitions]
-        offsets = call(server, lambda link: offsets_at(link, target.topic, indexes, position))
+        offsets = call(server, lambda link: offsets_at(link, target.topic, indexes, str(position)))
+    if is_handler:
+        group_positions.prepare_for_handlers(server, name, target.topic)
     admin.set_offsets(server, name, target.topic, offsets)
     for index, number in offsets.items():
         click.echo(f"group {name} continues from {number} in {target.topic}/{index}", err=True)

@@ -1,8 +1,8 @@
 """Lists the jobs of a task queue that are finished but have no record, and sends chosen ones again.
 
-Before version 0.2.1, a broker could skip jobs in this way; see docs/running/upgrading.md. A job also has no record if
-it was purged, or has ended on a broker before 0.2.0, or if its record has expired. So check each job before you send it
-again.
+Before version 0.2.1, a broker could skip jobs in this way; see docs/reference/older-releases.md.
+A job also has no record if it was purged, or has ended on a broker before 0.2.0, or if its record has expired. So check
+each job before you send it again.
 
     python skipped_jobs.py tasks.queue.default
     python skipped_jobs.py tasks.queue.default --send 0-17 0-18

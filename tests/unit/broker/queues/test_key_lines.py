@@ -35,6 +35,6 @@ def test_lines_are_a_sorted_set_of_rows(monkeypatch: pytest.MonkeyPatch, seed: i
         line = sorted(one for one in rows if one[0] == key)
         assert lines.first_from((key,)) == min(line, default=None)
         assert lines.first_from(row) == min([one for one in line if one >= row], default=None)
-        rest, some = [one for one in line if one >= row], lines.rows_from(row)
+        rest, some = sorted(one for one in rows if one >= row), lines.some_rows_from(row)
         assert some == rest[: len(some) or 1]
         assert lines.count_before(row) == sum(one < row for one in line)

@@ -139,12 +139,15 @@ async def test_a_paced_job_is_ready_says_why_it_waits_and_can_be_cancelled(rig: 
 
 
 @on_one_broker
-async def test_deleting_another_queue_neither_strands_paced_jobs_nor_resets_the_rate(rig: Rig) -> None:
+async def test_deleting_another_queue_with_paced_jobs_neither_slows_nor_resets_the_rate(rig: Rig) -> None:
     await prepare(rig)
+    await rig.send(call(7), call(8), topic=OTHER, exclusive="x", rate_per_key=0.2, max_per_key=10)
+    await asyncio.sleep(0.1)
     await send(rig, range(3), 0.2)
     first = await starts(rig, 1)
+    assert await rig.take(10, topic=OTHER) == []
     await rig.broker.queues.delete(GROUP, OTHER)
-    assert min(gaps(first + await starts(rig, 2))) > 4.9
+    assert gaps(first + await starts(rig, 2)) == pytest.approx([5, 5], abs=0.1)
 
 
 @on_one_broker

@@ -56,14 +56,12 @@ class KeyLines:
                 return
             index = 0
 
-    def rows_from(self, start: Row) -> list[Row]:
-        """That row and the next rows of its line: some hundreds at most, and none only if `first_from` has none."""
-        if (first := self.first_from(start)) is None:
-            return []
-        number, index, _ = self._find(first)
-        block = self._blocks[number]
-        end = bisect_right(block[0], start[0], index)
-        return list(zip(*[column[index:end] for column in block], strict=True))
+    def some_rows_from(self, start: Row) -> list[Row]:
+        """The first rows that are not below `start`, of any keys: some hundreds at most, and none only at the end."""
+        number, index, _ = self._find(start)
+        if index == len(self._blocks[number][0]) and number + 1 < len(self._blocks):
+            number, index = number + 1, 0
+        return list(zip(*[column[index:] for column in self._blocks[number]], strict=True))
 
     def count_before(self, end: Row) -> int:
         """How many rows in the line of the key `end[0]` are below `end`, which may be shorter."""

@@ -38,7 +38,7 @@ class _Rank(NamedTuple):
 
 
 class _Paced(NamedTuple):
-    """A job in a key's line. It may have left the partition's `paced` since, by being cancelled or by expiring."""
+    """A job in a key's line. It may have left the partition's `paced` since, as when it is cancelled or expires."""
 
     rank: _Rank
     number: int
@@ -97,17 +97,9 @@ class KeyRates:
             if key in self._allowed_s:
                 self._allowed_s[key] -= interval_s
 
-    def empty_lines(self) -> None:
-        """Make all paced jobs ready, so that nothing refers to a queue that has closed. Takes will pace them again."""
-        partitions = {paced.jobs: paced.wake for line in self.lines.values() for paced in line}
-        self.lines.clear()
-        for jobs, wake in partitions.items():
-            jobs.ready.add(jobs.paced.pop_range(0))
-            wake()
-
     def close(self) -> None:
-        """Forget all keys, and stop the timer."""
-        self.empty_lines()
+        """Forget all keys, and stop the timer, as the group's queues are no longer served."""
+        self.lines.clear()
         self._allowed_s.clear()
         self._checks.clear()
         if self._timer is not None:

@@ -273,6 +273,8 @@ class Queue:
             chore.cancel()
         self.chains.forget()
         self.parking.refusals.forget_jobs()
+        for jobs in self.state.partitions.values():
+            jobs.paced.remove_range(0)  # or they would take the starts of their keys from the jobs of other queues
         _free_in_turns(list(self.state.dedup_ids.shards.values()))
         for memory in (self.state.partitions, self.state.dedup_ids.shards, self.state.endings, self.state.errors):
             memory.clear()

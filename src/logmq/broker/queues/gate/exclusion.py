@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from heapq import heappop, heappush
 from itertools import takewhile
 from typing import TypeAlias
@@ -39,9 +39,6 @@ _TURN_MODULUS = 1 << 16
 _SORTED_COUNT = 10_000
 """So many jobs that have become due together are put in order before the first of them gets its key."""
 _JOBS_PER_TURN = 500
-_KEYS_PER_TURN = 100
-_ROWS_PER_TURN = 100
-"""A search for the busiest keys gives other clients a turn after so many keys, or after more rows of one key."""
 
 _Due: TypeAlias = tuple[int, int, int]
 """A job that has become due: its due time, the number of its source, and its offset."""
@@ -173,34 +170,39 @@ class Exclusion:
 
         This walks through all lines in small steps, between which they may change.
         """
-        numbers = {source.number for source, jobs in self.in_line.items() if source.queue is queue and jobs.count}
         busiest: list[tuple[int, int, int, Row]] = []  # a heap, with the least busy key first
-        async for key in in_turns(list(self._contended) if numbers else [], _KEYS_PER_TURN):
-            backlog, oldest_ms, first = await self._backlog_of(key, numbers)
-            if first is not None:
-                heappush(busiest, (backlog, -oldest_ms, key, first))
+        async for backlog, oldest_ms, first in self._backlogs(queue):
+            heappush(busiest, (backlog, -oldest_ms, first[0], first))
             if len(busiest) > count_max:
                 heappop(busiest)
-        return [
-            BusyKey(
-                key, backlog, -negated_ms, JobId(self._job_in(first)[0].partition, first[-1]), self._holder_count(key)
-            )
-            for backlog, negated_ms, key, first in sorted(busiest, reverse=True)
-        ]
 
-    async def _backlog_of(self, key: int, numbers: set[int]) -> tuple[int, int, Row | None]:
-        """Count the jobs of these sources that wait for a key. Also returns their earliest due time and first row."""
-        backlog, oldest_ms, first = 0, NEVER, None
-        rows = self._lines.rows_from((key, _WAITING))
+        keys = []
+        for backlog, negated_ms, key, first in sorted(busiest, reverse=True):
+            source, offset = self._job_in(first)
+            keys.append(BusyKey(key, backlog, -negated_ms, JobId(source.partition, offset), self._holder_count(key)))
+        return keys
+
+    async def _backlogs(self, queue: Queue) -> AsyncIterator[tuple[int, int, Row]]:
+        """For each key, yield how many jobs of a queue wait for it, their earliest due time, and the first row."""
+        numbers = {source.number for source, jobs in self.in_line.items() if source.queue is queue and jobs.count}
+        backlog, oldest_ms = 0, NEVER
+        first: Row = ()
+        rows = self._lines.some_rows_from(()) if numbers else []
         while rows:
-            if own := [row for row in rows if row[-2] in numbers]:
-                backlog += len(own)
-                oldest_ms = min(oldest_ms, *[row[1] % _RETRYING for row in own])
-                first = first or own[0]
-            if len(rows) > _ROWS_PER_TURN:
-                await asyncio.sleep(0)
-            rows = self._lines.rows_from(_after(rows[-1]))
-        return backlog, oldest_ms, first
+            for row in rows:
+                if row[1] == _HOLDING or row[-2] not in numbers:
+                    continue
+                if backlog and row[0] != first[0]:
+                    yield backlog, oldest_ms, first
+                    backlog, oldest_ms = 0, NEVER
+                if not backlog:
+                    first = row
+                backlog += 1
+                oldest_ms = min(oldest_ms, row[1] % _RETRYING)
+            await asyncio.sleep(0)
+            rows = self._lines.some_rows_from(_after(rows[-1]))
+        if backlog:
+            yield backlog, oldest_ms, first
 
     # -- getting in line -----------------------------------------------------------------------------------------------
 

@@ -68,10 +68,6 @@ class Gate(QueueGate):
     def restart(self) -> None:
         """Start again from the states of the group's queues, after one was closed or all have been loaded."""
         self._forget_conditions()
-        if self.queues():
-            self.rates.empty_lines()
-        else:
-            self.rates.close()
         if any(jobs.conditional.count for jobs in self._partitions()):
             self._in_use()
             self._work.start()

@@ -46,6 +46,8 @@ INVENTORIES = (
 
 DIFFERENCES = tomllib.loads(Path(__file__).with_name("differences.toml").read_text())
 _EXAMPLE = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
+_WAY_TO_ROOT = re.compile(r"Path\(__file__\)\.parents\[\d\]")
+"""Its number changes when a file moves."""
 
 
 class Release(NamedTuple):
@@ -72,7 +74,10 @@ def check_out(commit: str, directory: Path, *pathspecs: str) -> None:
 
 
 def changed_tests(release: Path, today: Path) -> Iterator[str]:
-    """The release's tests, as FILE::NAME, whose code differs today or names a page or Django module that does."""
+    """The release's tests, as FILE::NAME, whose code differs today or names a page or Django module that does.
+
+    A file may move within its folder of `PUBLIC_BEHAVIOUR`, as long as it keeps its name.
+    """
 
     def versions(path: Path) -> tuple[str, str]:
         current = today / path.relative_to(release)
@@ -90,17 +95,25 @@ def changed_tests(release: Path, today: Path) -> Iterator[str]:
 
     for folder in PUBLIC_BEHAVIOUR:
         for path in sorted((release / folder).rglob("test_*.py")):
-            old, new = versions(path)
-            current_code = set(_code_of_tests(new).values())
-            for name, code in _code_of_tests(old).items():
+            current = _successor(today / path.relative_to(release), today / folder)
+            current_code = set(_code_of_tests(current.read_text()).values()) if current else set()
+            for name, code in _code_of_tests(path.read_text()).items():
                 if code not in current_code or any(one in code for one in changed_names):
                     yield f"{path.relative_to(release)}::{name}"
+
+
+def _successor(path: Path, folder: Path) -> Path | None:
+    """The file at this path, or else the only file of that name within the folder."""
+    if path.exists():
+        return path
+    namesakes = list(folder.rglob(path.name))
+    return namesakes[0] if len(namesakes) == 1 else None
 
 
 def _code_of_tests(source: str) -> dict[str, str]:
     """Each test's code without its name and docstring, followed by the definitions of its module that it uses."""
     definitions = {}
-    for node in ast.parse(source).body:
+    for node in ast.parse(_WAY_TO_ROOT.sub("ROOT", source)).body:
         match node:
             case ast.FunctionDef(name) | ast.AsyncFunctionDef(name) if name.startswith("test_"):
                 body = node.body[1:] if ast.get_docstring(node) else node.body

@@ -78,6 +78,23 @@ def test_a_test_is_replayed_if_its_code_cases_or_examples_differ(old, new, is_re
     assert replayed == (["tests/unit/api/test_it.py::test_it"] if is_replayed else [])
 
 
+@pytest.mark.parametrize(
+    ("place", "value", "is_replayed"),
+    [
+        ("tests/unit/api/jobs/test_it.py", 1, False),
+        ("tests/unit/api/jobs/test_it.py", 2, True),
+        ("tests/unit/broker/test_it.py", 1, True),
+    ],
+)
+def test_a_file_may_move_within_its_folder(place, value, is_replayed, tmp_path):
+    for name, number in (("release/tests/unit/api/test_it.py", 1), (f"today/{place}", value)):
+        path = tmp_path / name
+        path.parent.mkdir(parents=True)
+        path.write_text(f"def test_it(): run(Path(__file__).parents[{name.count('/') - 1}], {number})")
+
+    assert bool(list(changed_tests(tmp_path / "release", tmp_path / "today"))) == is_replayed
+
+
 @pytest.mark.slow
 def test_a_crash_while_collecting_is_a_failure(tmp_path):
     (tmp_path / "test_crash.py").write_text("import os; os._exit(9)")

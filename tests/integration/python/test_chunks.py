@@ -127,3 +127,32 @@ def test_large_values_behind_small_ones_are_not_encoded_all_at_once(mq, logmq_to
 
     topic.send_many(["x"] * 3000 + [large] * 40, key=note_lead)
     assert max(ahead[20:]) < 15
+
+
+def test_a_value_that_cannot_be_decoded_affects_only_its_message(mq, logmq_topic):
+    """Single messages and batches of several sizes take turns, so that they begin and end inside the chunks."""
+    stored = [b"broken" if number % 97 == 0 else b"%d" % number for number in range(1, 1500)]
+    mq.topic(logmq_topic).send_many(stored)
+
+    messages = mq.topic(logmq_topic, int).read()
+    read = []
+    for size in (1, 3, 400, 1, 255, 2000):
+        read += [next(messages), *next(messages.batches(size))]
+    read += messages
+
+    def text_of(message) -> bytes:
+        try:
+            return b"%d" % message.value
+        except logmq.DecodeError:
+            return b"broken"
+
+    assert list(map(text_of, read)) == stored
+
+
+def test_a_group_commits_only_what_its_loop_has_consumed(mq, logmq_topic):
+    topic = mq.topic(logmq_topic, int)
+    topic.send_many(list(range(1000)))
+    for first in (0, 300, 600):
+        with topic.subscribe(f"{logmq_topic}-group") as messages:
+            assert next(messages).value == first
+            next(message for message in messages if message.value == first + 300)

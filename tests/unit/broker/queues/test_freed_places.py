@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_both_engines, on_one_broker
-from tests.unit.broker.queues.test_gate import call, numbers, prepare
+from tests.unit.broker.queues.test_gate import call, numbers, prepare, run_all
 
 from logmq.wire.jobs import JobId, JobState, Outcome
 
@@ -104,3 +104,15 @@ async def test_jobs_that_key_order_blocks_lend_their_places_to_the_retry_before_
         jobs = await rig.take(10, wait_ms=5000)
         assert numbers(jobs) == [number]
         await rig.ack(*jobs)
+
+
+@on_one_broker
+async def test_a_failed_job_still_holds_up_its_message_key_after_that_has_moved_to_another_partition(rig: Rig) -> None:
+    await prepare(rig, queue_key_order=True)
+    await rig.send(call(0), key=b"a", exclusive="x", max_per_key=2)
+    await rig.ack(*await rig.take(), outcome=Outcome.RETRY, duration_ms=60_000)
+    await rig.broker.topics.alter(TOPIC, partition_count=2)
+    await rig.send(call(1), key=b"a", partition=1)
+    assert await rig.take(10, wait_ms=5000) == []
+    await asyncio.sleep(60)
+    assert await run_all(rig) == [[0], [1]]

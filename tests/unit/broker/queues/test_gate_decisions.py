@@ -485,3 +485,22 @@ async def test_jobs_that_end_in_line_leave_nothing_in_it(rig: Rig, monkeypatch: 
     leaving = record_calls(monkeypatch, Exclusion, "_leave")
     assert await run_all(rig) == [[1], [2]]
     assert len(leaving) == 1
+
+
+# -- batches -----------------------------------------------------------------------------------------------------------
+
+
+@on_one_broker
+async def test_jobs_in_runs_and_other_jobs_of_a_batch_share_their_keys_and_keep_their_order(rig: Rig) -> None:
+    """Jobs with equal headers are read together, although their tasks, and so their keys, may differ."""
+    key = (("logmq-job-exclusive", b"x"),)
+    urgent = (*key, ("logmq-job-priority", b"5"))
+    other_task = call(5).replace(b"step", b"other")
+    await prepare(rig)
+    await rig.send(
+        *[Content(call(number), None, urgent if number == 2 else key) for number in range(5)],
+        Content(other_task, None, key),
+        Content(call(6), None, ()),
+        Content(call(7), None, key),
+    )
+    assert await run_all(rig) == [[0, 5, 6], [1], [2], [3], [4], [7]]

@@ -71,6 +71,11 @@ RARE_LEAVES = [
     (Annotated[int, pydantic.AfterValidator(lambda number: number + 1)], [1, 2]),
     (Annotated[str, pydantic.PlainSerializer(lambda text: text.upper())], ["a", "B"]),
 ]
+SIMILAR_MEMBERS = [
+    [(str, "a"), (Colour, Colour.RED), (UUID, UUID(int=1)), (Path, Path("a/b"))],
+    [(list[str], ["a"]), (tuple[str, ...], ("a",)), (set[str], {"a"})],
+    [(int, 1), (float, 1.0), (bool, True), (Decimal, Decimal(1))],
+]
 MISFITS = [
     None, True, 1, 1.0, 2**53 + 1, "1", "red", Text("a"), Colour.RED, float("nan"), float("inf"), b"\xff", "\ud800", (),
     [], {}, (1,), {1: 2}, OrderedDict(a=1), defaultdict(list), deque([1]), NOON, pydantic.SecretStr("hush"),
@@ -308,11 +313,28 @@ def receive(value_type, stored):
     return value, value_type.dropped_field(stored, value)
 
 
+def similar_members(seed):
+    """A union whose members have the same JSON, alone or within another type. Negative seeds stand for these."""
+    rng = random.Random(seed)
+    (one, first), (other, second) = rng.sample(rng.choice(SIMILAR_MEMBERS), 2)
+    union = one | other
+    model = pydantic.create_model("Model", a=(union, ...))
+    record = dataclasses.make_dataclass("Record", [("a", union)])
+    annotation, wrap = rng.choice([
+        (union, deepcopy),
+        (Annotated[union, pydantic.Field()], deepcopy),
+        (list[union], lambda value: [value]),
+        (model, lambda value: model(a=value)),
+        (record, record),
+    ])  # fmt: skip
+    return Kind(annotation, lambda rng: wrap(rng.choice([first, second])))
+
+
 def convert(seed):
     rng = random.Random(seed)
     try:
-        kind = Types(seed, is_later=False).any()
-        later_kind = Types(seed, is_later=True).any()
+        kind = similar_members(seed) if seed < 0 else Types(seed, is_later=False).any()
+        later_kind = kind if seed < 0 else Types(seed, is_later=True).any()
         values = [kind.value(rng) for _ in range(VALUES_PER_TYPE)]
     except (pydantic.PydanticUserError, pydantic.ValidationError):  # such as a struct within a model
         return

@@ -2,6 +2,8 @@
 
 A worker's validators are also called with the same values, in the same order. Only corrections may differ: a value that
 0.10.0 refused may be accepted, and one that it changed may arrive as it was sent, or have its change reported.
+
+A strict task refuses a value whose change is reported, so a new report breaks a program. Later releases allow none.
 """
 
 from __future__ import annotations
@@ -19,12 +21,14 @@ from tests.needs import ROOT
 
 pytestmark = [pytest.mark.needs("git-history"), pytest.mark.timeout(1800)]
 
+RELEASES = Path(__file__).with_name("releases.txt")
 WITHOUT_PLANS = "294ee3b7"
+BEFORE_LIBRARY_TYPES = "c9ba555c"
+LAST_RELEASE = next(line for line in RELEASES.read_text().splitlines() if line[:1].isdigit()).split()[1]
 PROGRAM = Path(__file__).with_name("generated_values.py")
 KNOWN_DIFFERENCES = {
     1943: "a field under a serialization alias now counts as set, as it was sent; other parts still change",
     2234: "the refusal of a message names RootModel without its type argument",
-    2324: "a later version's validator also sees an unset None; the task gets the same value",
 }
 """By seed."""
 EXPECTED_CASES = [
@@ -106,3 +110,17 @@ def test_bytes_and_values_are_unchanged(tmp_path_factory, seeds):
     arguments = "\n".join(value.get("argument", "") for value in before)
     assert [case for case in EXPECTED_CASES if case not in arguments] == []
     assert any("Class" in value.get("validated when received", "") for value in before)
+
+
+@pytest.mark.parametrize("release", [BEFORE_LIBRARY_TYPES, LAST_RELEASE])
+@pytest.mark.parametrize("seeds", [range(-150, 50), pytest.param(range(50, 5000), marks=pytest.mark.long)], ids=str)
+def test_a_strict_task_accepts_what_it_accepted_before(tmp_path_factory, seeds, release):
+    """That holds even if the value does not arrive exactly as it was sent."""
+    before = outcomes(sources_of(release, tmp_path_factory.getbasetemp()), seeds)
+    accepted_count = 0
+    for old, new in zip(before, outcomes(ROOT / "src", seeds), strict=True):
+        for step in ("argument", "result"):
+            if old.get(step, "").endswith("NoneType None)") and old["seed"] not in KNOWN_DIFFERENCES:
+                assert new[step] == old[step], old["seed"]
+                accepted_count += 1
+    assert accepted_count > len(seeds)

@@ -7,12 +7,23 @@ from datetime import datetime, time
 
 import msgspec
 import pydantic
+import pytest
 
 from logmq.api.task_queue import messages
 from logmq.api.task_queue.options import task_options
 from logmq.api.task_queue.signature import TaskSignature
 from logmq.records.records import BatchRecord
 from logmq.wire.masking import masked
+
+
+def has_pydantic(version):
+    """Whether pydantic has at least this version, such as "2.7"."""
+    return list(map(int, pydantic.VERSION.split(".")[:2])) >= list(map(int, version.split(".")))
+
+
+def needs_pydantic(version):
+    """A mark for the tests of what older versions of pydantic lack. The manual has those that concern LogMQ."""
+    return pytest.mark.skipif(not has_pydantic(version), reason=f"needs pydantic {version}")
 
 
 def signature(kind=None, **options):

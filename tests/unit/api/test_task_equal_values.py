@@ -8,8 +8,8 @@ from decimal import Decimal
 from typing import Annotated, Generic, TypeVar
 
 import pytest
-from pydantic import AfterValidator, PlainSerializer, create_model
-from tests.unit.api.task_values import received, returned, signature
+from pydantic import AfterValidator, Field, PlainSerializer, create_model
+from tests.unit.api.task_values import needs_pydantic, received, returned, signature
 
 T = TypeVar("T")
 NOON = datetime(2020, 6, 1, 12, tzinfo=timezone(timedelta(hours=2)))
@@ -42,6 +42,7 @@ def in_utc(moment):
     return moment.astimezone(UTC)
 
 
+@needs_pydantic("2.7")
 @pytest.mark.filterwarnings("ignore:`json_encoders` is deprecated")
 @pytest.mark.parametrize(
     ("make", "expected"),
@@ -67,6 +68,7 @@ def test_an_equal_field_is_accepted_by_a_strict_task(make, expected):
         assert (type(arrived.part), str(arrived.part)) == (type(expected), str(expected))
 
 
+@needs_pydantic("2.7")
 @pytest.mark.parametrize(
     ("kind", "value"),
     [
@@ -77,3 +79,36 @@ def test_an_equal_field_is_accepted_by_a_strict_task(make, expected):
 )
 def test_an_equal_argument_is_accepted_by_a_strict_task(kind, value):
     assert received(signature(kind, strict=True), value) == value
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "expected"),
+    [
+        (str | Size, Size.SMALL, "s"),
+        (list[str] | tuple[str, ...], ("a",), ["a"]),
+        (Annotated[list[str] | tuple[str, ...], Field()], ("a",), ["a"]),
+    ],
+)
+def test_a_strict_task_accepts_a_member_of_a_union_that_arrives_as_an_equivalent_one(kind, value, expected):
+    task = signature(kind, strict=True)
+    assert received(task, value) == returned(task, value) == expected
+
+
+@needs_pydantic("2.5")
+def test_the_validators_in_a_union_see_a_value_that_fails_only_once():
+    seen = []
+
+    def refuse(number):
+        seen.append(number)
+        raise ValueError("it is sold out")
+
+    refusing = create_model("Order", count=(Annotated[int, AfterValidator(refuse)], ...))
+    accepting = create_model("Order", count=(int, ...))
+    with pytest.raises(TypeError, match="it is sold out"):
+        received(signature(accepting | str), accepting(count=1), signature(refusing | str))
+    assert seen == [1]
+
+    seen.clear()
+    with pytest.raises(TypeError, match="it is sold out"):
+        signature(refusing | str).call_of([refusing.model_construct(count=1)], {})
+    assert seen == [1]

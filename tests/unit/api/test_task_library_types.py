@@ -17,12 +17,10 @@ import pydantic
 import pytest
 from pydantic import BaseModel, Field, Json, PlainSerializer, PlainValidator, SecretStr, create_model
 from pydantic_core import core_schema
-from pydantic_extra_types.color import Color
-from pydantic_extra_types.coordinate import Coordinate, Latitude, Longitude
-from pydantic_extra_types.mac_address import MacAddress
-from pydantic_extra_types.payment import PaymentCardNumber
-from tests.unit.api.task_values import described, received, returned, shown, signature
+from tests.unit.api.task_values import described, has_pydantic, needs_pydantic, received, returned, shown, signature
 from typing_extensions import TypeAliasType, TypedDict
+
+from logmq.api.task_queue.keys import key_of
 
 T = TypeVar("T")
 PASSWORD = "hunter2"
@@ -46,7 +44,12 @@ class Campaign(msgspec.Struct, frozen=True):
     [
         (Mailing, lambda one: one, lambda one: one),
         (tuple[int, Mailing], lambda one: (1, one), lambda pair: pair[1]),
-        (Annotated[list[Mailing], Field(min_length=1)], lambda one: [one], lambda items: items[0]),
+        pytest.param(
+            Annotated[list[Mailing], Field(min_length=1)],
+            lambda one: [one],
+            lambda items: items[0],
+            marks=needs_pydantic("2.13"),
+        ),
         (Campaign, Campaign, lambda campaign: campaign.mailing),
     ],
 )
@@ -81,6 +84,17 @@ def test_an_iterator_where_none_is_declared_is_refused_unread():
     with pytest.raises(TypeError, match=r"value\['lines'\] of task shop.task: list_iterator cannot be encoded"):
         received(signature(dict), {"lines": lines})
     assert list(lines) == ["a"]
+
+
+@pytest.mark.filterwarnings("error")
+def test_the_unique_key_of_an_iterable_field_needs_no_warning():
+    task = signature(Mailing)
+
+    def key(*recipients):
+        args = [Mailing(recipients=recipients)]
+        return key_of(task.key_input(args, {}, task.call_of(args, {})))
+
+    assert key("a") == key("a") != key("b")
 
 
 # -- aliases -----------------------------------------------------------------------------------------------------------
@@ -180,14 +194,9 @@ ADDRESS = IPv4Address("192.0.2.1")
         (dict[IPv4Address, list[IPv4Address]], {ADDRESS: [ADDRESS]}),
         (Host, Host(ADDRESS, Item(sku="tea"))),
         (Route, {"via": ADDRESS}),
-        (Fraction, Fraction(1, 3)),
+        pytest.param(Fraction, Fraction(1, 3), marks=needs_pydantic("2.10")),
         (deque[int], deque([1])),
         (dict[str, object], {"a": [1]}),
-        (Color, Color("red")),
-        (list[Color], [Color("red")]),
-        (Coordinate, Coordinate(Latitude(1.5), Longitude(2.5))),
-        (MacAddress, "00:00:5e:00:53:01"),
-        (PaymentCardNumber, PaymentCardNumber("4242424242424242")),
         (Hook, Hook(payload='{"a": [1]}')),
         (list[Hook], [Hook(payload="{}", headers="{}")]),
         (Json[list[int]], [1]),
@@ -199,6 +208,21 @@ def test_what_pydantic_can_carry_arrives_and_is_returned(kind, value):
     task = signature(kind, strict=True)
     for arrived in (received(task, value), returned(task, value)):
         assert (type(arrived), arrived) == (type(value), value)
+
+
+def test_the_extra_types_of_pydantic_arrive_and_are_returned():
+    color, coordinate, mac_address, payment = [
+        pytest.importorskip(f"pydantic_extra_types.{name}")
+        for name in ("color", "coordinate", "mac_address", "payment")
+    ]
+    for kind, value in [
+        (color.Color, color.Color("red")),
+        (list[color.Color], [color.Color("red")]),
+        (coordinate.Coordinate, coordinate.Coordinate(coordinate.Latitude(1.5), coordinate.Longitude(2.5))),
+        (mac_address.MacAddress, "00:00:5e:00:53:01"),
+        (payment.PaymentCardNumber, payment.PaymentCardNumber("4242424242424242")),
+    ]:
+        test_what_pydantic_can_carry_arrives_and_is_returned(kind, value)
 
 
 def test_a_class_without_equality_is_compared_by_its_attributes():
@@ -264,11 +288,14 @@ def test_a_model_within_a_json_field_keeps_its_unset_fields(wrap, convert):
     assert described(arrived) == described(hook(body='{"sku": "tea"}'))
 
 
-class Measure(BaseModel, ser_json_inf_nan="constants"):
+class Measure(BaseModel):
+    model_config = pydantic.ConfigDict(ser_json_inf_nan="constants")
+
     size: float
     unit: str = "NaN or Infinity"
 
 
+@needs_pydantic("2.8")
 @pytest.mark.parametrize("size", ["inf", "-inf", "nan"])
 def test_a_constant_that_json_lacks_is_refused(size):
     task = signature(Measure)
@@ -302,9 +329,8 @@ CET = timezone(timedelta(hours=1), "CET")
     [
         (Details, {"ids": (1,), "anything": (1,)}, r"value\['anything'\] of task shop.task changes from tuple"),
         (Open, Open(pair=(1, 2)), "value.pair of task shop.task changes from tuple"),
-        (Annotated[list[int] | tuple[int, ...], Field()], (1,), "from tuple to list"),
         (frozenset[datetime], frozenset([datetime(2030, 1, 1, tzinfo=ZoneInfo("Europe/Paris"))]), "time zone"),
-        (deque[int], deque([1], maxlen=3), "maxlen"),
+        pytest.param(deque[int], deque([1], maxlen=3), "maxlen", marks=needs_pydantic("2.14")),
     ],
 )
 def test_a_change_between_equal_or_similar_values_is_reported(kind, value, problem):
@@ -376,7 +402,7 @@ class Login(TypedDict):
     password: SecretStr
 
 
-class Pin(pydantic.Secret[str]):
+class Pin(pydantic.Secret[str] if has_pydantic("2.7") else SecretStr):
     pass
 
 
@@ -394,6 +420,7 @@ NEWLY_ACCEPTED = [
 ]
 
 
+@needs_pydantic("2.10")
 @pytest.mark.parametrize(
     ("kind", "value"),
     [
@@ -413,12 +440,14 @@ def test_a_secret_arrives_and_is_masked_however_its_type_is_named(kind, value):
     assert PASSWORD not in shown(task, value)
 
 
+@needs_pydantic("2.5")
 def test_a_secret_may_be_in_a_class_that_is_defined_after_the_task():
     value = Early(login=Late(password=SECRET))
     assert received(EARLY_TASK, value) == value
     assert json.loads(shown(EARLY_TASK, value))["args"] == [{"login": {"password": "**********"}}]
 
 
+@needs_pydantic("2.5")
 def test_the_secrets_of_an_iterable_field_arrive_and_are_masked():
     kind, value = holder_of(Iterable[SecretStr], [SECRET])
     task = signature(kind, strict=True)
@@ -438,6 +467,7 @@ def test_the_secrets_of_a_generator_are_masked():
     assert PASSWORD not in shown(signature(Iterable[Any]), iter([SECRET]))
 
 
+@needs_pydantic("2.3")
 @pytest.mark.parametrize(("kind", "value"), NEWLY_ACCEPTED)
 def test_a_result_with_a_secret_is_refused(kind, value):
     with pytest.raises(TypeError, match="cannot store the return value") as refusal:

@@ -5,7 +5,7 @@ from typing import Annotated, Any, Generic, Literal, TypeVar
 
 import pytest
 from pydantic import BaseModel, Field, Json, PlainSerializer, SecretStr
-from tests.unit.api.task_values import received, returned, shown, signature
+from tests.unit.api.task_values import needs_pydantic, received, returned, shown, signature
 from typing_extensions import TypedDict
 
 T = TypeVar("T")
@@ -43,6 +43,7 @@ LOGIN = Login(password=PASSWORD)
 MESSAGES = [{"role": "assistant", "login": LOGIN}]
 
 
+@needs_pydantic("2.5")
 @pytest.mark.parametrize(
     ("kind", "value"),
     [
@@ -59,6 +60,7 @@ def test_a_result_is_refused_if_no_release_has_stored_it(kind, value):
     assert PASSWORD not in str(refusal.value)
 
 
+@needs_pydantic("2.5")
 @pytest.mark.parametrize(
     ("kind", "value"),
     [

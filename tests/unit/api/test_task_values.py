@@ -21,6 +21,7 @@ import pytest
 import typing_extensions
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.unit.api.task_values import needs_pydantic
 from typing_extensions import TypeAliasType
 
 from logmq.api.task_queue import messages
@@ -183,6 +184,7 @@ leaves = st.sampled_from(LEAVES)
 annotations = leaves | leaves.flatmap(nested) | leaves.flatmap(nested).flatmap(nested)
 
 
+@needs_pydantic("2.11")
 @given(st.data())
 def test_arguments_and_results_arrive_as_in_a_direct_call(data):
     for _ in range(10):
@@ -194,6 +196,7 @@ def test_arguments_and_results_arrive_as_in_a_direct_call(data):
         assert described(task.decode_result(task.encode_result(value))) == described(value)
 
 
+@needs_pydantic("2.8")
 @pytest.mark.parametrize(
     ("kind", "value"),
     [
@@ -228,6 +231,7 @@ class Order(pydantic.BaseModel):
     payment: Payment
 
 
+@needs_pydantic("2.8")
 @pytest.mark.parametrize(
     ("kind", "value"),
     [
@@ -358,14 +362,19 @@ Tree = TypeAliasType("Tree", "list[Tree] | int")
 @pytest.mark.parametrize(
     ("kind", "value"),
     [
-        (Annotated[dict[str, pydantic.JsonValue], pydantic.Field(max_length=5)], {"a": [1, {"b": None}]}),
-        (pydantic.JsonValue, {"a": [1]}),
         (Annotated[Tree, pydantic.Field()], [[1], 2]),
         (TypeAliasType("Mode", Annotated[Literal["fast"], "a remark"]), "fast"),
     ],
 )
 def test_an_alias_may_name_itself_in_a_string(kind, value):
     assert received(signature(kind, strict=True), value) == value
+
+
+@needs_pydantic("2.5")
+def test_the_alias_of_pydantic_for_any_json_arrives():
+    limited = Annotated[dict[str, pydantic.JsonValue], pydantic.Field(max_length=5)]
+    for kind, value in [(limited, {"a": [1, {"b": None}]}), (pydantic.JsonValue, {"a": [1]})]:
+        assert received(signature(kind, strict=True), value) == value
 
 
 def test_other_readers_see_all_fields_of_a_model():

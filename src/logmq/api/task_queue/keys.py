@@ -25,7 +25,15 @@ import msgspec
 
 from logmq.api.arguments.json_losses import is_equal, is_secret
 from logmq.api.task_queue.conversion.changes import find_change, is_builtin
-from logmq.api.task_queue.conversion.fields import Part, has_factory, has_set, parts_of, without_root
+from logmq.api.task_queue.conversion.fields import (
+    Part,
+    default_of,
+    has_factory,
+    has_set,
+    is_constant_default,
+    parts_of,
+    without_root,
+)
 from logmq.api.task_queue.conversion.secrets import has_secrets, revealed
 
 _KEY_SIZE = 16
@@ -143,6 +151,8 @@ def _as_plain(value: Any) -> object:
     if isinstance(value, _Variant) or is_secret(value):
         return str(value)
     if hasattr(value, "model_dump"):
+        with suppress(TypeError):  # a model's own `model_dump` may lack the option
+            return value.model_dump(mode="json", warnings=False)  # pydantic would warn of the list in an `Iterable`
         return value.model_dump(mode="json")
     raise TypeError(f"it has a value of the type {type(value).__name__}")
 
@@ -219,7 +229,7 @@ def _part(plain: Any, part: Part | None) -> object:
     if part is None:
         return _canonical(plain, None)
 
-    if part.model is None or part.is_unset == _looks_unset(part):
+    if part.model is None or part.is_unset == _looks_unset(part, plain):
         return _canonical(plain, part.value)
 
     if not part.is_unset and has_secrets(part.value):  # the secrets of an unset default are masked
@@ -228,11 +238,30 @@ def _part(plain: Any, part: Part | None) -> object:
     return _with_remark("unset" if part.is_unset else "set", _canonical(plain, part.value))
 
 
-def _looks_unset(part: Part) -> bool:
+def _looks_unset(part: Part, plain: Any) -> bool:
     """Whether a field with this value is usually unset. The usual case has no remark, and so the key of 0.2.0."""
     if has_factory(part.field):
         return getattr(part.value, "model_fields_set", None) == set()
-    return part.is_constant_default or _have_same_form(part.default, part.value)
+    if is_constant_default(part.field, part.value):
+        return True
+    try:
+        usual = _canonical_form(default_of(part.field))
+        # Making the form of a deeper value again at each of its levels would double the time with each level.
+        return not _is_deeper(part.value, plain, _depth(usual)) and bool(usual == _canonical_form(part.value))
+    except _NO_FORM:  # as for a sentinel, or for no default
+        return False
+
+
+def _depth(form: Any) -> int:
+    """How many levels of parts a canonical form has."""
+    if not isinstance(form, _CONTAINERS) or not form:
+        return 0
+    return 1 + max(map(_depth, form.values() if isinstance(form, dict) else form))
+
+
+def _is_deeper(value: object, plain: Any, depth: int) -> bool:
+    """Whether a value has more than `depth` levels of parts. No deeper levels are visited."""
+    return any(depth == 0 or _is_deeper(part.value, plain[part.key], depth - 1) for part in parts_of(value, plain))
 
 
 def _sorted(items: list[Any], members: Set[Any]) -> Any:

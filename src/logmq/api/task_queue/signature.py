@@ -12,15 +12,17 @@ from msgspec import Raw
 from logmq.api.task_queue.celery_habits import advice_on_options
 from logmq.api.task_queue.conversion.annotations import resolved, signature_of
 from logmq.api.task_queue.conversion.refusals import (
+    advice_on_rows,
     fault_in_type,
     path_of_fault,
     reason,
     reason_without_secrets,
-    validation_error_in,
 )
+from logmq.api.task_queue.conversion.schemas import validation_error_in
 from logmq.api.task_queue.conversion.secrets import has_secrets
 from logmq.api.task_queue.conversion.values import ValueType
 from logmq.api.task_queue.keys import argument_input
+from logmq.api.task_queue.keywords import unpacked_keywords
 from logmq.api.task_queue.messages import Call
 from logmq.diagnostics.log_relay import logger
 from logmq.wire.masking import JsonPath
@@ -82,12 +84,21 @@ class TaskSignature:
         """The dropped parameters that have been warned of."""
         self._has_reported_secret = False
 
-        self._types = {one.name: self._type_of(one.name) for one in parameters}
+        self._other_named = next((one.name for one in parameters if one.kind is one.VAR_KEYWORD), "")
+        kinds = {one.name: self._resolved(one.name) for one in parameters}
+        self._named = {one.name: one.name for one in parameters if one.kind in _NAMED}
+        """The parameter that takes each keyword. A key of `**options: Unpack[Options]` counts as a parameter."""
+        self._keywords = unpacked_keywords(kinds.get(self._other_named), self.provided | self._named.keys())
+        if self._keywords is not None:
+            del kinds[self._other_named]
+            for keyword, kind in self._keywords.kinds.items():
+                self._named[keyword] = f"{self._other_named}[{keyword!r}]"
+                kinds[self._named[keyword]] = kind
+
+        self._types = {parameter: self._type_of(parameter, kind) for parameter, kind in kinds.items()}
         self._takes_iterables = any(one.takes_iterable for one in self._types.values())
         self._positional = [one.name for one in parameters if one.kind in _POSITIONAL]
-        self._named = {one.name for one in parameters if one.kind in _NAMED}
         self._other_positional = next((one.name for one in parameters if one.kind is one.VAR_POSITIONAL), "")
-        self._other_named = next((one.name for one in parameters if one.kind is one.VAR_KEYWORD), "")
         if options.keeps_result:
             _ = self._return_type
 
@@ -102,16 +113,21 @@ class TaskSignature:
 
         It is made on first use, since a task that keeps no results needs it only for results of an earlier version.
         """
-        return self._type_of(_RETURN)
+        return self._type_of(_RETURN, self._resolved(_RETURN))
 
-    def _type_of(self, parameter: str) -> ValueType:
-        """Resolve the annotation of a parameter or the return value, and make its converter. Raises: TypeError."""
+    def _resolved(self, parameter: str) -> Any:
+        """The annotation of a parameter or of the return value. Raises: TypeError."""
         try:
-            kind = resolved(self._function, parameter)
+            return resolved(self._function, parameter)
         except NameError as error:
             raise TypeError(
                 f"the types in the signature of task {self._name} must exist at run time: {error}"
             ) from None
+
+    def _type_of(self, parameter: str, kind: Any) -> ValueType:
+        """Make the converter for a parameter or for the return value. Raises: TypeError."""
+        if kind is object and parameter != _RETURN:
+            kind = Any
         try:
             return ValueType(kind, stores_secrets=parameter != _RETURN)
         except TypeError:
@@ -185,7 +201,8 @@ class TaskSignature:
         """One argument, given as its value and its JSON, in the form from which unique and exclusive keys are made."""
         sent, raw = argument
         stored = bytes(raw)
-        default = self._signature.parameters[parameter].default
+        declared = self._signature.parameters.get(parameter)
+        default = inspect.Parameter.empty if declared is None else declared.default
         return argument_input(self._types[parameter].as_received(sent, stored), stored, default)
 
     def encode_result(self, value: object) -> Raw:
@@ -209,9 +226,7 @@ class TaskSignature:
         positional = list(map(convert, names, args))
         if not kwargs:  # which saves `enqueue_many` some time
             return positional, {}
-        named = {
-            name: convert(name if name in self._named else self._other_named, value) for name, value in kwargs.items()
-        }
+        named = {name: convert(self._named.get(name, self._other_named), value) for name, value in kwargs.items()}
         return positional, named
 
     def _match(self, positional_count: int, *keywords: str) -> list[str]:
@@ -219,9 +234,12 @@ class TaskSignature:
         for name in self.provided.intersection(keywords):
             raise TypeError(f"the argument {name} of task {self._name} is provided by middleware, so leave it out")
         try:
-            self._signature.bind(*range(positional_count), **dict.fromkeys(keywords))
+            bound = self._signature.bind(*range(positional_count), **dict.fromkeys(keywords))
+            if self._keywords is not None:
+                self._keywords.check(bound.arguments.get(self._other_named, {}))
         except TypeError as error:
-            advice = advice_on_options([name for name in keywords if name not in self._signature.parameters])
+            known = self._signature.parameters.keys() | self._named.keys()
+            advice = advice_on_options([name for name in keywords if name not in known])
             raise TypeError(f"task {self._name} does not take these arguments: {error}{advice}") from None
         return self._positional + [self._other_positional] * (positional_count - len(self._positional))
 
@@ -254,7 +272,7 @@ class TaskSignature:
         problem = f"cannot store {self._describe(parameter, path_of_fault(error, value))}"
         if validation_error_in(error) and (self._type(parameter).declares_secrets or has_secrets(value)):
             raise TypeError(f"{problem}: {reason_without_secrets(error)}") from None
-        raise TypeError(f"{problem}: {reason(error)}") from error
+        raise TypeError(f"{problem}: {reason(error)}{advice_on_rows(value)}") from error
 
     def _decode(self, parameter: str, stored: bytes, *, hides_secrets: bool = False) -> Any:
         """Convert JSON to the type of a parameter, or of the return value. Raises: TypeError."""

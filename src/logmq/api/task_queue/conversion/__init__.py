@@ -8,13 +8,13 @@ exact_types.py  the one walk over a value whose plan is lossless
 writing.py      tries formats until a value comes back unchanged
 reading.py      decodes a value, also with a later version of its classes
 libraries.py    chooses msgspec or pydantic for an annotation
-adapters.py     calls pydantic, and corrects what it does with an `Iterable` and a `TypedDict`
+adapters.py     calls pydantic, and corrects what it does with an `Iterable`, a `TypedDict` and a row of SQLModel
 secrets.py      stores the secrets among the arguments, and finds their places
 iterators.py    replaces iterators by lists, so that no check uses them up
 unset/          keeps which fields of pydantic's models were set
 fields.py       matches JSON with the parts of a value
 changes.py      finds what JSON has changed about a value
 plans.py        what an annotation says about each part of its values
-schemas.py      what pydantic's core schema says about a model
+schemas.py      what pydantic's core schema says about a model, and what the installed version offers
 annotations.py  reads annotations
 """

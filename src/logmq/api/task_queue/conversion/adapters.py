@@ -2,32 +2,59 @@
 
 pydantic reads an `Iterable` as an iterator for one use, and validates its items only then. So in a field of
 `str | Iterable[Part]` it takes a string for an iterable. It also drops the keys that a `TypedDict` does not declare.
+No public interface makes it use the copy within a nested model. If an experiment shows that it does not, each value is
+checked after it has been read.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import cached_property, lru_cache, partial
-from inspect import signature
-from typing import Any, NamedTuple
+from collections.abc import Callable, Generator, Iterable
+from contextlib import suppress
+from functools import cache, cached_property, lru_cache, partial
+from types import GenericAlias
+from typing import Any
 
 import msgspec
 
-from logmq.api.arguments.json_losses import is_equal
+from logmq.api.arguments.json_losses import is_equal, values_in
 from logmq.api.arguments.json_values import Decoder, Encoder, dump_options, is_model, model_encoder
-from logmq.api.task_queue.conversion.changes import is_builtin, is_only_iterable
-from logmq.api.task_queue.conversion.iterators import replace_iterators
+from logmq.api.task_queue.conversion.changes import is_builtin
+from logmq.api.task_queue.conversion.iterators import listed, replace_iterators
 from logmq.api.task_queue.conversion.plans import ANYTHING
-from logmq.api.task_queue.conversion.schemas import DATA_ENTRIES, Node, built, by_name, has_node, is_node, overrides
+from logmq.api.task_queue.conversion.schemas import (
+    DATA_ENTRIES,
+    Node,
+    by_name,
+    is_node,
+    node_name,
+    nodes_in,
+    overrides,
+    pydantic,
+    takes,
+)
+from logmq.api.task_queue.conversion.unset.marked_json import decode_exactly
 
 _MODELS_MAX = 1024
 
 
-class _Core(NamedTuple):
-    validator: Any
-    serializer: Any
-    has_iterables: bool
-    has_typed_dicts: bool
+class _Core:
+    """The validator and the serializer of one of pydantic's adapters, with the corrections that its schema needs."""
+
+    def __init__(self, adapter: Any, *, is_in_model: bool) -> None:
+        schema = dict(adapter.core_schema)
+        nodes = list(nodes_in(schema))
+        self.has_iterables = any(map(_is_iterable, nodes))
+        self.has_typed_dicts = not is_in_model and any(node["type"] == "typed-dict" for node in nodes)
+        self.has_tables = any(is_table(node.get("cls")) for node in nodes)
+
+        self.validator = adapter.validator
+        self.serializer = adapter.serializer
+        if self.has_iterables or self.has_typed_dicts:
+            from pydantic_core import SchemaSerializer, SchemaValidator  # noqa: PLC0415 - it is optional
+
+            corrected = _corrected(schema, is_in_model=is_in_model)
+            self.validator = _compiled(SchemaValidator, corrected)
+            self.serializer = _compiled(SchemaSerializer, corrected)
 
 
 class Adapter:
@@ -35,49 +62,54 @@ class Adapter:
 
     def __init__(self, kind: Any) -> None:
         """Build pydantic's adapter for a type. Raises: ImportError; TypeError: pydantic does not know a part of it."""
-        from pydantic import PydanticUserError, TypeAdapter  # noqa: PLC0415 - it is optional
-
         try:
-            self._adapter = TypeAdapter(kind)
-        except PydanticUserError as error:
+            self._adapter = pydantic().TypeAdapter(kind)
+        except pydantic().PydanticUserError as error:
             raise TypeError(error.message) from error
         self._is_model = is_model(kind)
 
     @property
     def schema(self) -> Node:
         """The core schema, without the corrections. Raises: whatever pydantic raises for an undefined class."""
-        return built(self._adapter.core_schema)
+        return dict(self._adapter.core_schema)  # which builds a schema that is only a placeholder
 
     @cached_property
     def _core(self) -> _Core:
         """Built at the first use, since a class may refer to others that are defined after the task."""
-        from pydantic_core import SchemaSerializer, SchemaValidator  # noqa: PLC0415 - it is optional
-
-        schema = self.schema
-        has_iterables = has_node(schema, "generator")
-        has_typed_dicts = has_node(schema, "typed-dict") and not self._is_model
-        if not (has_iterables or has_typed_dicts):
-            return _Core(self._adapter.validator, self._adapter.serializer, has_iterables, has_typed_dicts)
-
-        corrected = _corrected(schema, is_in_model=self._is_model)
-        validator = _compiled(SchemaValidator, corrected)
-        return _Core(validator, _compiled(SchemaSerializer, corrected), has_iterables, has_typed_dicts)
+        return _Core(self._adapter, is_in_model=self._is_model)
 
     def accepted(self, value: object) -> object:
         """Check that a value has the type, and return what to encode. Raises: whatever a validator raises."""
         return self._in_order_of(value, self._core.validator.validate_python(value, strict=True))
 
-    def dump(self, value: object, **dumping: Any) -> bytes:
-        """The JSON of a value. `dumping` are options for pydantic."""
-        encoded: bytes = self._core.serializer.to_json(value, **dumping)
-        return encoded
+    def encoder(self, **dumping: Any) -> Encoder:
+        """The function that writes the JSON of a value. `dumping` are options for pydantic."""
+        return partial(self._core.serializer.to_json, **dumping)
 
     def load(self, stored: bytes, **validation: Any) -> Any:
         """The value with this JSON. `validation` are options for pydantic. Raises: whatever a validator raises."""
-        value = self._core.validator.validate_json(stored, **validation, **by_name())
-        if self._core.has_iterables:  # a model with its own `__init__` uses its own schema
-            value = replace_iterators(value, ANYTHING)
+        value = self.completed(self._core.validator.validate_json(stored, **validation, **by_name()), stored)
         return self._in_order_of(msgspec.json.decode(stored), value) if self._core.has_typed_dicts else value
+
+    def completed(self, value: object, stored: bytes) -> Any:
+        """Finish what a model's own `__init__` or schema has made of the JSON. Raises: RuntimeError, ValueError."""
+        if self._core.has_tables:
+            _convert_rows(value)
+        if not self._core.has_iterables:
+            return value
+        if _corrects_nested_models():
+            return replace_iterators(value, ANYTHING)
+
+        cause = None
+        try:
+            value = replace_iterators(value, ANYTHING)
+            encoders = [self.encoder(by_alias=by_alias, round_trip=True, warnings=False) for by_alias in (True, False)]
+            if not any(_is_split(decode_exactly(stored), decode_exactly(encode(value))) for encode in encoders):
+                return value
+        except ValueError as error:  # the characters of a string may be invalid as items
+            cause = error
+        problem = f"pydantic {pydantic().VERSION} cannot read this value where a nested model has an Iterable"
+        raise RuntimeError(f"{problem}; install pydantic 2.13 or newer, or declare the field as a list") from cause
 
     def _in_order_of(self, given: object, valid: object) -> object:
         """Validation sorts the keys of a `TypedDict`. If it has done no more than that, the input is kept."""
@@ -85,9 +117,26 @@ class Adapter:
         return given if is_same else valid
 
 
+@cache
+def _corrects_nested_models() -> bool:
+    """Whether the installed pydantic reads a nested model by the corrected schema. 2.11 and 2.12 do not."""
+    model = pydantic().create_model("Experiment", parts=(str | Iterable[str], ...))
+    validator = _Core(pydantic().TypeAdapter(GenericAlias(list, model)), is_in_model=False).validator
+    return [one.parts for one in validator.validate_json('[{"parts": "ab"}, {"parts": ["ab"]}]')] == ["ab", ["ab"]]
+
+
+def _is_split(stored: Any, written: Any) -> bool:
+    """Whether a string or an object in the stored JSON has become an array, of its characters or of its keys."""
+    if type(stored) is type(written) is dict:
+        return any(_is_split(part, written.get(key)) for key, part in stored.items())
+    if type(stored) is type(written) is list:
+        return any(map(_is_split, stored, written))
+    return type(stored) in (str, dict) and type(written) is list
+
+
 def _compiled(compiler: Callable[..., Any], schema: Node) -> Any:
     """Unless it is told not to, pydantic uses a model's own schema in place of ours. Before 2.13, it cannot be told."""
-    return compiler(schema, _use_prebuilt=False) if _takes(compiler, "_use_prebuilt") else compiler(schema)
+    return compiler(schema, _use_prebuilt=False) if takes(compiler, "_use_prebuilt") else compiler(schema)
 
 
 def _corrected(part: Any, *, is_in_model: bool) -> Any:
@@ -95,19 +144,19 @@ def _corrected(part: Any, *, is_in_model: bool) -> Any:
         return type(part)(_corrected(item, is_in_model=is_in_model) for item in part)
     if type(part) is not dict:
         return part
-    if not is_node(part):
-        return {name: _corrected(entry, is_in_model=is_in_model) for name, entry in part.items()}
 
-    is_in_model = is_in_model or part["type"] == "model"
-    node = {
-        name: entry if name in DATA_ENTRIES else _corrected(entry, is_in_model=is_in_model)
-        for name, entry in part.items()
-    }
-    if node["type"] == "generator":
+    is_in_model = is_in_model or is_model(part.get("cls"))
+    kept = DATA_ENTRIES if is_node(part) else ()
+    node = {name: entry if name in kept else _corrected(entry, is_in_model=is_in_model) for name, entry in part.items()}
+    if _is_iterable(node):
         return _as_list(node)
-    if node["type"] == "typed-dict" and not is_in_model and not _forbids_other_keys(node):
+    if node.get("type") == "typed-dict" and not is_in_model and not _forbids_other_keys(node):
         node["extra_behavior"] = "allow"
     return node
+
+
+def _is_iterable(node: Node) -> bool:
+    return node.get("type") in (node_name(Iterable[int]), node_name(Generator[int, None, None]))
 
 
 def _as_list(generator: Node) -> Node:
@@ -115,16 +164,35 @@ def _as_list(generator: Node) -> Node:
     from pydantic_core import core_schema  # noqa: PLC0415 - it is optional
 
     items: Any = {name: entry for name, entry in generator.items() if name != "ref"} | {"type": "list"}
-    from_caller = core_schema.no_info_before_validator_function(_listed, items)
+    from_caller = core_schema.no_info_before_validator_function(listed, items)
     return dict(core_schema.json_or_python_schema(items, from_caller, ref=generator.get("ref")))
-
-
-def _listed(value: Any) -> object:
-    return list(value) if is_only_iterable(value) else value
 
 
 def _forbids_other_keys(typed_dict: Node) -> bool:
     return "forbid" in (typed_dict.get("extra_behavior"), typed_dict.get("config", {}).get("extra_fields_behavior"))
+
+
+# -- the tables of SQLModel --------------------------------------------------------------------------------------------
+
+
+def is_table(kind: Any) -> bool:
+    """Whether a class is a table of SQLModel."""
+    return is_model(kind) and bool(kind.model_config.get("table"))
+
+
+def _convert_rows(value: object) -> None:
+    """Give the fields of all rows within a value their annotated types. SQLModel does not validate rows."""
+    rows: list[Any] = [part for part in values_in(value) if is_table(type(part))]
+    for row in rows:
+        fields = vars(row)
+        for name in row.model_fields_set:
+            with suppress(Exception):  # a row may have any value in any field, and the sender reports a change
+                fields[name] = _column_adapter(row.__class__, name).load(msgspec.json.encode(fields[name]), strict=True)
+
+
+@lru_cache(maxsize=_MODELS_MAX)
+def _column_adapter(table: Any, name: str) -> Adapter:
+    return Adapter(table.model_fields[name].annotation)
 
 
 # -- the models within a value that msgspec converts -------------------------------------------------------------------
@@ -142,32 +210,21 @@ def _load_model(model: type, stored: bytes) -> Any:
 @lru_cache(maxsize=_MODELS_MAX)
 def _model_decoder(model: Any) -> Decoder:
     """A model that overrides `model_validate_json` does not get our options, unless it takes them."""
-    options = by_name() if _takes(model.model_validate_json, *by_name()) else {}
-    decode: Decoder = partial(model.model_validate_json, **options)
-    if (adapter := _adapter_for_iterables(model)) is None:
-        return decode
-    if overrides(model, "model_validate_json"):
-        return lambda stored: replace_iterators(decode(stored), ANYTHING)
-    return adapter.load
+    adapter = _model_adapter(model)
+    if not overrides(model, "model_validate_json"):
+        return adapter.load
+    options = by_name() if takes(model.model_validate_json, *by_name()) else {}
+    return lambda stored: adapter.completed(model.model_validate_json(stored, **options), stored)
 
 
 def pydantic_encoder(model: Any, **dumping: Any) -> Encoder:
     """The function that encodes a model, with lists in its `Iterable` fields. `dumping` are options for pydantic."""
     if overrides(model, "model_dump_json"):
         return model_encoder(model, **dumping)
-    adapter = _adapter_for_iterables(model)
-    dump = model.__pydantic_serializer__.to_json if adapter is None else adapter.dump
-    return partial(dump, **dump_options(model) | dumping)
+    return _model_adapter(model).encoder(**dump_options(model) | dumping)
 
 
 @lru_cache(maxsize=_MODELS_MAX)
-def _adapter_for_iterables(model: Any) -> Adapter | None:
-    return Adapter(model) if has_node(built(model.__pydantic_core_schema__), "generator") else None
-
-
-def _takes(function: Callable[..., object], *options: str) -> bool:
-    try:
-        signature(function).bind_partial(**dict.fromkeys(options))
-    except (TypeError, ValueError):  # the latter if it has no signature
-        return False
-    return True
+def _model_adapter(model: Any) -> Adapter:
+    model.model_rebuild()  # which does nothing unless the model refers to a class that was defined after it
+    return Adapter(model)

@@ -35,15 +35,15 @@ def signature_of(function: Callable[..., object]) -> inspect.Signature:
     return inspect.signature(function)
 
 
-def _annotations_of(function: Callable[..., object]) -> dict[str, Any]:
-    """They are not taken from the signature, since a decorator may have replaced that by one without them."""
-    if getattr(function, "__no_type_check__", False):
+def _annotations_of(owner: Any) -> dict[str, Any]:
+    """Read the annotations of a function or a class. A decorator may have removed them from the signature."""
+    if getattr(owner, "__no_type_check__", False):
         return {}
     if sys.version_info >= (3, 14):
         from annotationlib import Format, get_annotations  # noqa: PLC0415 - earlier versions lack it
 
-        return get_annotations(function, format=Format.FORWARDREF)
-    return function.__annotations__
+        return get_annotations(owner, format=Format.FORWARDREF)
+    return inspect.get_annotations(owner)
 
 
 def resolved(function: Callable[..., object], parameter: str) -> Any:
@@ -67,6 +67,12 @@ def class_of(kind: Any) -> Any:
     return get_origin(kind) or kind
 
 
+def is_subclass(kind: Any, base: Any) -> bool:
+    """Whether an annotation is a class, perhaps with arguments, that derives from `base`."""
+    owner = class_of(kind)
+    return isinstance(owner, type) and issubclass(owner, base)
+
+
 def members_in(kind: Any) -> list[Any]:
     """The alternatives of an annotation, without aliases, metadata and qualifiers such as `Required`."""
     if get_origin(kind) in UNIONS:
@@ -80,7 +86,7 @@ def _unwrapped(kind: Any) -> Any:
     """What an alias, a `NewType` or a qualifier stands for. Any other annotation is returned as it is."""
     origin = class_of(kind)
     if _is_alias(origin):
-        return _substituted(_value_of(origin), dict(zip(origin.__type_params__, get_args(kind), strict=False)))
+        return substituted(_value_of(origin), dict(zip(origin.__type_params__, get_args(kind), strict=False)))
     if isinstance(kind, NewType):
         return kind.__supertype__
     if get_args(kind) and (origin is Annotated or getattr(origin, "__name__", "") in _QUALIFIERS):
@@ -112,16 +118,8 @@ def field_annotations(owner: Any) -> dict[str, Any]:
     try:
         hints = get_type_hints(owner, include_extras=True)
     except (NameError, TypeError):
-        hints = {name: hint for base in owner.__mro__[::-1] for name, hint in _raw_annotations(base).items()}
+        hints = {name: hint for base in owner.__mro__[::-1] for name, hint in _annotations_of(base).items()}
     return hints if plan is None else {name: hints.get(name, Any) for name in plan.names}
-
-
-def _raw_annotations(owner: type) -> dict[str, Any]:
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format, get_annotations  # noqa: PLC0415 - earlier versions lack it
-
-        return get_annotations(owner, format=Format.FORWARDREF)
-    return inspect.get_annotations(owner)
 
 
 def annotations_in(kind: Any, *, enters_models: bool = True) -> Iterator[Any]:
@@ -141,7 +139,7 @@ def paths_in(kind: Any, *, enters_models: bool = True) -> Iterator[tuple[str, An
         yield path, kind
 
         owner = class_of(kind)
-        pending += [(path, part) for part in _arguments_of(kind)]
+        pending += [(path, part) for part in arguments_of(kind)]
         if _is_alias(owner) and owner not in entered:
             entered.add(owner)
             pending.append((path, _value_of(owner)))
@@ -150,7 +148,7 @@ def paths_in(kind: Any, *, enters_models: bool = True) -> Iterator[tuple[str, An
             pending += [(f"{path}.{name}", part) for name, part in field_annotations(owner).items()]
 
 
-def _arguments_of(kind: Any) -> tuple[Any, ...]:
+def arguments_of(kind: Any) -> tuple[Any, ...]:
     """The annotations within an annotation. Metadata and the choices of a `Literal` are none."""
     if isinstance(kind, NewType):
         return (kind.__supertype__,)
@@ -199,6 +197,27 @@ def is_foreign(kind: Any) -> bool:
     return isinstance(msgspec.inspect.type_info(owner), msgspec.inspect.CustomType)
 
 
+def declares_secrets(kind: object) -> bool:
+    """Whether an annotation has the type of a secret, also in a field, or a name that could be such a type."""
+    return any(is_secret(one) or is_unresolved(one) for one in annotations_in(kind))
+
+
+def may_have_secrets(kind: object) -> bool:
+    """Whether a value of this type could contain a secret.
+
+    That is so if the annotation declares a secret, leaves a part of its values open, or has a class whose parts it does
+    not name.
+    """
+    return declares_secrets(kind) or any(
+        is_foreign(one) or _keeps_other_keys(class_of(one)) or not is_declared_in_full(one)
+        for one in annotations_in(kind)
+    )
+
+
+def _keeps_other_keys(owner: Any) -> bool:
+    return is_typed_dict(owner) or (is_model(owner) and owner.model_config.get("extra") == "allow")
+
+
 # -- rewriting ---------------------------------------------------------------------------------------------------------
 
 
@@ -209,10 +228,7 @@ def without_aliases(kind: Any, expanding: tuple[Any, ...] = ()) -> Any:
         return _with_parts(kind, lambda part: without_aliases(part, expanding))
     if alias in expanding or _has_forward_reference(alias.__value__):  # only the alias knows the module for that
         return kind
-    value = alias.__value__
-    if arguments := dict(zip(alias.__type_params__, get_args(kind), strict=False)):
-        value = _substituted(value, arguments)
-    return without_aliases(value, (*expanding, alias))
+    return without_aliases(_unwrapped(kind), (*expanding, alias))
 
 
 def _is_alias(kind: object) -> bool:
@@ -220,14 +236,15 @@ def _is_alias(kind: object) -> bool:
 
 
 def _has_forward_reference(kind: Any) -> bool:
-    return is_unresolved(kind) or any(map(_has_forward_reference, _arguments_of(kind)))
+    return is_unresolved(kind) or any(map(_has_forward_reference, arguments_of(kind)))
 
 
-def _substituted(kind: Any, arguments: dict[Any, Any]) -> Any:
+def substituted(kind: Any, arguments: dict[Any, Any]) -> Any:
+    """An annotation with the arguments in place of their type parameters."""
     for parameter, argument in arguments.items():
         if kind is parameter:
             return argument
-    return _with_parts(kind, lambda part: _substituted(part, arguments))
+    return _with_parts(kind, lambda part: substituted(part, arguments))
 
 
 def with_lists(kind: Any) -> Any:

@@ -78,8 +78,8 @@ def _own_change(sent: Any, arrived: Any, plan: TypePlan) -> Change | None:
     if type(sent) is UsedUp and not sent:
         problem = "is an iterator that has already been used, so it is empty"
         return Change("", problem, remedy="declare the field that it comes from as a list")
-    is_same_class = type(sent) is type(arrived)
-    if not (is_same_class or _is_harmless(sent, arrived, plan) or _is_converted(sent, arrived, plan)):
+    is_accepted_class = type(sent) is type(arrived) or _is_harmless(sent, arrived, plan)
+    if not is_accepted_class and not (is_builtin(sent) and is_equal(sent, arrived)):  # as 0 may become a `Decimal`
         return Change("", f"changes from {type(sent).__name__} to {type(arrived).__name__}")
     if isinstance(sent, datetime | time) and (what := _time_change(sent, arrived)) is not None:
         return Change("", what)
@@ -125,18 +125,10 @@ def _is_harmless(sent: object, arrived: object, plan: TypePlan) -> bool:
         return True
     if fields_of(sent) is not None:
         return type(sent) is generic_origin(type(arrived))  # `Page(...)` for `Page[Item]`
-    if plan.is_union and type(sent) in plan.classes:
-        return False
     if plan.takes_iterable and is_only_iterable(sent) and type(arrived) is list:
         return True
     are_collections = isinstance(sent, _COLLECTIONS) and isinstance(arrived, _COLLECTIONS)
     return not plan.is_open and (are_collections or isinstance(sent, type(arrived)))
-
-
-def _is_converted(sent: object, arrived: object, plan: TypePlan) -> bool:
-    """Whether a built-in value has become an equal one of the class that the task asks for, as 0 a `Decimal`."""
-    is_other_member = plan.is_union and type(sent) in plan.classes
-    return not is_other_member and is_builtin(sent) and is_equal(sent, arrived)
 
 
 def is_only_iterable(value: object) -> bool:

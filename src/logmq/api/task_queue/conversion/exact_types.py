@@ -17,7 +17,7 @@ import msgspec
 
 from logmq.api.arguments.plans import PlanCache, plan_of
 from logmq.api.task_queue.conversion.changes import has_zone_rules, is_intact
-from logmq.api.task_queue.conversion.fields import Part, has_factory, is_constant_default
+from logmq.api.task_queue.conversion.fields import default_of, has_factory, is_constant_default
 from logmq.api.task_queue.conversion.plans import TypePlan, field_plans
 from logmq.api.task_queue.conversion.unset.marked_json import NO_MARK, Mark
 
@@ -83,15 +83,14 @@ class _Record:
     """Checks the instances of a dataclass or a struct."""
 
     def __init__(self, kind: type) -> None:
-        plans = field_plans(kind)
-        self._names = list(plans)
-        self._plans = list(plans.values())
+        self._plans = field_plans(kind)
+        self._names = list(self._plans)
         self._has_dict = "__dict__" in dir(kind) and not issubclass(kind, msgspec.Struct)
 
     def is_exact(self, value: object, _plan: TypePlan, marks: list[bytes], depth: int) -> bool:
         if self._has_dict and list(vars(value)) != self._names:  # msgspec writes what is in there
             return False
-        for name, plan in zip(self._names, self._plans, strict=True):
+        for name, plan in self._plans.items():
             marks.append(NO_MARK)
             part = getattr(value, name, msgspec.UNSET)
             if not (type(part) in plan.safe_classes or _is_exact(part, plan, marks, depth)):
@@ -148,7 +147,7 @@ def _simple_default(field: Any, plan: TypePlan) -> tuple[object, type | None]:
 
 def _is_default_exact(field: Any, value: object, plan: TypePlan, marks: list[bytes], depth: int) -> bool:
     inner_marks: list[bytes] = []
-    is_exact = _is_exact(value, plan, inner_marks, depth) and is_intact(Part("", value, field=field).default, value)
+    is_exact = _is_exact(value, plan, inner_marks, depth) and is_intact(default_of(field), value)
     marks += [_DEFAULT, *[NO_MARK] * len(inner_marks)]  # a default has no marks inside
     return is_exact
 

@@ -21,14 +21,16 @@ def has_factory(field: Any) -> bool:
     return field.default_factory is not None and field.default_factory not in _EMPTY_COLLECTIONS
 
 
+def default_of(field: Any) -> Any:
+    """The default of a field of a pydantic model, which must not have a factory of the application."""
+    return field.default if field.default_factory is None else field.default_factory()
+
+
 def is_constant_default(field: Any, value: object) -> bool:
     """Whether a field of a pydantic model has a constant default, which is equal to a value."""
-    if field.default_factory is None:
-        default = field.default
-    elif has_factory(field):
+    if has_factory(field):
         return False
-    else:
-        default = field.default_factory()
+    default = default_of(field)
     if type(value) in _EMPTY_COLLECTIONS and not value:
         return type(default) is type(value) and not default
     return value is default or is_exact_copy(default, value)
@@ -54,17 +56,6 @@ class Part(NamedTuple):
     def is_unset(self) -> bool:
         """Whether it is a model's field that was not set."""
         return self.model is not None and self.name not in self.model.model_fields_set
-
-    @property
-    def default(self) -> Any:
-        """The default of its field, which must not have a factory of the application."""
-        field = self.field
-        return field.default if field.default_factory is None else field.default_factory()
-
-    @property
-    def is_constant_default(self) -> bool:
-        """Whether its field has a constant default, which is equal to it."""
-        return is_constant_default(self.field, self.value)
 
 
 def without_root(value: Any) -> Any:

@@ -4,29 +4,34 @@ pydantic keeps even a list as an iterator if its field is an `Iterable`. Nothing
 was, so the list takes its place in the object that held it. That object can then be used, or enqueued, again.
 
 Copies of a model share pydantic's iterator, and a model that is built from another's field wraps it. If the items come
-from a list or a tuple, the innermost iterator is therefore set back to where it was.
+from a list or a tuple, the innermost iterator is therefore set back to where it was. No public interface leads to that
+iterator, so an experiment shows whether it can be found. If it cannot, a field without items is refused.
 """
 
 from __future__ import annotations
 
 import gc
 import os
+import sys
 from collections import deque
 from collections.abc import Iterable, Iterator, MutableMapping
+from functools import cache, partial
 from itertools import islice
 from operator import length_hint
 from threading import RLock
-from typing import Any
+from typing import Any, NoReturn
 
 import msgspec
 
 from logmq.api.arguments.json_losses import fields_of
 from logmq.api.arguments.json_values import is_model
 from logmq.api.arguments.plans import SCALARS
-from logmq.api.task_queue.conversion.changes import UsedUp, is_builtin
+from logmq.api.task_queue.conversion.changes import UsedUp, is_builtin, is_only_iterable
 from logmq.api.task_queue.conversion.plans import ANYTHING, TypePlan, field_plans
+from logmq.api.task_queue.conversion.schemas import pydantic
 
 _REWINDABLE: tuple[type, ...] = (type(iter([])), type(iter(())))
+_WITH_ITEMS = (list, deque, MutableMapping)
 
 _lock = RLock()
 """Held while an iterator is read. All share this lock, since a busy wrapper does not tell what it wraps."""
@@ -81,24 +86,25 @@ def _replace_in_parts(value: Any, plan: TypePlan) -> None:
 
 def _drain(holder: Any, key: Any) -> Any:
     with _lock:
-        current = _get(holder, key)  # another thread may have replaced the iterator
+        # Another thread may have replaced the iterator.
+        current = holder[key] if isinstance(holder, _WITH_ITEMS) else getattr(holder, key)
         if not isinstance(current, Iterator):
             return current
         try:
             items = _read(current)
         except Exception as error:  # pydantic validates an item only now
-            _put(holder, key, _Failure(error))  # or a second attempt would send the remaining items
+            _put(holder, key, iter(partial(_fail, error), None))  # or a second attempt would send the remaining items
             raise
         _put(holder, key, items)
         return items
 
 
-def items_of(iterable: Iterable[Any]) -> list[Any]:
-    """The items of any iterable. Raises: what an iterator raises."""
-    if not _is_from_pydantic(iterable):
-        return iterable if type(iterable) is UsedUp else list(iterable)
+def listed(value: Any) -> Any:
+    """The items of a value that has nothing more to it, or else the value. Raises: what an iterator raises."""
+    if not _is_from_pydantic(value):
+        return list(value) if is_only_iterable(value) and type(value) is not UsedUp else value
     with _lock:
-        return _read(iterable)
+        return _read(value)
 
 
 def _read(iterator: Any) -> list[Any]:
@@ -111,9 +117,21 @@ def _read(iterator: Any) -> list[Any]:
         finally:
             source.__setstate__(position)
 
-    items = list(iterator)
-    was_used = any(layer.index for layer in layers if _is_from_pydantic(layer))
-    return UsedUp() if was_used and not items else items
+    if (items := list(iterator)) or not _is_from_pydantic(iterator):
+        return items
+    if not _can_look_inside():
+        problem = f"pydantic {pydantic().VERSION} does not show whether an Iterable without items has been used up"
+        raise RuntimeError(f"{problem}; install pydantic 2.7 or newer, or declare the field as a list")
+    return UsedUp() if any(layer.index for layer in layers if _is_from_pydantic(layer)) else items
+
+
+@cache
+def _can_look_inside() -> bool:
+    """Whether the installed pydantic shows what its iterators wrap, and counts their items. It does since 2.7."""
+    source = iter([1])
+    iterator = _wrapped(_wrapped(source))
+    next(iterator)
+    return _layers_of(iterator)[-1] is source and getattr(iterator, "index", None) == 1
 
 
 def _layers_of(iterator: Any) -> list[Any]:
@@ -125,26 +143,27 @@ def _layers_of(iterator: Any) -> list[Any]:
 
 
 def _is_from_pydantic(value: object) -> bool:
-    return type(value).__name__ == "ValidatorIterator"
+    has_pydantic_2 = hasattr(sys.modules.get("pydantic"), "TypeAdapter")
+    return has_pydantic_2 and type(value) is _iterator_class()
 
 
-class _Failure(Iterator[Any]):
-    """An iterator that raises a given error in place of each item."""
-
-    def __init__(self, error: Exception) -> None:
-        self._error = error
-
-    def __next__(self) -> Any:
-        raise self._error
+@cache
+def _iterator_class() -> type:
+    return type(_wrapped(iter([1])))
 
 
-def _get(holder: Any, key: Any) -> Any:
-    return holder[key] if isinstance(holder, list | deque | MutableMapping) else getattr(holder, key)
+def _wrapped(items: Iterator[int]) -> Any:
+    """What pydantic keeps in a field that is declared as an `Iterable`."""
+    return pydantic().TypeAdapter(Iterable[int]).validate_python(items)
+
+
+def _fail(error: Exception) -> NoReturn:
+    raise error
 
 
 def _put(holder: Any, key: Any, value: object) -> None:
     """Works on frozen objects too, runs no validator, and leaves the field of a model unset."""
-    if isinstance(holder, list | deque | MutableMapping):
+    if isinstance(holder, _WITH_ITEMS):
         holder[key] = value
     elif is_model(type(holder)):
         fields = vars(holder) if key in vars(holder) else holder.model_extra

@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import is_dataclass
 from functools import cached_property, partial
 from types import NoneType
-from typing import Any, NamedTuple, Protocol, get_args
+from typing import Any, NamedTuple, get_args
 
 import msgspec
 
@@ -36,7 +36,7 @@ from logmq.api.task_queue.conversion.annotations import (
     with_enum_choices,
 )
 from logmq.api.task_queue.conversion.fields import reads_key
-from logmq.api.task_queue.conversion.schemas import built, has_node, nodes_in
+from logmq.api.task_queue.conversion.schemas import node_name, nodes_in, pydantic
 from logmq.api.task_queue.conversion.secrets import SECRET_IN_RESULT, has_secrets, secrets_in
 from logmq.api.task_queue.conversion.unset.marked_json import decode_exactly
 
@@ -52,24 +52,6 @@ class Format(NamedTuple):
     """Leaves out the unset fields of models."""
     is_new: bool = False
     """Whether release 0.11 lacks it."""
-
-
-class Library(Protocol):
-    """What msgspec or pydantic does with one annotation."""
-
-    @property
-    def formats(self) -> list[Format]:
-        """The ways to write a value, in the order in which they are tried."""
-
-    @property
-    def load(self) -> Decoder:
-        """Reads all of those formats."""
-
-    def accepted(self, value: object) -> object:
-        """Check that a value has the type, and return what to encode."""
-
-    def refuse_loss(self, value: object, valid: object, stored: bytes, decode: Decoder) -> None:
-        """Raise unless the JSON can be read back. `valid` is what `accepted` has made of the value."""
 
 
 def libraries_for(kind: Any, name: str, *, stores_secrets: bool) -> list[Library]:
@@ -117,8 +99,13 @@ def is_known_to_pydantic(kind: Any) -> bool:
         return False
 
 
-def _formats(encoder: Callable[..., Encoder], *options: dict[str, bool]) -> list[Format]:
-    return [Format(encoder(**one), encoder(**one, exclude_unset=True)) for one in options]
+def _formats(encoder: Callable[..., Encoder], schemas: list[Any]) -> list[Format]:
+    order = (True, False) if _prefers_aliases(schemas) else (False, True)
+    return [Format(encoder(by_alias=one), encoder(by_alias=one, exclude_unset=True)) for one in order]
+
+
+def _has_json_fields(schema: Any) -> bool:
+    return any(node["type"] == node_name(pydantic().Json) for node in nodes_in(schema))
 
 
 def _with_short_texts(formats: list[Format]) -> list[Format]:
@@ -140,17 +127,13 @@ def _with_texts_of(whole: Any, only_set: Any) -> Any:
     return only_set if type(whole) is type(only_set) is str else whole
 
 
-_BY_ALIAS = {"by_alias": True}
-_BY_NAME = {"by_alias": False}
-
-
-def _in_order(schemas: list[Any]) -> tuple[dict[str, bool], ...]:
+def _prefers_aliases(schemas: list[Any]) -> bool:
     """Aliases come first, unless a dataclass would ignore one. No mark shows a reader that it has missed a value."""
     for field in nodes_in(schemas):
         alias = field.get("serialization_alias") if field["type"] == "dataclass-field" else None
         if alias is not None and not reads_key(field["name"], field.get("validation_alias"), alias):
-            return _BY_NAME, _BY_ALIAS
-    return _BY_ALIAS, _BY_NAME
+            return False
+    return True
 
 
 class Msgspec:
@@ -161,7 +144,10 @@ class Msgspec:
         self._kind = kind
         kind = with_enum_choices(kind)
         self.load = json_decoder(kind, name, pydantic_decoder)
+        self.is_read_by_pydantic = isinstance(getattr(self.load, "__self__", None), Adapter)
+        """Whether pydantic reads the whole value, as it does for a union with a model."""
         self._checks = ValueChecks(kind, name)
+        self.accepted = self._checks.accepted
 
     @cached_property
     def formats(self) -> list[Format]:
@@ -169,19 +155,14 @@ class Msgspec:
         schemas = []
         for model in filter(is_model, annotations_in(self._kind, enters_models=False)):
             with suppress(Exception):  # it refers to an undefined class, which matters only if a value has the model
-                schemas.append(built(model.__pydantic_core_schema__))
+                schemas.append(dict(model.__pydantic_core_schema__))
 
-        options = _in_order(schemas)
         encoder = partial(json_encoder, pydantic_encoder)
-        formats = _formats(encoder, *options)
-        if has_node(schemas, "json"):  # only with this option is a field of the type `Json` written as text
-            with_texts = _formats(partial(encoder, round_trip=True), *options)
+        formats = _formats(encoder, schemas)
+        if _has_json_fields(schemas):  # only with this option is a field of the type `Json` written as text
+            with_texts = _formats(partial(encoder, round_trip=True), schemas)
             formats += [one._replace(is_new=True) for one in with_texts] + _with_short_texts(with_texts)
         return formats
-
-    def accepted(self, value: object) -> object:
-        """Check that a value has the type, and return what msgspec should encode."""
-        return self._checks.accepted(value)
 
     def refuse_loss(self, value: object, valid: object, stored: bytes, decode: Decoder) -> None:
         """Raise unless the value can be read back from the JSON in `stored`."""
@@ -195,23 +176,21 @@ class Pydantic:
         """If it `refuses_secrets`, even a class's own serializer cannot store one. Raises: as `Adapter` does."""
         self._refuses_secrets = refuses_secrets
         self._adapter = Adapter(kind)
+        self.accepted = self._adapter.accepted
         self.load: Decoder = partial(self._adapter.load, **validation)
+        self.is_read_by_pydantic = True
 
     @cached_property
     def formats(self) -> list[Format]:
         """The ways for pydantic to write a value, in the order in which to try them."""
         schema = self._adapter.schema
-        formats = _formats(lambda **options: partial(self._dump, **options), *_in_order([schema]))
-        return formats + _with_short_texts(formats) if has_node(schema, "json") else formats
+        formats = _formats(lambda **options: partial(self._dump, **options), [schema])
+        return formats + _with_short_texts(formats) if _has_json_fields(schema) else formats
 
     def _dump(self, value: object, **options: bool) -> bytes:
         if self._refuses_secrets and has_secrets(value):
             raise ValueError(SECRET_IN_RESULT)
-        return self._adapter.dump(value, round_trip=True, warnings=False, **options)
-
-    def accepted(self, value: object) -> object:
-        """Let pydantic check that a value has the type, and return what to encode."""
-        return self._adapter.accepted(value)
+        return self._adapter.encoder(round_trip=True, warnings=False, **options)(value)
 
     def refuse_loss(self, value: object, valid: object, stored: bytes, decode: Decoder) -> None:
         """Decode `stored`, and raise ValueError if a part of `valid` or one of its secrets has been lost."""
@@ -219,5 +198,10 @@ class Pydantic:
         if (loss := find_loss(valid, arrived, as_json)) is not None:
             raise ValueError(f"{loss}; convert it yourself, or declare a type that can hold it")
         sent_secrets = list(secrets_in(valid))
-        if any(secret not in sent_secrets for secret in secrets_in(arrived)):
+        arrived_secrets = list(secrets_in(arrived))
+        if arrived_secrets != sent_secrets and any(secret not in sent_secrets for secret in arrived_secrets):
             raise ValueError("a secret within it would be lost in JSON")
+
+
+Library = Msgspec | Pydantic
+"""What converts one annotation. Its `load` reads all of its `formats`."""

@@ -23,6 +23,7 @@ from logmq.api.task_queue.conversion.annotations import (
     field_annotations,
     has_fields,
     is_declared_in_full,
+    is_subclass,
     is_unresolved,
     members_in,
 )
@@ -49,11 +50,9 @@ class TypePlan:
         self._parts: dict[object, TypePlan] = {}
 
         self.choices = [one for member in self._members if get_origin(member) is Literal for one in get_args(member)]
-        self.classes = {class_of(member) for member in self._members} - {Literal} | set(map(type, self.choices))
-        self.is_union = len(self.classes - {NoneType}) > 1
+        self.classes = {class_of(member) for member in self._members}
         self.is_open = not all(map(is_declared_in_full, self._members))
         self.takes_iterable = not self.classes.isdisjoint({Iterable, Generator})
-        self.classes |= {_CLASSES_OF_INTERFACES.get(kind, kind) for kind in self.classes}
 
         self.exact_classes = frozenset(kind for member in self._members for kind in _exact_classes(member))
         """The classes whose values may arrive as they are, if the whole annotation is lossless."""
@@ -151,10 +150,7 @@ field_plans = PlanCache(_new_field_plans).__getitem__
 
 
 def _may_be(member: Any, interface: type) -> bool:
-    if member is Any or member is object or isinstance(member, TypeVar):
-        return True
-    owner = class_of(member)
-    return isinstance(owner, type) and issubclass(owner, interface)
+    return member is Any or member is object or isinstance(member, TypeVar) or is_subclass(member, interface)
 
 
 def _positions(member: Any) -> Sequence[Any] | None:
@@ -170,8 +166,7 @@ def _positions(member: Any) -> Sequence[Any] | None:
 def _item_types(member: Any, index: int) -> Sequence[Any]:
     if (positions := _positions(member)) is not None:
         return positions[index : index + 1]
-    owner = class_of(member)
-    is_no_array = has_fields(owner) or (isinstance(owner, type) and issubclass(owner, str | bytes | Mapping))
+    is_no_array = has_fields(class_of(member)) or is_subclass(member, str | bytes | Mapping)
     if is_no_array or not _may_be(member, Iterable):
         return []
     return get_args(member)[:1] or [Any]

@@ -8,12 +8,13 @@ from typing import Any
 
 import msgspec
 
+from logmq.api.arguments.json_values import Decoder, Encoder
 from logmq.api.task_queue.conversion.libraries import Library, Msgspec
 from logmq.api.task_queue.conversion.plans import TypePlan
 from logmq.api.task_queue.conversion.secrets import refuse_masks
 from logmq.api.task_queue.conversion.unset.decoding import Decoding, restore_unset
 from logmq.api.task_queue.conversion.unset.marked_json import has_marks, set_part, tree_of, without_marks
-from logmq.api.task_queue.conversion.unset.outdated_nones import UnsetNones
+from logmq.api.task_queue.conversion.unset.outdated_nones import decode_without_outdated_nones
 from logmq.api.task_queue.conversion.unset.places import Place
 
 
@@ -39,7 +40,7 @@ class Reader:
         if not has_marks(stored) and len(self._libraries) == 1:
             return self._libraries[0].load(stored)
 
-        value = self._decode_without_outdated_nones(stored)
+        value = decode_without_outdated_nones(stored, self._place, self._decode_as_stored)
         refuse_masks(value, stored)
         return value
 
@@ -49,14 +50,6 @@ class Reader:
         It has none of the remedies for changed classes, so what passes also reaches the workers of earlier releases.
         """
         return self._load(stored, tree, renames=False)
-
-    def _decode_without_outdated_nones(self, stored: bytes) -> Any:
-        try:
-            return self._decode_as_stored(stored)
-        except Exception:
-            if not (nones := UnsetNones(stored, self._place)):
-                raise
-        return nones.decode_without_misfits(self._decode_as_stored)
 
     def _decode_as_stored(self, stored: bytes) -> Any:
         if has_marks(stored) and self.is_lossless:
@@ -69,20 +62,26 @@ class Reader:
 
     def _load(self, stored: bytes, tree: Any, *, renames: bool) -> Any:
         """Decode with the first library that can. Raises: the error of the last."""
-        *earlier, last = self._libraries
-        for library in earlier:
-            with suppress(Exception):
-                value = self._load_with(library, stored, None, renames=renames)
-                # For a missing field of a pydantic dataclass, msgspec uses the `Field` itself, which this refuses.
-                library.formats[0].whole(value)
-                return value
-        return self._load_with(last, stored, tree, renames=renames)
+        first, last = self._libraries[0], self._libraries[-1]
+        if first is last or first.is_read_by_pydantic:  # then the last would only repeat the work of the first
+            return self._load_with(first.load, self._encode_with_either, stored, tree, renames=renames)
 
-    def _load_with(self, library: Library, stored: bytes, tree: Any, *, renames: bool) -> Any:
+        with suppress(Exception):
+            value = self._load_with(first.load, first.formats[0].whole, stored, None, renames=renames)
+            # For a missing field of a pydantic dataclass, msgspec uses the `Field` itself, which this refuses.
+            first.formats[0].whole(value)
+            return value
+        return self._load_with(last.load, last.formats[0].whole, stored, tree, renames=renames)
+
+    def _load_with(self, load: Decoder, encode: Encoder, stored: bytes, tree: Any, *, renames: bool) -> Any:
         if not has_marks(stored):
-            return library.load(stored)
-        encode = library.formats[0].whole
-        return Decoding(stored, tree or tree_of(stored), self._place, library.load, encode, renames=renames).value()
+            return load(stored)
+        return Decoding(stored, tree or tree_of(stored), self._place, load, encode, renames=renames).value()
+
+    def _encode_with_either(self, value: object) -> bytes:
+        with suppress(Exception):  # msgspec does not know every member of a union
+            return self._libraries[0].formats[0].whole(value)
+        return self._libraries[-1].formats[0].whole(value)
 
     def dropped_field(self, stored: bytes, value: object) -> str | None:
         """The path of a field that the sender has set in `stored`, and that the decoded `value` lacks."""
@@ -103,9 +102,10 @@ class Reader:
 def _find_dropped_field(stored: Any, kept: list[Any]) -> str | None:
     """The path of the first field in the plain JSON `stored` that is in none of the JSON values `kept`."""
     parts: list[tuple[str, Any, list[Any]]] = []
-    if isinstance(stored, dict) and (objects := [one for one in kept if isinstance(one, dict)]):
-        parts = [(f".{name}", part, [one[name] for one in objects if name in one]) for name, part in stored.items()]
-    elif isinstance(stored, list) and (lists := [one for one in kept if _is_list_like(one, stored)]):
+    alike = [one for one in kept if type(one) is type(stored)]
+    if isinstance(stored, dict) and alike:
+        parts = [(f".{name}", part, [one[name] for one in alike if name in one]) for name, part in stored.items()]
+    elif isinstance(stored, list) and (lists := [one for one in alike if len(one) == len(stored)]):
         parts = [(f"[{index}]", part, [one[index] for one in lists]) for index, part in enumerate(stored)]
 
     for step, part, kept_parts in parts:
@@ -114,7 +114,3 @@ def _find_dropped_field(stored: Any, kept: list[Any]) -> str | None:
         if (path := _find_dropped_field(part, kept_parts)) is not None:
             return step + path
     return None
-
-
-def _is_list_like(value: object, other: list[Any]) -> bool:
-    return isinstance(value, list) and len(value) == len(other)

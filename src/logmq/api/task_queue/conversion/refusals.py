@@ -5,12 +5,15 @@ from __future__ import annotations
 import re
 from collections import deque
 from collections.abc import Callable, Mapping, Set
+from contextlib import suppress
 from typing import Any
 
-from logmq.api.arguments.json_losses import fields_of
+from logmq.api.arguments.json_losses import fields_of, values_in
 from logmq.api.arguments.json_values import UnencodableError, is_model
+from logmq.api.task_queue.conversion.adapters import is_table
 from logmq.api.task_queue.conversion.annotations import class_of, is_foreign, paths_in
 from logmq.api.task_queue.conversion.libraries import is_known_to_pydantic
+from logmq.api.task_queue.conversion.schemas import is_from_pydantic, validation_error_in
 
 _NAME_LENGTH_MAX = 100
 _PROBLEMS_SHOWN_MAX = 3
@@ -50,7 +53,7 @@ def path_of_fault(error: Exception, value: object) -> str:
         return _path_to(value, lambda part: part is error.part, set()) or ""
     if (model := _model_for_dict(validation_error_in(error))) is not None:
         return _path_to(value, lambda part: part is model, set()) or ""
-    if _is_from_pydantic(error) and not _is_validation_error(error):
+    if is_from_pydantic(error) and validation_error_in(error) is not error:
         return _path_to(value, _is_unknown_to_pydantic, set()) or ""
     return ""
 
@@ -84,26 +87,19 @@ def reason(error: Exception) -> str:
     return str(error) if cause is None else _problems_of(cause, "msg")
 
 
+def advice_on_rows(value: object) -> str:
+    """What to add to the reason if a refused value has a row of SQLModel, which may have lost its session."""
+    with suppress(Exception):  # the fields of the user's objects may raise anything
+        if any(is_table(type(part)) for part in values_in(value)):
+            return "; pass the id of the row, and load the row in the task"
+    return ""
+
+
 def reason_without_secrets(error: Exception) -> str:
     """Why a value with secrets was refused, in one line. It leaves out the error's text, which may quote a secret."""
     cause = validation_error_in(error)
     summary = type(error).__name__ if cause is None else _problems_of(cause, "type")
     return f"{summary} (the details are left out, since they may quote a secret)"
-
-
-def validation_error_in(error: BaseException | None) -> BaseException | None:
-    """pydantic's error, which another one may have wrapped."""
-    while error is not None and not _is_validation_error(error):
-        error = error.__context__
-    return error
-
-
-def _is_from_pydantic(error: BaseException) -> bool:
-    return type(error).__module__.startswith("pydantic")
-
-
-def _is_validation_error(error: BaseException) -> bool:
-    return _is_from_pydantic(error) and hasattr(error, "errors")
 
 
 def _model_for_dict(error: Any) -> object:

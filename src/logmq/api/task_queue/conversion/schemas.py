@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator
 from functools import cache
+from importlib import import_module
 from typing import Any
 
 from logmq.api.arguments.json_values import is_model
@@ -61,32 +62,48 @@ def nodes_in(schema: Any) -> Iterator[Node]:
             pending += part
 
 
-def built(schema: Mapping[str, Any]) -> Node:
-    """A core schema in place of its placeholder. Raises: whatever pydantic raises for an undefined class."""
-    return dict(schema)
+@cache
+def node_name(kind: Any) -> str:
+    """What the installed pydantic calls the node for an annotation. Another version may have another name."""
+    return str(pydantic().TypeAdapter(kind).core_schema["type"])
 
 
-def has_node(schema: Any, node_type: str) -> bool:
-    """Whether a core schema has a node of this type."""
-    return any(node["type"] == node_type for node in nodes_in(schema))
+def pydantic() -> Any:
+    """The module, which is optional. Raises: ImportError."""
+    return import_module("pydantic")
 
 
 @cache
 def by_name() -> dict[str, Any]:
     """The option that accepts the name of a field as well as its alias. It exists since pydantic 2.11."""
-    try:
-        from pydantic import TypeAdapter  # noqa: PLC0415 - it is optional
-    except ImportError:  # the program uses pydantic 1 for something else
-        return {}
+    return {"by_name": True} if takes(pydantic().TypeAdapter(int).validate_json, "by_name") else {}
 
-    return {"by_name": True} if "by_name" in inspect.signature(TypeAdapter.validate_json).parameters else {}
+
+def takes(function: Callable[..., object], *options: str) -> bool:
+    """Whether a function has parameters of these names."""
+    try:
+        inspect.signature(function).bind_partial(**dict.fromkeys(options))
+    except (TypeError, ValueError):  # the latter if it has no signature
+        return False
+    return True
 
 
 def overrides(model: type, *methods: str) -> bool:
     """Whether a model has its own version of any of these methods of pydantic."""
-    from pydantic import BaseModel  # noqa: PLC0415 - it is optional
+    own_classes = set(model.__mro__) - set(pydantic().BaseModel.__mro__)
+    return any(name in vars(base) for base in own_classes for name in methods)
 
-    return any(name in vars(base) for base in model.__mro__ if base not in BaseModel.__mro__ for name in methods)
+
+def is_from_pydantic(error: BaseException) -> bool:
+    """Whether an error has one of pydantic's classes."""
+    return type(error).__module__.startswith("pydantic")
+
+
+def validation_error_in(error: BaseException | None) -> Any:
+    """pydantic's `ValidationError`, which another error may have wrapped; or else None."""
+    while error is not None and not (is_from_pydantic(error) and hasattr(error, "errors")):
+        error = error.__context__
+    return error
 
 
 class ModelPlan:
@@ -96,7 +113,6 @@ class ModelPlan:
         plan = plan_of(model)
         assert plan is not None
         self.fields = [(field.name, field.alias, field.info.default, field) for field in plan.fields]
-        self.names = plan.names
         self.shares_keys = _shares_keys(plan)
 
         nodes = list(nodes_in(model.__pydantic_core_schema__))
@@ -126,11 +142,8 @@ def _is_plain(node: Node) -> bool:
 
 def _is_regular(model: Any) -> bool:
     """Whether pydantic's own methods convert a model, and read each field from the key that they write it to."""
-    if not model.__pydantic_complete__ or overrides(
-        model, "model_dump_json", "model_validate_json", "__getattribute__"
-    ):
-        return False
-    if (plan := plan_of(model)) is None or _shares_keys(plan):
+    has_own_methods = overrides(model, "model_dump_json", "model_validate_json", "__getattribute__")
+    if has_own_methods or not model.__pydantic_complete__ or (plan := plan_of(model)) is None or _shares_keys(plan):
         return False
     return all((info.validation_alias or name) == alias for name, alias, info in plan.fields)
 

@@ -16,15 +16,8 @@ from typing import Any
 import msgspec
 
 from logmq.api.arguments.json_losses import fields_of, is_secret
-from logmq.api.arguments.json_values import is_model, is_typed_dict
+from logmq.api.arguments.json_values import Encoder
 from logmq.api.arguments.plans import SCALARS
-from logmq.api.task_queue.conversion.annotations import (
-    annotations_in,
-    class_of,
-    is_declared_in_full,
-    is_foreign,
-    is_unresolved,
-)
 from logmq.api.task_queue.conversion.changes import attributes_of, is_builtin
 from logmq.api.task_queue.conversion.fields import parts_of, without_root
 from logmq.api.task_queue.conversion.unset.marked_json import decode_exactly, has_marks, set_part
@@ -32,27 +25,6 @@ from logmq.wire.masking import MASK, JsonPath
 
 SECRET_IN_RESULT = "it has a secret, which a task cannot return"
 _MASK_IN_JSON = msgspec.json.encode(MASK)
-
-
-def declares_secrets(kind: object) -> bool:
-    """Whether an annotation has the type of a secret, also in a field, or a name that could be such a type."""
-    return any(is_secret(one) or is_unresolved(one) for one in annotations_in(kind))
-
-
-def may_have_secrets(kind: object) -> bool:
-    """Whether a value of this type could contain a secret.
-
-    That is so if the annotation declares a secret, leaves a part of its values open, or has a class whose parts it does
-    not name.
-    """
-    return declares_secrets(kind) or any(
-        is_foreign(one) or _keeps_other_keys(class_of(one)) or not is_declared_in_full(one)
-        for one in annotations_in(kind)
-    )
-
-
-def _keeps_other_keys(owner: Any) -> bool:
-    return is_typed_dict(owner) or (is_model(owner) and owner.model_config.get("extra") == "allow")
 
 
 def has_secrets(value: object) -> bool:
@@ -101,8 +73,9 @@ def refuse_masks(value: object, stored: bytes) -> None:
         raise ValueError("a default with a secret differs from the sender's, and that secret was not stored")
 
 
-def revealed_json(value: object, encoded: bytes) -> bytes:
-    """The JSON of a value, with its secrets in place of their masks. Raises: TypeError."""
+def revealed_json(encode: Encoder, value: object) -> bytes:
+    """The JSON of a value, with its secrets in place of the masks that `encode` writes. Raises: TypeError."""
+    encoded = encode(value)
     return msgspec.json.encode(revealed(value, decode_exactly(encoded))) if has_secrets(value) else encoded
 
 

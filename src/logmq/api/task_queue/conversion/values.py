@@ -11,22 +11,16 @@ import msgspec
 
 from logmq.api.arguments.json_losses import is_equal
 from logmq.api.arguments.json_values import is_model
-from logmq.api.task_queue.conversion.annotations import with_lists, without_aliases
-from logmq.api.task_queue.conversion.changes import Change, is_only_iterable
+from logmq.api.task_queue.conversion.annotations import declares_secrets, may_have_secrets, with_lists, without_aliases
+from logmq.api.task_queue.conversion.changes import Change
 from logmq.api.task_queue.conversion.exact_types import exact_marks
 from logmq.api.task_queue.conversion.fields import has_set
-from logmq.api.task_queue.conversion.iterators import items_of, replace_iterators
+from logmq.api.task_queue.conversion.iterators import listed, replace_iterators
 from logmq.api.task_queue.conversion.libraries import Pydantic, libraries_for
 from logmq.api.task_queue.conversion.plans import TypePlan
 from logmq.api.task_queue.conversion.reading import Reader
 from logmq.api.task_queue.conversion.refusals import name_of
-from logmq.api.task_queue.conversion.secrets import (
-    SECRET_IN_RESULT,
-    declares_secrets,
-    may_have_secrets,
-    reveals_secret,
-    secret_paths,
-)
+from logmq.api.task_queue.conversion.secrets import SECRET_IN_RESULT, reveals_secret, secret_paths
 from logmq.api.task_queue.conversion.unset.marked_json import with_marks
 from logmq.api.task_queue.conversion.writing import Encoding, NewEncoding, Writer
 from logmq.wire.masking import JsonPath
@@ -77,15 +71,14 @@ class ValueType:
 
     def listed(self, value: Any) -> object:
         """The items of a value if the annotation is `Iterable`, or else the value. Raises: what an iterator raises."""
-        return items_of(value) if self.takes_iterable and is_only_iterable(value) else value
+        return listed(value) if self.takes_iterable else value
 
     def encode(self, value: Any) -> tuple[bytes, Change | None]:
         """The JSON of a value, and what would be different when it is decoded. Raises: whatever a validator raises."""
         if type(value) in self._simple_types and (type(value) is not int or value in _SAFE_INTEGERS):
             return msgspec.json.encode(value), None
 
-        if self.takes_iterable:
-            value = self.listed(value)
+        value = self.listed(value)
         if self._reader.is_lossless and (stored := self._encode_if_exact(value)) is not None:
             return stored, None
 

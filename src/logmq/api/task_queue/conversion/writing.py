@@ -33,15 +33,26 @@ class NewEncoding(Encoding):
     """The encoding of a value that release 0.11 had no way to write."""
 
 
-class _Decoded(dict[bytes, Any]):
-    """The values of JSON texts. All checks of one attempt share it, so that each text is decoded once."""
+class _ReadBack:
+    """Decodes JSON texts. All attempts at one value share it, so that validators see each text once."""
 
-    def __init__(self, decode: Decoder) -> None:
-        self._decode = decode
+    def __init__(self, reader: Reader) -> None:
+        self._reader = reader
+        self._outcomes: dict[bytes, tuple[Any, Exception | None]] = {}
 
-    def __missing__(self, stored: bytes) -> Any:
-        value = self[stored] = self._decode(stored)
+    def __call__(self, stored: bytes, tree: Any = None) -> Any:
+        if stored not in self._outcomes:
+            try:
+                self._outcomes[stored] = self._reader.read_back(stored, tree), None
+            except Exception as failure:
+                self._outcomes[stored] = None, failure
+        value, error = self._outcomes[stored]
+        if error is not None:
+            raise error
         return value
+
+
+_Attempt = Callable[[Library, Format, object, _ReadBack], Encoding]
 
 
 class Writer:
@@ -57,23 +68,30 @@ class Writer:
 
     def encode(self, value: object) -> Encoding:
         """The best encoding of a value. Raises: whatever a validator raises."""
+        decode = _ReadBack(self._reader)
         try:
-            encoding = self._best(self._encode, value)
-        except Exception:
-            for last_resort in (self._encode_without_own_defaults, self._encode_unvalidated):
-                with suppress(Exception):
-                    return self._best(last_resort, value)
-            raise
+            encoding = self._best(self._encode, value, decode)
+        except Exception as error:
+            failure = error
+        else:
+            return self._improved(encoding, value, decode)
 
-        # A model may have noticed that a default was input, or pydantic may have chosen another member of a union.
+        # Within the `except` block, an error that `decode` raises again would be cut out of the context of `failure`.
+        for last_resort in (self._encode_without_own_defaults, self._encode_unvalidated):
+            with suppress(Exception):
+                return self._best(last_resort, value, decode)
+        raise failure
+
+    def _improved(self, encoding: Encoding, value: object, decode: _ReadBack) -> Encoding:
+        """A model may have noticed that a default was input, or pydantic may have chosen another member of a union."""
         if encoding.change is not None and (encoding.change.is_hidden or self._uses_pydantic):
             with suppress(Exception):
-                other = self._best(self._encode_without_own_defaults, value)
+                other = self._best(self._encode_without_own_defaults, value, decode)
                 if other.change is None:
                     return other
         return encoding
 
-    def _best(self, encode: Callable[[Library, Format, object], Encoding], value: object) -> Encoding:
+    def _best(self, encode: _Attempt, value: object, decode: _ReadBack) -> Encoding:
         """The first encoding that changes nothing, or else the first.
 
         Raises: the first error of the last library, which is the one that knows all parts of the annotation.
@@ -82,7 +100,7 @@ class Writer:
         inexact = []
         for library, one in self._formats:
             try:
-                encoding = encode(library, one, value)
+                encoding = encode(library, one, value, decode)
             except Exception as error:
                 errors.setdefault(library, error)
                 continue
@@ -98,43 +116,40 @@ class Writer:
 
     # -- the attempts --------------------------------------------------------------------------------------------------
 
-    def _encode(self, library: Library, one: Format, value: object) -> Encoding:
+    def _encode(self, library: Library, one: Format, value: object, decode: _ReadBack) -> Encoding:
         valid = library.accepted(value)
         whole = one.whole(valid)
-        decoded = _Decoded(self._reader.read_back)
         with suppress(Exception):  # the checks below say what is wrong
-            stored, is_ambiguous = self._read_back(one, valid, whole, decoded)
-            if is_intact(value, decoded[stored]) and not is_ambiguous:
+            stored, is_ambiguous = self._read_back(one, valid, whole, decode)
+            if is_intact(value, decode(stored)) and not is_ambiguous:
                 return Encoding(stored, None)
 
-        stored = _marked_by_trial(one, valid, whole, decoded)
-        library.refuse_loss(value, valid, stored, decoded.__getitem__)
-        return Encoding(stored, self._change(value, decoded[stored]))
+        stored = _marked_by_trial(one, valid, whole, decode)
+        library.refuse_loss(value, valid, stored, decode)
+        return Encoding(stored, self._change(value, decode(stored)))
 
-    def _read_back(self, one: Format, value: object, whole: bytes, decoded: _Decoded) -> tuple[bytes, bool]:
+    def _read_back(self, one: Format, value: object, whole: bytes, decode: _ReadBack) -> tuple[bytes, bool]:
         """The JSON with its usual marks, and whether two fields may share one of them."""
         if not (self._plan.declares_models and _may_have_models(value, whole)):
             return whole, False
         marking = Marking(value, whole, one.only_set)
         stored = whole if marking.tree is None else marked_json(marking.tree)
-        decoded[stored] = self._reader.read_back(stored, marking.tree)
+        decode(stored, marking.tree)  # which saves parsing it
         return stored, marking.is_ambiguous
 
-    def _encode_without_own_defaults(self, library: Library, one: Format, value: object) -> Encoding:
+    def _encode_without_own_defaults(self, library: Library, one: Format, value: object, decode: _ReadBack) -> Encoding:
         """For a model that does not accept what its factories have made as input."""
         valid = library.accepted(value)
-        decoded = _Decoded(self._reader.read_back)
-        stored = as_inexact(_marked_by_trial(one, valid, one.whole(valid), decoded))
-        library.refuse_loss(value, valid, stored, decoded.__getitem__)
-        return Encoding(stored, self._change(value, decoded[stored]))
+        stored = as_inexact(_marked_by_trial(one, valid, one.whole(valid), decode))
+        library.refuse_loss(value, valid, stored, decode)
+        return Encoding(stored, self._change(value, decode(stored)))
 
-    def _encode_unvalidated(self, library: Library, one: Format, value: object) -> Encoding:
+    def _encode_unvalidated(self, library: Library, one: Format, value: object, decode: _ReadBack) -> Encoding:
         """For a type whose validator takes only the stored form, not its own result, as `Json[list[int]]` does."""
         if isinstance(library, Pydantic):
-            decoded = _Decoded(self._reader.read_back)
-            stored = _marked_by_trial(one, value, one.whole(value), decoded)
-            if type(value) is type(decoded[stored]) and find_change(value, decoded[stored], ANYTHING) is None:
-                library.refuse_loss(value, value, stored, decoded.__getitem__)
+            stored = _marked_by_trial(one, value, one.whole(value), decode)
+            if type(value) is type(decode(stored)) and find_change(value, decode(stored), ANYTHING) is None:
+                library.refuse_loss(value, value, stored, decode)
                 return NewEncoding(stored, None)
         raise TypeError("the value does not come back as it is")
 
@@ -145,11 +160,11 @@ class Writer:
             return Change("", "cannot be checked for changes")
 
 
-def _marked_by_trial(one: Format, value: object, whole: bytes, decoded: _Decoded) -> bytes:
+def _marked_by_trial(one: Format, value: object, whole: bytes, decode: Decoder) -> bytes:
     if _may_have_models(value, whole):
         with suppress(Exception):  # a model's own serializer may need all fields; `find_change` reports the loss
             marking = Marking(value, whole, one.only_set)
-            return whole if marking.tree is None else with_inexact_marks(marking, decoded.__getitem__)
+            return whole if marking.tree is None else with_inexact_marks(marking, decode)
     return whole
 
 
@@ -159,8 +174,4 @@ def _may_have_models(value: object, whole: bytes) -> bool:
 
 def _revealing(one: Format) -> Format:
     """A copy of a format that writes secrets in place of their masks."""
-    return one._replace(whole=partial(_revealed, one.whole), only_set=partial(_revealed, one.only_set))
-
-
-def _revealed(dump: Callable[[Any], bytes], value: object) -> bytes:
-    return revealed_json(value, dump(value))
+    return one._replace(whole=partial(revealed_json, one.whole), only_set=partial(revealed_json, one.only_set))

@@ -296,7 +296,7 @@ def _common_count(tree: Any, made: Any) -> int:
 def _unset_defaults(tree: Any, value: object) -> None:
     """Within a default there are no marks, so the fields of its models count as unset if they may have defaults."""
     for part in parts_of(value, tree):
-        if part.model is not None and (has_factory(part.field) or part.is_constant_default):
+        if part.model is not None and (has_factory(part.field) or is_constant_default(part.field, part.value)):
             part.model.model_fields_set.discard(part.name)
         _unset_defaults(tree[part.key], part.value)
 

@@ -6,10 +6,11 @@ from collections.abc import Set
 from contextlib import suppress
 from typing import Any
 
+from logmq.api.arguments.json_losses import values_in
 from logmq.api.arguments.json_values import is_model, json_encoder
 from logmq.api.arguments.plans import FieldPlan
 from logmq.api.task_queue.conversion.fields import parts_of, without_root
-from logmq.api.task_queue.conversion.schemas import ModelPlan, by_name, model_plan
+from logmq.api.task_queue.conversion.schemas import by_name, model_plan, pydantic, validation_error_in
 from logmq.api.task_queue.conversion.unset.marked_json import BRANCHES, Unset, plain_json, unset_in
 
 MarkedField = tuple[Unset, Any, str, FieldPlan]
@@ -35,7 +36,7 @@ def _find_marked(value: Any, tree: Any, found: list[MarkedField]) -> None:
                 branch = branch.tree
             if branch and type(branch) in BRANCHES:
                 _find_marked(getattr(value, name, None), branch, found)
-        pairs: Any = paired_extras(plan, value, tree) if value.__pydantic_extra__ else ()
+        pairs: Any = paired_extras(value, tree) if value.__pydantic_extra__ else ()
     elif (pairs := paired_items(value, tree)) is None:
         pairs = _paired_decoded_parts(value, tree)
 
@@ -56,10 +57,9 @@ def paired_items(value: Any, tree: Any) -> zip[tuple[Any, Any]] | None:
     return None
 
 
-def paired_extras(plan: ModelPlan, model: Any, tree: dict[str, Any]) -> list[tuple[Any, Any]]:
+def paired_extras(model: Any, tree: dict[str, Any]) -> list[tuple[Any, Any]]:
     """The pairs of the fields that a model has beyond the declared ones."""
-    names = [name for name in model.model_extra if name in tree and name not in plan.names]
-    return [(getattr(model, name, None), tree[name]) for name in names]
+    return [(part.value, tree[part.key]) for part in parts_of(model, tree) if part.model is None]
 
 
 def _paired_decoded_parts(value: Any, tree: Any) -> list[tuple[Any, Any]]:
@@ -76,27 +76,16 @@ def _paired_decoded_parts(value: Any, tree: Any) -> list[tuple[Any, Any]]:
 
 def invalid_keys(model: Any, tree: dict[str, Any]) -> set[str]:
     """The keys that a model refuses in its own JSON. Objects do not count, as they may have valid fields to keep."""
-    from pydantic import ValidationError  # noqa: PLC0415 - it is optional
-
     with suppress(Exception):  # the user's validators may raise anything
         try:
             model.__pydantic_validator__.validate_json(plain_json(tree), **by_name())
-        except ValidationError as error:
+        except pydantic().ValidationError as error:
             refused = {step for problem in error.errors() for step in problem["loc"][:1]}
-            return {key for key, part in tree.items() if key in refused and not _has_object(part)}
+            return {key for key, part in tree.items() if key in refused and dict not in map(type, values_in(part))}
     return set()
 
 
-def _has_object(tree: Any) -> bool:
-    if isinstance(tree, Unset):
-        return _has_object(tree.tree)
-    return any(map(_has_object, tree)) if isinstance(tree, list) else isinstance(tree, dict)
-
-
-def refused_keys(error: BaseException | None) -> set[object]:
+def refused_keys(error: BaseException) -> set[object]:
     """The steps of the paths in pydantic's error, which msgspec may have wrapped."""
-    from pydantic import ValidationError  # noqa: PLC0415 - it is optional
-
-    while error is not None and not isinstance(error, ValidationError):
-        error = error.__cause__
-    return set() if error is None else {step for problem in error.errors() for step in problem["loc"]}
+    cause = validation_error_in(error)
+    return set() if cause is None else {step for problem in cause.errors() for step in problem["loc"]}

@@ -12,7 +12,7 @@ In memory it is a *tree* of dicts, lists and scalars, with an `Unset` in place o
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from enum import Enum
 from secrets import token_hex
 from typing import Any
@@ -113,13 +113,17 @@ def plain_json(tree: Any) -> bytes:
 
 def set_part(stored: bytes) -> Any:
     """Decode JSON without its marked fields."""
-    return _without_unset(tree_of(stored)) if has_marks(stored) else decode_exactly(stored)
+    return without_fields(tree_of(stored), lambda _: True) if has_marks(stored) else decode_exactly(stored)
 
 
-def _without_unset(tree: Any) -> Any:
+def without_fields(tree: Any, is_left_out: Callable[[Unset], bool]) -> Any:
+    """A copy of a tree without some of its marked fields."""
+    if isinstance(tree, Unset):
+        return Unset(tree.mark, without_fields(tree.tree, is_left_out))
     if isinstance(tree, dict):
-        return {key: _without_unset(part) for key, part in tree.items() if not isinstance(part, Unset)}
-    return list(map(_without_unset, tree)) if isinstance(tree, list) else tree
+        kept = [key for key, part in tree.items() if not (isinstance(part, Unset) and is_left_out(part))]
+        return {key: without_fields(tree[key], is_left_out) for key in kept}
+    return [without_fields(part, is_left_out) for part in tree] if isinstance(tree, list) else tree
 
 
 def unset_in(tree: Any) -> Iterator[tuple[str, Unset]]:

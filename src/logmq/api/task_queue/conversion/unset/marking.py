@@ -100,7 +100,7 @@ class Marking:
                 untried[key] = unset
 
         if model.__pydantic_extra__:
-            for part, branch in paired_extras(plan, model, tree):
+            for part, branch in paired_extras(model, tree):
                 self._mark(part, branch)
         if untried:
             _mark_invalid(plan, model, tree, untried)

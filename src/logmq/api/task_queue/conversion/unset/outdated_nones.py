@@ -7,40 +7,47 @@ out, and then put back, one field at a time. Those that the model accepts stay a
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Set
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
 
-from logmq.api.task_queue.conversion.fields import parts_of, without_root
-from logmq.api.task_queue.conversion.unset.marked_json import Mark, Unset, has_marks, marked_json, tree_of
+from logmq.api.task_queue.conversion.unset.marked_fields import marked_fields
+from logmq.api.task_queue.conversion.unset.marked_json import (
+    Mark,
+    Unset,
+    has_marks,
+    marked_json,
+    tree_of,
+    unset_in,
+    without_fields,
+)
 from logmq.api.task_queue.conversion.unset.places import Place
 
 
-class UnsetNones:
-    """The unset fields of one stored value that are `None`, and have a default."""
+def decode_without_outdated_nones(stored: bytes, place: Place, decode: Callable[[bytes], Any]) -> Any:
+    """The value with as many of its unset `None`s as fit. Raises: whatever `decode` raises for another part of it."""
+    try:
+        return decode(stored)
+    except Exception:
+        tree = tree_of(stored) if has_marks(stored) else None
+        if not (left_out := set(_nones_in(tree, place, is_in_default=False))):
+            raise
 
-    def __init__(self, stored: bytes, place: Place) -> None:
-        self._tree = tree_of(stored) if has_marks(stored) else None
-        self._nones = set(_nones_in(self._tree, place, is_in_default=False))
+    def decode_without(nones: set[Unset]) -> Any:
+        return decode(marked_json(without_fields(tree, nones.__contains__)))
 
-    def __bool__(self) -> bool:
-        return bool(self._nones)
+    value = decode_without(left_out)
+    owners = {unset: type(model) for unset, model, _, _ in marked_fields(value, tree)}
+    by_field = defaultdict[tuple[type | None, str], set[Unset]](set)
+    for key, unset in unset_in(tree):
+        if unset in left_out:
+            by_field[owners.get(unset), key].add(unset)
 
-    def decode_without_misfits(self, decode: Callable[[bytes], Any]) -> Any:
-        """The value with as many of them as fit. Raises: whatever `decode` raises for another part of the value."""
-        left_out = self._nones
-        value = decode(marked_json(_without(self._tree, left_out)))
-
-        by_field = defaultdict[tuple[type, str], set[Unset]](set)
-        for owner, key, unset in _unset_fields(self._tree, value):
-            if unset in left_out:
-                by_field[owner, key].add(unset)
-
-        for nones in by_field.values():
-            with suppress(Exception):  # the user's validators may raise anything
-                value = decode(marked_json(_without(self._tree, left_out - nones)))
-                left_out = left_out - nones
-        return value
+    for nones in by_field.values():
+        with suppress(Exception):  # the user's validators may raise anything
+            value = decode_without(left_out - nones)
+            left_out -= nones
+    return value
 
 
 def _nones_in(tree: Any, place: Place, *, is_in_default: bool) -> Iterator[Unset]:
@@ -57,28 +64,3 @@ def _nones_in(tree: Any, place: Place, *, is_in_default: bool) -> Iterator[Unset
             if part is None and is_in_default and place.at(key).has_default:
                 tree[key] = Unset(Mark.DEFAULT, None)
             yield from _nones_in(tree[key], place.at(key), is_in_default=is_in_default)
-
-
-def _without(tree: Any, fields: Set[Unset]) -> Any:
-    if isinstance(tree, Unset):
-        return Unset(tree.mark, _without(tree.tree, fields))
-    if isinstance(tree, list):
-        return [_without(part, fields) for part in tree]
-    if isinstance(tree, dict):
-        kept = [key for key, part in tree.items() if not (isinstance(part, Unset) and part in fields)]
-        return {key: _without(tree[key], fields) for key in kept}
-    return tree
-
-
-def _unset_fields(tree: Any, value: object) -> Iterator[tuple[type, str, Unset]]:
-    """Each marked field of a tree, after its key and the class that the decoded value has in that place."""
-    if isinstance(tree, Unset):
-        tree = tree.tree
-    if not isinstance(tree, dict | list):
-        return
-
-    parts = {part.key: part.value for part in parts_of(value, tree)}
-    for key, branch in tree.items() if isinstance(tree, dict) else enumerate(tree):
-        if isinstance(branch, Unset):
-            yield type(without_root(value)), str(key), branch
-        yield from _unset_fields(branch, parts.get(key))

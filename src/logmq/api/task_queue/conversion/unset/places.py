@@ -6,14 +6,15 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence, Set
 from dataclasses import is_dataclass
 from functools import cached_property
-from typing import Annotated, Any, Literal, NamedTuple, TypeVar, get_args, get_origin
+from typing import Any, NamedTuple, get_args
 
 import msgspec
 
 from logmq.api.arguments.plans import plan_of
 from logmq.api.arguments.unions import field_types
-from logmq.api.task_queue.conversion.annotations import class_of, is_declared_in_full
+from logmq.api.task_queue.conversion.annotations import arguments_of, class_of, is_declared_in_full, is_subclass
 from logmq.api.task_queue.conversion.fields import has_factory, reads_key
+from logmq.api.task_queue.conversion.schemas import pydantic
 
 
 class Place:
@@ -26,10 +27,8 @@ class Place:
         members = _with_members(kinds)
         self._objects = list(filter(_is_object, members))
         self._parent = parent
-        self._by_key: dict[str, Place] | None = None
-        self._of_other_keys: Place | None = None
 
-        self.has_sets = any(_is_subclass(kind, Set) for kind in members)
+        self.has_sets = any(is_subclass(kind, Set) for kind in members)
         self._declarations = fields
         self.alias = next((one.alias for one in fields), None)
         """The name under which its field is usually written."""
@@ -42,20 +41,20 @@ class Place:
 
     def at(self, key: str) -> Place:
         """The place under a key of an object that is here."""
-        if (place := self._fields().get(key)) is not None:
-            return place
-        if self._of_other_keys is None:
-            values = [get_args(kind)[-1] for kind in self._objects if get_args(kind)]
-            # A model's `alias_generator` also renames the fields of the dataclasses within it.
-            dataclasses = [kind for kind in self._objects if isinstance(kind, type) and is_dataclass(kind)]
-            renamed = [annotation for kind in dataclasses for annotation in field_types(kind).values()]
-            self._of_other_keys = Place(values + renamed, parent=self)
-        return self._of_other_keys
+        return self._fields.get(key) or self._of_other_keys
+
+    @cached_property
+    def _of_other_keys(self) -> Place:
+        values = [get_args(kind)[-1] for kind in self._objects if get_args(kind)]
+        # A model's `alias_generator` also renames the fields of the dataclasses within it.
+        dataclasses = [kind for kind in self._objects if isinstance(kind, type) and is_dataclass(kind)]
+        renamed = [annotation for kind in dataclasses for annotation in field_types(kind).values()]
+        return Place(values + renamed, parent=self)
 
     @cached_property
     def keys_without_factory(self) -> frozenset[str]:
         """The keys of those fields of an object here whose defaults are not made by the application's code."""
-        return frozenset(key for key, place in self._fields().items() if not place.has_factory)
+        return frozenset(key for key, place in self._fields.items() if not place.has_factory)
 
     def input_keys(self, key: str) -> set[str]:
         """The keys from which the classes that are here read the fields that they write under this key."""
@@ -67,19 +66,18 @@ class Place:
 
     def forbids(self, key: str) -> bool:
         """Whether a model that is here refuses this key, and no other class has it."""
-        if key in self._fields():
+        if key in self._fields:
             return False
         return any(getattr(kind, "model_config", {}).get("extra") == "forbid" for kind in self._objects)
 
+    @cached_property
     def _fields(self) -> dict[str, Place]:
-        if self._by_key is None:
-            same = self._parent  # a recursive type reuses its places, or there would be no end of them
-            while same is not None and same._objects != self._objects:
-                same = same._parent
-            self._by_key = self._new_fields() if same is None else same._fields()
-        return self._by_key
+        same = self._parent  # a recursive type reuses its places, or there would be no end of them
+        while same is not None and same._objects != self._objects:
+            same = same._parent
+        if same is not None:
+            return same._fields
 
-    def _new_fields(self) -> dict[str, Place]:
         kinds = defaultdict[str, list[Any]](list)
         fields = defaultdict[str, list[_Field]](list)
         for kind in self._objects:
@@ -110,11 +108,6 @@ def _with_members(kinds: Sequence[Any]) -> list[Any]:
     return found
 
 
-def _is_subclass(kind: Any, base: Any) -> bool:
-    owner = class_of(kind)
-    return isinstance(owner, type) and issubclass(owner, base)
-
-
 def _is_object(kind: Any) -> bool:
     """Whether the JSON of a type is an object."""
     owner = class_of(kind)
@@ -128,26 +121,16 @@ def _is_object(kind: Any) -> bool:
 
 def _members_of(kind: Any) -> tuple[Any, ...]:
     """The types that share their place with a union, an array, an alias or another wrapper."""
-    origin = get_origin(kind)
-    if origin is Literal:
-        return ()
-    if origin is Annotated:
-        return get_args(kind)[:1]
-    if isinstance(kind, TypeVar):
-        return (kind.__bound__, *kind.__constraints__)
     if isinstance(kind, type) and (issubclass(kind, tuple | msgspec.Struct) or hasattr(kind, "model_fields")):
         return tuple(field_types(kind).values())
-    wrapped = [getattr(kind, name) for name in ("__value__", "__supertype__") if hasattr(kind, name)]
-    return (*wrapped, *get_args(kind))
+    return (kind.__value__, *arguments_of(kind)) if hasattr(kind, "__value__") else arguments_of(kind)
 
 
 def _has_hooks(field: _Field) -> bool:
     """Whether the application's code writes a field's JSON, or may note in private that the field was input."""
-    from pydantic import PlainSerializer, WrapSerializer  # noqa: PLC0415 - it is optional
-
     decorators = field.owner.__pydantic_decorators__
     if decorators.model_serializers or field.owner.__private_attributes__:
         return True
     if any({field.name, "*"}.intersection(one.info.fields) for one in decorators.field_serializers.values()):
         return True
-    return any(isinstance(one, PlainSerializer | WrapSerializer) for one in field.info.metadata)
+    return any(isinstance(one, pydantic().PlainSerializer | pydantic().WrapSerializer) for one in field.info.metadata)

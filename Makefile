@@ -44,7 +44,7 @@ test: $(VENV)/.installed-dev ## The lint and the quick tests, which need no othe
 	[ -z "$$failed" ] || { echo "Failed, see above:$$failed" >&2; exit 1; }
 
 EXTRA_TARGETS := test-alone test-slow test-previous
-RELEASE_TARGETS := test-fresh test-lowest test-newest test-sample
+RELEASE_TARGETS := test-fresh test-lowest test-newest test-pydantic test-sample
 .PHONY: $(EXTRA_TARGETS) $(RELEASE_TARGETS)
 
 test-extra: $(VENV)/.installed-dev ## The rest of CI: the other short tests, optional programs, the docs
@@ -68,6 +68,8 @@ test-fresh: $(VENV)/.installed-dev
 	$(PYTEST) $(WATCHDOG) --dist worksteal --part=release $(PYTEST_ARGS)
 test-lowest: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.compatibility.versions lowest
+test-pydantic: $(VENV)/.installed-dev
+	$(BIN)/python -m tests.compatibility.versions pydantic
 test-newest: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.compatibility.versions newest $(if $(NEWEST_PYTHON),--python "$(NEWEST_PYTHON)")
 

@@ -1,8 +1,9 @@
 """Runs the tests that exercise LogMQ's dependencies with the lowest or the newest versions that pyproject.toml allows.
 
-    python -m tests.compatibility.versions lowest|newest [--python PATH] [-- PYTEST_ARGUMENTS]
+    python -m tests.compatibility.versions lowest|newest|pydantic [--python PATH] [-- PYTEST_ARGUMENTS]
 
-`make test` has the versions of requirements-dev.txt. Here only the test tools keep those.
+`make test` has the versions of requirements-dev.txt. Here only the test tools keep those. Applications choose their own
+pydantic, so `pydantic` runs the tests of tasks' values with its oldest version, with 2.12 and with the locked version.
 """
 
 from __future__ import annotations
@@ -58,6 +59,17 @@ OTHER_TESTS = (
     "tests/unit/storage/cluster",
 )
 
+OLD_PYDANTICS = ("2.0", "2.12.*")
+"""The oldest version that LogMQ works with, and the last that ignores a corrected schema within a nested model."""
+PYDANTIC_TOOLS = (
+    "attrs", "django", "httpx", "hypothesis", "numpy", "pytest", "pytest-asyncio", "pytest-timeout", "pytest-xdist",
+)  # fmt: skip
+PYDANTIC_TESTS = (
+    "test_conversion_growth", "test_conversion_plans", "test_outdated_nones", "test_pydantic_versions",
+    "test_task_defaults", "test_task_equal_values", "test_task_keys", "test_task_keywords", "test_task_library_types",
+    "test_task_revealed_secrets", "test_task_shared_iterables", "test_task_values",
+)  # fmt: skip
+
 
 def requirements(extras) -> list[str]:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
@@ -68,12 +80,31 @@ def uv(*arguments) -> None:
     subprocess.run([sys.executable, "-m", "uv", "--quiet", *arguments], cwd=ROOT, check=True)
 
 
+def run_with_each_pydantic(interpreter, pytest_arguments) -> int:
+    tools = [f"{name}=={version(name)}" for name in PYDANTIC_TOOLS]
+    tests = [f"tests/unit/api/{name}.py" for name in PYDANTIC_TESTS]
+
+    status = 0
+    for pydantic in (*OLD_PYDANTICS, version("pydantic")):
+        print(f"With pydantic {pydantic}:", flush=True)
+        with TemporaryDirectory(prefix="logmq-versions-") as directory:
+            python = Path(directory, "bin", "python")
+            uv("venv", "--python", interpreter, directory)
+            packages = [f"pydantic=={pydantic}", "pydantic-extra-types", *tools]
+            uv("pip", "install", "--python", python, "--editable", ".", *packages)
+            status |= subprocess.call([python, "-m", "pytest", *tests, *pytest_arguments], cwd=ROOT)
+    return status
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("versions", choices=RESOLUTIONS)
+    parser.add_argument("versions", choices=[*RESOLUTIONS, "pydantic"])
     parser.add_argument("--python", default=sys.executable)
     parser.add_argument("pytest_arguments", nargs="*")
     arguments = parser.parse_intermixed_args()
+    if arguments.versions == "pydantic":
+        return run_with_each_pydantic(arguments.python, arguments.pytest_arguments)
+
     tools = [*(f"{name}=={version(name)}" for name in TOOLS), *UNLOCKED_TOOLS]
 
     status = 0

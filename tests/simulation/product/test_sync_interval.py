@@ -60,6 +60,18 @@ async def test_the_result_of_a_new_job_arrives_and_stays(simulation):
 
 
 @with_a_long_interval
+async def test_a_search_finds_a_job_whose_record_has_just_moved(simulation):
+    mq, double = await client_with_task(simulation)
+    working = asyncio.create_task(simulation.work(mq))
+    for number in range(3):
+        job = await double.enqueue(number)
+        await job.result(timeout=5)
+        await asyncio.sleep(5)  # the record moves to the results topic
+        assert job.uuid in [found.uuid for found in await mq.search_jobs()]
+    working.cancel()
+
+
+@with_a_long_interval
 async def test_a_job_that_has_just_failed_can_be_shown_and_retried(simulation):
     mq = simulation.client()
 

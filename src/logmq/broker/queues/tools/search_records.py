@@ -100,6 +100,7 @@ class Ended(SearchedLog):
         self._topic = index.log.topic
         partition = TopicPartition(self._topic.name, 0)
         records = self._logs.records
+        await self._logs.sync_acknowledged([partition])  # or it would miss the records that have just moved
         await self._logs.refresh_bounds([partition])
         self._start = await records.find_timestamp(partition, max(self._wanted.since_ms or 0, self._expired_ms))
         if end is None and self._wanted.until_ms is not None:

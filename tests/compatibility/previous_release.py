@@ -37,12 +37,12 @@ PUBLIC_BEHAVIOUR = (
     "tests/unit/protocols/http",
 )
 INVENTORIES = (
-    "tests/integration/python/test_features.py::test_the_reference_lists_the_features",
-    "tests/unit/api/test_pickled_fields.py::test_the_table_has_every_field_of_every_public_value",
-    "tests/unit/cli/test_exits.py::test_the_page_lists_every_code",
-    "tests/unit/protocols/http/test_rights.py::test_the_table_is_complete",
+    "test_features.py::test_the_reference_lists_the_features",
+    "test_pickled_fields.py::test_the_table_has_every_field_of_every_public_value",
+    "test_exits.py::test_the_page_lists_every_code",
+    "test_rights.py::test_the_table_is_complete",
 )
-"""These check that a release's own tables list all that exists, so any addition fails them."""
+"""These check that a release's own tables list all that exists, so any addition fails them. Their files may move."""
 
 DIFFERENCES = tomllib.loads(Path(__file__).with_name("differences.toml").read_text())
 _EXAMPLE = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
@@ -144,13 +144,13 @@ def main() -> int:
 
     commit = releases()[0]
     excused = {test for difference in DIFFERENCES.get(commit, []) for test in difference.get("tests", ())}
-    excused.update(INVENTORIES)
 
     with TemporaryDirectory(prefix="logmq-release-") as name:
         release = Path(name)
         check_out(commit, release, ".", ":!src")
         (release / "src").symlink_to(ROOT / "src")
-        tests = [test for test in changed_tests(release, ROOT) if test not in excused]
+        changed = changed_tests(release, ROOT)
+        tests = [test for test in changed if test not in excused and Path(test).name not in INVENTORIES]
         print(f"{len(tests)} tests of release {commit} have changed", flush=True)
         if arguments.list or not tests:
             print(*tests, sep="\n")

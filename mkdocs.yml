@@ -88,6 +88,7 @@ nav:
       - Architecture: ARCHITECTURE.md
       - Design decisions: docs/adr/README.md
       - Running the benchmarks: bench/README.md
+      - Further benchmarks: bench/results/README.md
       - Contributing: CONTRIBUTING.md
       - tests/README.md
       - console/README.md

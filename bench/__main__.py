@@ -11,7 +11,7 @@ from math import inf
 from pathlib import Path
 from typing import NamedTuple
 
-from bench import headline, machine, results
+from bench import chart, comparisons, machine, results
 from bench.rounds import Rows, Run, repeat, summarise
 
 
@@ -21,9 +21,16 @@ class Scenario(NamedTuple):
     summary: str
     needs_idle_machine: bool = True
     """False if it counts bytes instead of measuring time."""
+    duration_max_s: float = inf
+    """No round begins that would end later."""
+
+
+HEADLINE = ("readme", "orders", "moderate", "arguments", "job-status", "steady", "produce", "tasks")
+HEADLINE_DURATION_MAX_S = 1900
 
 
 SCENARIOS = {
+    "readme": Scenario("readme", 7, "the four rates of the README, each in turns with its peer", duration_max_s=420),
     "steady": Scenario("steady", 3, "live traffic to 1 and 10 groups, against Redis and Dramatiq"),
     "steady-others": Scenario("steady", 3, "the same against NATS JetStream and Apache Kafka"),
     "produce": Scenario("produce", 3, "one message at a time, in bulk and pipelined, against Redis"),
@@ -130,6 +137,7 @@ def measure(name: str, options: argparse.Namespace, end_s: float = inf) -> None:
     machine.check_real_disk(run.directory)
     round_count = options.rounds or SCENARIOS[name].rounds
     needs_idle = SCENARIOS[name].needs_idle_machine
+    end_s = min(end_s, time.monotonic() + SCENARIOS[name].duration_max_s)
     with machine.observed(run.directory, allow_busy=options.allow_busy or not needs_idle) as facts:
         rounds = repeat(load(name), run, round_count, end_s)
     if options.no_fill:
@@ -149,24 +157,19 @@ def measure(name: str, options: argparse.Namespace, end_s: float = inf) -> None:
 
 
 def measure_headline(options: argparse.Namespace) -> None:
-    """Only results that may be published are printed as tables, unless a smaller scale makes all of them a trial."""
-    end_s = time.monotonic() + headline.DURATION_MAX_S
-    for name in headline.SCENARIOS:
+    end_s = time.monotonic() + HEADLINE_DURATION_MAX_S
+    for name in HEADLINE:
         try:
             measure(name, options, end_s)
         except SystemExit as refusal:  # the machine may be idle again for the next one
             print(f"left out {name}: {refusal}", file=sys.stderr)
 
-    is_trial = options.scale != 1
-    measured = results.stored(headline.SCENARIOS, "trial-" if is_trial else "")
-    print(f"\n{'A TRIAL, NOT FOR PUBLICATION' if is_trial else 'Stored results'}: {', '.join(measured)}")
-    print(f"\nFor docs/reference/benchmarks.md:\n\n{headline.for_page(measured)}", end="")
-
 
 def write_tables() -> None:
     for page in results.PAGES:
-        text = headline.with_tables(page.read_text("utf-8"), results.stored(headline.SCENARIOS))
-        page.write_text(results.with_current_tables(headline.with_comparison(text)), "utf-8")
+        text = comparisons.with_current_tables(page.read_text("utf-8"))
+        page.write_text(results.with_current_tables(text), "utf-8")
+    chart.PATH.write_text(chart.draw(comparisons.charted()), "utf-8")
 
 
 def main(words: Sequence[str] | None = None) -> None:

@@ -3,8 +3,7 @@
     {"machine": {...}, "versions": {...}, "rounds": 3, "figures": {ROW: {COLUMN: {"median": 2, "min": 1, "max": 4}}}}
 
 In a page, a table follows `<!-- results: NAME... -->`, or `<!-- results with ranges: NAME... -->`. Its first column and
-its header choose the figures, and its other cells are written from the results of these scenarios. A table of
-rates has `results of rates` in its mark, and leaves out those that do not repeat.
+its header choose the figures, and its other cells are written from the results of these scenarios.
 """
 
 from __future__ import annotations
@@ -17,17 +16,12 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 DIRECTORY = ROOT / "bench" / "results"
-PAGES = (ROOT / "docs" / "reference" / "benchmarks.md", ROOT / "README.md")
-SPREAD_MAX = 1.5
-"""A rate repeats if its best round is at most so many times its worst."""
-UNSTEADY = "*unsteady*"
+PAGES = (ROOT / "docs" / "reference" / "benchmarks.md", ROOT / "README.md", DIRECTORY / "README.md")
 
 Figure = dict[str, float]
 Figures = dict[str, dict[str, Figure]]
 
-_TABLE = re.compile(
-    r"(?P<mark><!-- results(?P<rates> of rates)?(?P<ranges> with ranges)?: (?P<names>.+) -->\n\n)(?P<table>(\|.*\n)+)"
-)
+_TABLE = re.compile(r"(?P<mark><!-- results(?P<ranges> with ranges)?: (?P<names>.+) -->\n\n)(?P<table>(\|.*\n)+)")
 
 
 def save(path: Path, results: dict[str, Any]) -> None:
@@ -37,9 +31,9 @@ def save(path: Path, results: dict[str, Any]) -> None:
     path.write_text(text + "\n", encoding="utf-8")
 
 
-def stored(names: Iterable[str], prefix: str = "") -> dict[str, Figures]:
+def stored(names: Iterable[str]) -> dict[str, Figures]:
     """The figures of those of these scenarios that have results."""
-    paths = {name: DIRECTORY / f"{prefix}{name}.json" for name in names}
+    paths = {name: DIRECTORY / f"{name}.json" for name in names}
     return {name: json.loads(path.read_bytes())["figures"] for name, path in paths.items() if path.exists()}
 
 
@@ -47,7 +41,7 @@ def columns(figures: Figures) -> list[str]:
     return list(dict.fromkeys(title for cells in figures.values() for title in cells))
 
 
-def table(figures: Figures, header: Sequence[str], rows: Iterable[str], *, ranges: bool, rates: bool = False) -> str:
+def table(figures: Figures, header: Sequence[str], rows: Iterable[str], *, ranges: bool) -> str:
     """A Markdown table. Raises: KeyError: there is no such row or column."""
     titles = header[1:]
     if unknown := set(titles) - set(columns(figures)):
@@ -55,7 +49,7 @@ def table(figures: Figures, header: Sequence[str], rows: Iterable[str], *, range
 
     lines = [row_line(header), "|---|" + "--:|" * len(titles) + "\n"]
     for row in rows:
-        cells = [cell(figures[row].get(title), ranges=ranges, rates=rates) for title in titles]
+        cells = [cell(figures[row].get(title), ranges=ranges) for title in titles]
         lines.append(row_line([row, *cells]))
     return "".join(lines)
 
@@ -69,7 +63,7 @@ def with_current_tables(page: str, directory: Path = DIRECTORY) -> str:
             figures |= json.loads((directory / f"{name}.json").read_bytes())["figures"]
         header, _, *body = map(_split, found["table"].splitlines())
         rows = [cells[0] for cells in body]
-        return found["mark"] + table(figures, header, rows, ranges=bool(found["ranges"]), rates=bool(found["rates"]))
+        return found["mark"] + table(figures, header, rows, ranges=bool(found["ranges"]))
 
     return _TABLE.sub(rewrite, page)
 
@@ -82,11 +76,9 @@ def row_line(cells: Sequence[str]) -> str:
     return f"| {' | '.join(cells)} |\n"
 
 
-def cell(figure: Figure | None, *, ranges: bool, rates: bool) -> str:
+def cell(figure: Figure | None, *, ranges: bool) -> str:
     if figure is None:
         return ""
-    if rates and figure["max"] > SPREAD_MAX * figure["min"]:
-        return UNSTEADY
     if ranges and figure.get("min") != figure.get("max"):
         return f"{format_number(figure['median'])} ({format_number(figure['min'])} to {format_number(figure['max'])})"
     return format_number(figure["median"])

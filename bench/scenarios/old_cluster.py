@@ -1,7 +1,7 @@
 """What a cluster's age costs.
 
 One broker leads 64 partitions that have received 1 MB/s for a day or a year. The history is synthetic, and the
-object store is in memory and answers after 50 ms. docs/reference/benchmarks.md has the counts.
+object store is in memory and answers after 50 ms. bench/results/README.md has the counts.
 """
 
 from __future__ import annotations

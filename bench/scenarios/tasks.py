@@ -117,6 +117,16 @@ def compare_orders(contenders: Sequence[Contender], run: Run) -> Rows:
         yield row, {"ratio": median(ours["rate"] / theirs["rate"] for ours, theirs in pairs)}
 
 
+def compare_threads(run: Run) -> Rows:
+    """LogMQ's worker with eight threads against Dramatiq's: with live orders, and then with a backlog."""
+    _note_versions(run)
+    (ours,) = [one for one in OURS if one.row == THREADS]
+    yield from compare_orders([ours, _RELAXED_DRAMATIQ, _SYNCED_DRAMATIQ], run)
+
+    rates = {one.title: measure(one, run)[THREADS] for one in run.in_turns([ours, _RELAXED_DRAMATIQ])}
+    yield THREADS, {**rates, "ratio": rates[ours.title] / rates[_RELAXED_DRAMATIQ.title]}
+
+
 def moderate(run: Run) -> Rows:
     """Each contender runs alone, since a worker that polls would delay the others."""
     _note_versions(run)

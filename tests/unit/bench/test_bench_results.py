@@ -19,7 +19,7 @@ def scenario(run):
 @pytest.mark.parametrize("page", results.PAGES, ids=lambda page: page.name)
 def test_tables_agree_with_the_results(page):
     text = page.read_text("utf-8")
-    assert "<!-- results" in text
+    assert "<!-- results" in text or "<!-- comparison" in text
     assert results.with_current_tables(text) == text, "run `python -m bench tables`"
 
 

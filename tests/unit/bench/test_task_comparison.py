@@ -5,7 +5,7 @@ import sys
 from dataclasses import replace
 
 import pytest
-from bench import headline
+from bench import results
 from bench.rounds import Run
 from bench.scenarios import task_costs, tasks
 from bench.tasks.measuring import rate
@@ -13,6 +13,11 @@ from bench.tasks.measuring import rate
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the benchmarks need Linux")
 
 OURS = [one for one in tasks.CONTENDERS if one.title == "LogMQ"]
+
+
+def stored_rows(*scenarios):
+    """The titles by which the pages choose their figures."""
+    return {row for figures in results.stored(scenarios).values() for row in figures}
 
 
 def test_the_rate_leaves_out_the_start_of_the_worker():
@@ -25,7 +30,7 @@ def test_the_rate_leaves_out_the_start_of_the_worker():
 def test_each_worker_gives_rows_of_the_main_tables(tmp_path, contender):
     figures = tasks.measure(contender, Run(tmp_path, scale=0))
     assert len(figures) == 2
-    assert figures.keys() <= {row for table in headline.PAGE for row in table.rows}
+    assert figures.keys() <= stored_rows("tasks")
     assert min(figures.values()) > 0
 
 
@@ -34,7 +39,7 @@ def test_typed_tasks_and_their_costs_give_rows_of_the_main_tables(tmp_path):
     run = Run(tmp_path, scale=0)
     rows = [*dict(tasks.compare_orders([OURS[1]], run)), *tasks.measure_moderate(OURS[1], run)]
     rows += [*dict(task_costs.arguments(run)), *dict(task_costs.job_status(run))]
-    assert set(rows) <= {row for table in headline.PAGE for row in table.rows}
+    assert set(rows) <= stored_rows("orders", "moderate", "arguments", "job-status")
 
 
 @pytest.mark.slow

@@ -19,6 +19,8 @@ from logmq.records.records import BatchRecord, decode, encode
 
 BATCH_SIZE = 256 * KIB
 """Bytes of records in a batch, before compression. A consumer that starts inside a batch has to fetch all of it."""
+_LEVELS = {Compression.ZSTD: 1}
+"""On batches of this size, zstd's default level took up to ten times as long, and made neither JSON nor hex smaller."""
 _RECORD_OVERHEAD_SIZE = 32
 _HEADER_OVERHEAD_SIZE = 10
 _OFFSET_DELTA_MAX = (1 << 31) - 1
@@ -119,8 +121,9 @@ class Batcher:
 
         if self._open_append_time_ms is not None:
             batch = batches.with_append_time(batch, [0], self._open_append_time_ms)
-        if self._compression and (body := shrink(self._compression, batch[HEADER_SIZE:])) is not None:
-            batch = with_codec(batches.header_at(batch, 0), self._compression, body)
+        codec = self._compression
+        if codec and (body := shrink(codec, batch[HEADER_SIZE:], _LEVELS.get(codec))) is not None:
+            batch = with_codec(batches.header_at(batch, 0), codec, body)
 
         if list(decode(batch, DECOMPRESSED_SIZE_MAX)) != records:
             raise MigrationRefused(f"the copy of the records from {place} differs from them, and was not stored")

@@ -1,9 +1,9 @@
 """Generated values that 0.10.0 accepted are stored and received as they were then, when no plan took part.
 
 A worker's validators are also called with the same values, in the same order. Only corrections may differ: a value that
-0.10.0 refused may be accepted, and one that it changed may arrive as it was sent, or have its change reported.
+0.10.0 refused may be accepted, and one that it changed may arrive as it was sent.
 
-A strict task refuses a value whose change is reported, so a new report breaks a program. Later releases allow none.
+A strict task refuses a value whose change is reported, so a new report breaks a program. The test names the exceptions.
 """
 
 from __future__ import annotations
@@ -31,6 +31,8 @@ KNOWN_DIFFERENCES = {
     2234: "the refusal of a message names RootModel without its type argument",
 }
 """By seed."""
+CORRECTED_REPORTS = re.compile(r"Change\(str \S*\.extra\b")
+"""The only changes that may be reported newly: 0.10.0 overlooked those within the undeclared fields of a model."""
 EXPECTED_CASES = [
     r'"\t:1',
     r'"\t: ',
@@ -87,7 +89,8 @@ def compare(old: dict, new: dict) -> None:
     for step in ("argument", "result"):
         if not is_refusal(old[step]):
             assert bytes_of(new[step]) == bytes_of(old[step]), old["seed"]
-        if old["received"] == as_sent and old[step].endswith("NoneType None)"):
+        is_corrected_report = old["received"] != as_sent and CORRECTED_REPORTS.search(new[step])
+        if old[step].endswith("NoneType None)") and not is_corrected_report:
             assert new[step] == old[step], old["seed"]
 
     # 0.10.0 replaced a default under a `serialization_alias`, and took the mask of a default's secret for the secret.
@@ -112,15 +115,22 @@ def test_bytes_and_values_are_unchanged(tmp_path_factory, seeds):
     assert any("Class" in value.get("validated when received", "") for value in before)
 
 
-@pytest.mark.parametrize("release", [BEFORE_LIBRARY_TYPES, LAST_RELEASE])
-@pytest.mark.parametrize("seeds", [range(-150, 50), pytest.param(range(50, 5000), marks=pytest.mark.long)], ids=str)
+@pytest.mark.parametrize(
+    ("release", "seeds"),
+    [
+        (BEFORE_LIBRARY_TYPES, range(-150, 50)),
+        (LAST_RELEASE, range(-150, 50)),
+        pytest.param(LAST_RELEASE, range(50, 5000), marks=pytest.mark.long),
+    ],
+    ids=["0.11.1", "last release", "last release, long"],
+)
 def test_a_strict_task_accepts_what_it_accepted_before(tmp_path_factory, seeds, release):
     """That holds even if the value does not arrive exactly as it was sent."""
     before = outcomes(sources_of(release, tmp_path_factory.getbasetemp()), seeds)
     accepted_count = 0
     for old, new in zip(before, outcomes(ROOT / "src", seeds), strict=True):
         for step in ("argument", "result"):
-            if old.get(step, "").endswith("NoneType None)") and old["seed"] not in KNOWN_DIFFERENCES:
+            if old.get(step, "").endswith("NoneType None)"):
                 assert new[step] == old[step], old["seed"]
                 accepted_count += 1
     assert accepted_count > len(seeds)

@@ -8,7 +8,7 @@ from copy import deepcopy
 
 import pytest
 from pydantic import SecretStr, create_model
-from tests.unit.api.task_values import described, received, returned, shown, signature
+from tests.unit.api.task_values import described, needs_pydantic, received, returned, shown, signature
 
 pytestmark = pytest.mark.slow
 
@@ -95,6 +95,7 @@ def test_the_parts_of_a_message_may_be_any_iterable(openai, collect):
     assert received(task, [{"role": "user", "content": collect(parts)}]) == [OPENAI_MESSAGES[2]]
 
 
+@needs_pydantic("2.13")
 def test_a_conversation_within_a_model_keeps_its_parts_and_tool_calls(openai):
     model = create_model("Conversation", messages=(list[openai.ChatCompletionMessageParam], ...), model=(str, "small"))
     arrived = received(signature(model, strict=True), model(messages=OPENAI_MESSAGES))

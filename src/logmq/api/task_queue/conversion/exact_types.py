@@ -17,7 +17,7 @@ import msgspec
 
 from logmq.api.arguments.plans import PlanCache, plan_of
 from logmq.api.task_queue.conversion.changes import has_zone_rules, is_intact
-from logmq.api.task_queue.conversion.fields import default_of, has_factory, is_constant_default
+from logmq.api.task_queue.conversion.fields import default_of, is_constant_default
 from logmq.api.task_queue.conversion.plans import TypePlan, field_plans
 from logmq.api.task_queue.conversion.unset.marked_json import NO_MARK, Mark
 
@@ -106,7 +106,6 @@ class _Model:
         self._names = list(plans)
         self._name_set = frozenset(plans)
         self._infos = kind.model_fields
-        self._with_factories = {name for name, info in self._infos.items() if has_factory(info)}
         self._fields = [(name, plan, *_simple_default(self._infos[name], plan)) for name, plan in plans.items()]
 
     def is_exact(self, model: Any, _plan: TypePlan, marks: list[bytes], depth: int) -> bool:
@@ -122,7 +121,7 @@ class _Model:
             elif part is default or (type(part) is empty_class and not part):
                 marks.append(_DEFAULT)
                 continue
-            elif name in self._with_factories or not is_constant_default(self._infos[name], part):
+            elif not is_constant_default(self._infos[name], part):
                 marks.append(_OWN)
             elif _is_default_exact(self._infos[name], part, plan, marks, depth):
                 continue

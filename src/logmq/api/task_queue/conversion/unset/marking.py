@@ -157,10 +157,7 @@ def with_inexact_marks(marking: Marking, decode: Callable[[bytes], Any]) -> byte
 
 
 def as_inexact(stored: bytes) -> bytes:
-    """Turn the marks of unset fields into inexact ones, so that decoding runs the factories of those fields.
-
-    This is for a model that does not accept its own defaults as input.
-    """
+    """Turn the marks of unset fields into inexact ones, so that decoding runs the factories of those fields."""
     return stored.replace(bytes(Mark.OWN.value), bytes(Mark.INEXACT.value))
 
 

@@ -46,7 +46,7 @@ OTHER_TESTS = (
     "tests/integration/http",
     "tests/integration/outbox/test_databases.py",
     "tests/integration/outbox/test_sqlalchemy.py",
-    "tests/integration/python/test_tracing.py",
+    "tests/integration/python/clients/test_tracing.py",
     "tests/integration/test_schedules.py",
     "tests/integration/test_tls.py",
     "tests/unit/api",

@@ -9,7 +9,7 @@ import pytest
 from confluent_kafka import Producer
 from tests.integration.broker import BrokerProcess
 from tests.integration.broker import logmq as run_command
-from tests.integration.python.test_key_order import produce
+from tests.integration.python.sending_and_reading.test_key_order import produce
 
 import logmq
 from logmq.cli.copying.rescue import send_topics

@@ -18,13 +18,13 @@ ROOT = Path(__file__).parents[2]
 SOURCES = ROOT / "src" / "logmq"
 ENVIRONMENT = {**os.environ, "PYTHONPATH": f"{Path(__file__).parent / 'macos'}:{ROOT / 'src'}"}
 MODULES = ("fcntl", "os", "select", "signal", "socket", "time")
-CHILDREN = "tests/integration/python/test_work_children.py"
+CHILDREN = "tests/integration/python/workers/test_work_children.py"
 CALLERS = {
     "api/worker/slots/process/orphans.py": f"{CHILDREN}::test_a_daemon_that_a_successful_job_has_started_goes_on",
     "api/worker/slots/process/template.py": f"{CHILDREN}::test_a_child_that_fails_to_start_is_tried_again",
     "load/poller.py": "tests/unit/load/test_load_run.py",
     "protocols/kafka/kept_locks.py": (
-        "tests/integration/python/test_kept_locks.py::test_a_job_may_hold_the_gil_but_dies_with_its_process"
+        "tests/integration/python/workers/test_kept_locks.py::test_a_job_may_hold_the_gil_but_dies_with_its_process"
     ),
     "api/worker/databases/engines.py": (
         "tests/integration/databases/test_forks.py::test_sqlite_in_memory_keeps_its_contents"

@@ -1,7 +1,7 @@
 """`compression.type` in a cluster."""
 
 from tests.integration.cluster.brokers import Brokers
-from tests.integration.python.test_compression import ZSTD, check_compressed, send_by_every_protocol
+from tests.integration.python.sending_and_reading.test_compression import ZSTD, check_compressed, send_by_every_protocol
 
 import logmq
 

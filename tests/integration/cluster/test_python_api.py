@@ -13,7 +13,7 @@ from tests.integration.cluster.processes import Etcd
 from tests.integration.python.conftest import name  # noqa: F401
 from tests.integration.python.load import check_under_faults
 from tests.integration.python.logs import KINDS, opened
-from tests.integration.python.test_contract import *  # noqa: F403
+from tests.integration.python.sending_and_reading.test_contract import *  # noqa: F403
 
 import logmq
 

@@ -12,7 +12,7 @@ from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
 from tests.integration.python.conftest import name  # noqa: F401
 from tests.integration.python.queues import counts
-from tests.integration.python.test_jobs import *  # noqa: F403
+from tests.integration.python.taking_jobs.test_jobs import *  # noqa: F403
 from tests.support.waiting import until
 
 import logmq

@@ -1,4 +1,4 @@
-"""What one task with default options costs, in steps. `tests/integration/python/test_worker_budget.py` has the rest."""
+"""What one task with default options costs, in steps. `test_worker_budget.py` has the rest."""
 
 from __future__ import annotations
 

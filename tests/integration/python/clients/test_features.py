@@ -43,7 +43,7 @@ def announced(broker):
 
 
 def test_the_reference_lists_the_features_that_the_broker_announces(broker):
-    page = (Path(__file__).parents[3] / "docs/reference/http.md").read_text()
+    page = (Path(__file__).parents[4] / "docs/reference/http.md").read_text()
     section = page.partition("## Features")[2].partition("\n## ")[0]
     assert announced(broker) == re.findall(r"^\| `(\w+)`", section, re.MULTILINE) == list(Feature)
 

@@ -9,7 +9,7 @@ import pytest
 
 import logmq
 
-DOCS = Path(__file__).parents[3] / "docs"
+DOCS = Path(__file__).parents[4] / "docs"
 GUIDE = (DOCS / "events" / "sending-and-reading.md").read_text()
 REFERENCE = (DOCS / "reference" / "python.md").read_text()
 

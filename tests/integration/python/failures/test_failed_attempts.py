@@ -6,7 +6,7 @@ import json
 
 import httpx
 import pytest
-from tests.integration.python.test_task_failures import _complete_counts, shell, suggested  # noqa: F401
+from tests.integration.python.failures.test_task_failures import _complete_counts, shell, suggested  # noqa: F401
 
 import logmq
 import logmq.testing

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 from tests.integration.broker import run
-from tests.integration.python import test_work
 from tests.integration.python.programs import script
+from tests.integration.python.workers import test_work
 
 from logmq.testing import Broker
 

@@ -50,7 +50,7 @@ def log(request: pytest.FixtureRequest, broker: Broker) -> Iterator[Any]:
 
 
 def test_the_example_in_the_manual(broker: Broker) -> None:
-    page = (Path(__file__).parents[3] / "docs" / "integrations" / "pytest.md").read_text()
+    page = (Path(__file__).parents[4] / "docs" / "integrations" / "pytest.md").read_text()
     names: dict[str, Any] = {}
     exec(re.search(r"## Testing jobs.*?```python\n(.*?)```", page, re.DOTALL)[1], names)
     names["test_a_failed_reminder_is_retried"](broker)

@@ -11,7 +11,7 @@ from urllib.request import urlopen
 import pytest
 from tests.integration.python.network import Network
 from tests.integration.python.queues import counts, filled
-from tests.integration.python.test_work import Gate, working
+from tests.integration.python.workers.test_work import Gate, working
 from tests.support.waiting import until
 
 import logmq

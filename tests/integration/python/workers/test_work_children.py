@@ -22,7 +22,7 @@ from logmq.testing import Broker
 pytestmark = pytest.mark.slow
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="it needs /proc")
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[4]
 WAIT_S = 30
 METHODS = ["fork", "spawn", "forkserver"]
 PRELUDE = """

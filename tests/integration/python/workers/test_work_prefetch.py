@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 from tests.integration.broker import run
-from tests.integration.python import test_work, test_work_processes
 from tests.integration.python.programs import script
 from tests.integration.python.queues import counts, filled
-from tests.integration.python.test_work import WAIT_S, Gate, work, working
+from tests.integration.python.workers import test_work, test_work_processes
+from tests.integration.python.workers.test_work import WAIT_S, Gate, work, working
 from tests.support.waiting import until
 
 import logmq

@@ -17,7 +17,7 @@ from tests.support.steps import check_budget
 import logmq
 from logmq.api.worker.driver import Driver
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[4]
 PROGRAM = Path(__file__).with_name("counted_worker.py")
 
 BUDGETS = {

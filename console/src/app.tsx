@@ -13,7 +13,6 @@ import { Groups } from "./screens/groups";
 import { Login } from "./screens/login";
 import { Missing } from "./screens/missing";
 import { Overview } from "./screens/overview";
-import { QueueScreen } from "./screens/queue/queue";
 import { Queues } from "./screens/queues";
 import { Subjects } from "./screens/registry/subjects";
 import { SchedulesScreen } from "./screens/schedules";
@@ -31,6 +30,7 @@ import { say, Toast } from "./ui/toast";
 const ApplicationScreen = onDemand(async () => (await import("./screens/tasks/application")).ApplicationScreen);
 const ClusterScreen = onDemand(async () => (await import("./screens/cluster")).ClusterScreen);
 const GroupScreen = onDemand(async () => (await import("./screens/group/group")).GroupScreen);
+const QueueScreen = onDemand(async () => (await import("./screens/queue/queue")).QueueScreen);
 const SubjectScreen = onDemand(async () => (await import("./screens/registry/subject")).SubjectScreen);
 
 export function App() {

@@ -29,9 +29,9 @@ QUICK = (
     "application.test.ts",
 )
 """The files of console/tests/browser that `make test-extra` runs."""
-SIZE_MAX = 80_000
+SIZE_MAX = 76_000
 """Bytes that a browser loads for the first page, compressed. Readers on a slow line wait for each of them."""
-ON_DEMAND_SIZE_MAX = 25_000
+ON_DEMAND_SIZE_MAX = 37_000
 """The same for all screens together that are loaded when they are first shown."""
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from random import Random
 from tempfile import mkdtemp
 
+import msgspec
 import pytest
 from tests.contract.transactions import marker, part
 from tests.simulation.disk import PowerCut, SimulatedDisk
@@ -121,7 +122,7 @@ class Host:
         for partition in (partition for topic in topics for partition in topic.partitions()):
             bounds = store.bounds(partition)
             state[partition] = (
-                bounds,
+                msgspec.structs.replace(bounds, compaction_version=0),  # it only counts within one process
                 await self.read(partition),
                 store.statistics(partition).last_append_ms,
                 [one for one in self._entries(partition) if one.offset < bounds.high_watermark],

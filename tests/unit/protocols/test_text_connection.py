@@ -247,6 +247,7 @@ MISTAKES: list[tuple[bytes, bytes]] = [
     (b"WRITE t -1\n", b"BAD_LENGTH"),
     (b"WRITE my notes\n", b"BAD_LENGTH"),
     (b"SEND t priority=12\n", b"MISSING_ARGUMENT"),
+    (b"SEND t size=12 -- order\n", b"UNEXPECTED_ARGUMENT"),
     (b"SEND report 2026 -- order 12\n", b"UNEXPECTED_ARGUMENT"),
     (b"SEND t -- " + b"x" * 1_100_000 + b"\n", b"MESSAGE_TOO_LARGE"),
     (b"WRITE t 5\nhelloworld\n", b"MISSING_NEWLINE"),
@@ -337,12 +338,27 @@ BODY = b"a\ndrop t\nb c"
         b"SEND notes length=x length=12",
         b"SEND report 2026 length=12",
         b"SEND  length=12",
+        b'SEND notes length="12"',
+        b"SEND notes length=12, key=a",
+        b"SEND notes size=12",
+        b"SEND notes len=12",
+        b"WRITE notes '12'",
+        b"WRITE notes 12B",
+        b"WRITE notes 12;",
     ],
 )
 async def test_the_body_of_a_malformed_line_is_skipped(line: bytes) -> None:
     session = await _session_with_topics()
     error, *rest = (await session.say(line + b"\n" + BODY + b"\nCONSUME t 0\n")).splitlines()
     assert error.startswith(b"ERR ")
+    assert rest == [b"EOF"]
+
+
+@pytest.mark.parametrize("length", [b"1,200", b"1_200"])
+async def test_the_body_is_skipped_after_a_length_with_separators(length: bytes) -> None:
+    session = await _session_with_topics()
+    error, *rest = (await session.say(b"WRITE notes " + length + b"\n" + BODY * 100 + b"\nCONSUME t 0\n")).splitlines()
+    assert error.startswith(b"ERR BAD_LENGTH")
     assert rest == [b"EOF"]
 
 

@@ -13,8 +13,10 @@ from logmq.protocols.text.job_arguments import cut_text
 
 _COMMAND = re.compile(rb"(?:\xef\xbb\xbf)?\s*(WRITE|SEND)\s", re.IGNORECASE)
 """Also accepts the byte order mark, indentation and tabs for which the grammar refuses a line."""
-_NUMBER = rb"\+?0*(\d{1,19})(?:\.0*)?(?!\S)"
-_BARE_LENGTH = re.compile(rb"(?<!\S)" + _NUMBER)
+_DIGITS = rb"(\d{1,19}|\d{1,3}(?:[,_]\d{3}){1,5})"
+_NUMBER = rb"""["']?\+?0*""" + _DIGITS + rb"""(?:\.0*)?(?:b|bytes)?["']?[,;:]?(?!\S)"""
+"""A number as a script may format it: in quotes, with separators or a unit, or before a punctuation mark."""
+_BARE_LENGTH = re.compile(rb"(?<!\S)(?:(?:len|size|bytes)=)?" + _NUMBER, re.IGNORECASE)
 _NAMED_LENGTH = re.compile(rb"(?<!\S)length=" + _NUMBER, re.IGNORECASE)
 
 
@@ -36,7 +38,7 @@ def body_after(line: bytes) -> int | Body:
     words = _NAMED_LENGTH.findall(options)
     if not words and message is None:
         words = _BARE_LENGTH.findall(options)
-    lengths = {int(word) for word in words}
+    lengths = {int(word.replace(b",", b"")) for word in words}
 
     # The `--` may be a part of a malformed topic or key, and then the real length comes after it.
     if len(lengths) > 1 or (message is not None and _NAMED_LENGTH.search(message)):

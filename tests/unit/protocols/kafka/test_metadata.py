@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import struct
 from datetime import timedelta
+from functools import partial
 from typing import Any
 
 import pytest
@@ -188,6 +190,27 @@ async def test_the_largest_time_may_be_anywhere(staged: Stage) -> None:
         await client.ask("produce", 9, **produce_fields("t", batch(b"x" * 900, b"y", timestamp_ms=NOW_MS + time_ms)))
     largest = await offsets(client, 7, -3)
     assert (largest.offset, largest.timestamp) == (2, NOW_MS + 3_000_000)
+
+
+@pytest.mark.parametrize(("timestamp", "sync_count"), [(-1, 1), (0, 1), (-2, 0)])
+async def test_a_request_for_offsets_syncs_at_most_once(tmp_path: Any, timestamp: int, sync_count: int) -> None:
+    """With a sync interval, although a producer writes to all partitions meanwhile. The starts need no sync."""
+    config = Config(data_dir=tmp_path / "d", sync=SyncMode.every(3_600_000))
+    async with stage(tmp_path / "d", config) as staged:
+        await staged.broker.topics.create("t", format=Format.BATCH, partition_count=20)
+        produce = partial(staged.session().ask, "produce", 9, **produce_fields("t", *[batch(b"x")] * 20))
+        await produce()
+        syncs = staged.broker.metrics.storage.sync_seconds
+        count_before = syncs.count
+
+        partitions = [{"partition_index": one, "current_leader_epoch": -1, "timestamp": timestamp} for one in range(20)]
+        fields = {"replica_id": -1, "isolation_level": 0, "topics": [{"name": "t", "partitions": partitions}]}
+        asking = asyncio.create_task(staged.session().ask("list_offsets", 5, **fields))
+        while not asking.done():
+            await produce()
+
+        assert syncs.count - count_before == sync_count
+        assert all(one.offset >= (timestamp == -1) for one in asking.result().topics[0].partitions)
 
 
 # -- ApiVersions -----------------------------------------------------------------------------------------------------

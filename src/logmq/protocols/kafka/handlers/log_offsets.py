@@ -28,6 +28,7 @@ _LARGEST_TIME = -3
 """KIP-734."""
 _EARLIEST_LOCAL = -4
 """KIP-405. All records are local."""
+_STARTS = frozenset({_EARLIEST, _EARLIEST_LOCAL})
 _REMOTE = frozenset({-5, -6})
 """The last record in remote storage and the first that waits for it (KIP-1005, KIP-1023): there is none."""
 _READ_COMMITTED = 1
@@ -44,8 +45,9 @@ async def list_offsets(request: requests.ListOffsets, context: KafkaContext) -> 
     requested: Sequence[requests.ListOffsetsTopic] = request.topics
     turns = Turns()
     asked = [(topic.name, one) async for topic in turns.over(requested) for one in topic.partitions]
+    sync_error = await _sync_ends(asked, context) if context.broker.has_sync_interval else None
     results = await look_up_all(
-        context.broker.records, asked, lambda pair: _list_offset(*pair, committed_only, context)
+        context.broker.records, asked, lambda pair: _list_offset(*pair, committed_only, sync_error, context)
     )
     found = iter(results)
     topics: list[Fields] = [
@@ -55,21 +57,41 @@ async def list_offsets(request: requests.ListOffsets, context: KafkaContext) -> 
     return {"topics": topics}
 
 
+async def _sync_ends(
+    asked: Sequence[tuple[str, requests.ListOffsetsPartition]], context: KafkaContext
+) -> LogMQError | None:
+    """Sync once for the whole request, and return any error. Clients compare their receipts with the ends."""
+    partitions = [
+        TopicPartition(topic, one.partition_index)
+        async for topic, one in Turns().over(asked)
+        if one.timestamp not in _STARTS and context.access.may(Operation.DESCRIBE, ResourceType.TOPIC, topic)
+    ]
+    try:
+        await context.broker.sync_acknowledged(partitions)
+    except LogMQError as error:
+        return error
+    return None
+
+
 async def _list_offset(
-    topic: str, requested: requests.ListOffsetsPartition, committed_only: bool, context: KafkaContext
+    topic: str,
+    requested: requests.ListOffsetsPartition,
+    committed_only: bool,
+    sync_error: LogMQError | None,
+    context: KafkaContext,
 ) -> Fields:
     partition = TopicPartition(topic, requested.partition_index)
     code, offset, timestamp, epoch = ErrorCode.none, -1, -1, -1
     try:
         context.access.require(Operation.DESCRIBE, ResourceType.TOPIC, topic)
-        if context.broker.has_sync_interval:  # clients compare their receipts with the end, or read up to it
-            await context.broker.sync_acknowledged([partition])
+        if sync_error is not None and requested.timestamp not in _STARTS:
+            raise sync_error.with_traceback(None)
         bounds = context.broker.records.bounds(partition)
         context.broker.check_leader(partition)
         check_epoch(getattr(requested, "current_leader_epoch", -1), context.broker.epochs.current)
         if requested.timestamp == _LATEST:
             offset = bounds.last_stable_offset if committed_only else bounds.high_watermark
-        elif requested.timestamp in {_EARLIEST, _EARLIEST_LOCAL}:
+        elif requested.timestamp in _STARTS:
             offset = bounds.log_start_offset
         elif requested.timestamp not in _REMOTE:
             offset, timestamp = await _by_time(partition, requested.timestamp, context)

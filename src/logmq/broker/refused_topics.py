@@ -51,10 +51,14 @@ class RefusedTopics:
         self._requests.pop(name, None)
 
     def automatic(self, name: str, format: Format) -> NewTopic:
-        """How to create a topic for its first message, which has this format."""
+        """How to create a topic for its first message, which has this format. Raises: InvalidSetting."""
         request = self._requests.get(name)
         if request is None:
             return NewTopic(format, None, {})
+        if (policy := request.overrides.get(_POLICY)) is not None and not _accepted(_POLICY, policy):
+            _log.warning("not creating a topic automatically, since its policy was refused", extra={"topic": name})
+            reason = f"an earlier request for this topic had {policy!r}, which is not allowed; create the topic first"
+            raise InvalidSetting(_POLICY, reason)
         _log.warning("creating a topic as it was requested, without its refused settings", extra={"topic": name})
         is_format_free = request.format is None and _POLICY not in request.overrides
         return request._replace(format=format) if is_format_free else request

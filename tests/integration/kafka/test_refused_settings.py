@@ -8,6 +8,8 @@ from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 from tests.integration.broker import BrokerProcess, logmq
 from tests.integration.from_kafka.cluster import Cluster
 
+from logmq import Client, LogMQError
+
 
 def test_foreign_settings_are_ignored(broker: BrokerProcess, topic_name: str) -> None:
     cluster = Cluster(broker.port)
@@ -37,7 +39,12 @@ def test_a_topic_whose_policy_was_refused_is_not_created_with_another(broker: Br
     cluster, name = Cluster(broker.port), topic.decode()
     with pytest.raises(KafkaException, match="compakt"):
         cluster.create(name, 4, {"cleanup.policy": "compakt"})
-    assert b"compakt" in broker.ask(b"PRODUCE %b x" % topic)[0]
+    (refusal,) = broker.ask(b"PRODUCE %b x" % topic)
+    assert b"compakt" in refusal
+    assert b"an earlier request" in refusal
+    assert b"create the topic" in refusal
+    with Client(cluster.address) as mq, pytest.raises(LogMQError, match=r"earlier request.*create the topic"):
+        mq.topic(name).send(b"x")
 
     cluster.create(name, 2)
     cluster.delete(name)

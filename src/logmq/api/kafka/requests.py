@@ -148,6 +148,7 @@ _MEANINGS = {
     31: ("NOT_AUTHORIZED", "this user may not write to any topic; see logmq acl list"),
     32: ("INVALID_TIMESTAMP", "the timestamp is too far from the broker's time"),
     34: ("NOT_AUTHENTICATED", "the login is no longer valid: the user was deleted, or the password has changed"),
+    40: ("BAD_REQUEST", "an earlier request for this topic had a setting that was refused; create the topic first"),
     44: ("TOO_MANY_TOPICS", "the broker has reached its limit of topics or partitions (topics_max, partitions_max)"),
     47: _ABORTED,
     48: _ABORTED,

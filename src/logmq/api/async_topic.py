@@ -149,7 +149,8 @@ class AsyncTopic(TopicHandle[T]):
         The other arguments apply to all messages, and have the same meaning as in `send`. A list or a tuple is faster
         than another iterable, since its values are encoded many at a time.
 
-        The call is not atomic. If a message fails, it raises `SendError`, which lists the messages that were stored.
+        The call is not atomic. If a message is refused, it raises `SendError`, which lists the messages that were
+        stored. If a value cannot be encoded, it stores the values before that value and raises the error of `send`.
 
         With `if_last` or `if_end` it is atomic, and raises the errors of `send`. The messages then go to one partition,
         and together they must fit the topic's `max.message.bytes`. Without any message, nothing is checked.

@@ -94,6 +94,15 @@ def test_a_failed_job_whose_dead_letter_could_not_be_stored_leaves_a_delayed_cal
     assert documents.work() == [1, 2]
 
 
+def test_a_failed_job_whose_dead_letter_could_not_be_stored_takes_no_later_call(documents, maybe_restart):
+    documents.broker.create_topic(f"dlq.{TOPIC}.tasks", settings={"max.message.bytes": 100})
+    documents.retry(documents.failed(1))
+    maybe_restart()
+    newer = documents.publish.enqueue("a", 2)
+    assert documents.work() == [1, 2]
+    assert newer.result(0) == 2
+
+
 def test_a_retried_job_is_merged_into_a_call_that_is_ready(documents):
     old = documents.failed(1)
     documents.publish.enqueue("a", 2).status()

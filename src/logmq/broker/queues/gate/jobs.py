@@ -46,8 +46,8 @@ class Source(NamedTuple):
         return self.jobs.deadlines.deadline_ms(offset)
 
     def was_retried(self, offset: int) -> bool:
-        """Whether a job had failed for good, and was sent back from the dead letters."""
-        return any(jobs.get(offset) for jobs in self.jobs.revived.values())
+        """Whether a job had failed for good, and was retried, with or without a dead letter."""
+        return any(jobs.get(offset) for jobs in (self.jobs.early_retries, *self.jobs.revived.values()))
 
     def can_start(self, offset: int, now_ms: int) -> bool:
         """Whether a job waits to start from the beginning, and is not certain to expire before that."""

@@ -141,12 +141,8 @@ def _takes_over(job: Job, waiting: Job, now_ms: int) -> bool:
 
 
 def _is_retry_beside(job: Job, waiting: Job) -> bool:
-    """Whether a job was retried after it had failed for good, while the equal call that waits was not.
-
-    A job that was retried before its dead letter was stored shows that only by coming to the gate after a later job.
-    """
-    comes_late = job.source == waiting.source and job.offset < waiting.offset and not job.has_parents
-    return waiting.retried_content is None and (job.retried_content is not None or comes_late)
+    """Whether a job was retried after it had failed for good, while the equal call that waits was not."""
+    return job.retried_content is not None and waiting.retried_content is None
 
 
 def _may_deadlock(

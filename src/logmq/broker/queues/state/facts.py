@@ -99,6 +99,9 @@ class JobFacts:
     start_intervals: Annotated[StartIntervals, Fact(Lifetime.UNTIL_FAILED)]
     """The jobs in `cleared` that have a `rate_per_key` (core/key_rates.py)."""
 
+    early_retries: Annotated[JobList, Fact(Lifetime.UNTIL_FAILED)]
+    """The jobs in `conditional` that had failed for good, and were retried before their dead letters were stored."""
+
     deadlines: Annotated[Deadlines, Fact(Lifetime.UNTIL_BURIED)]
     """When jobs expire, unless they have started."""
 

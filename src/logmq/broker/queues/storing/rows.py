@@ -79,6 +79,7 @@ class Scanned(Struct, frozen=True, array_like=True, gc=False, tag=4):
     bookmarks: Mapping[int, Bookmark | None] | None = None
     setbacks: bytes = b""
     start_intervals: bytes = b""
+    early_retries: bytes = b""
 
 
 _NOTE_FIELDS: dict[type[Untagged], tuple[str, ...]] = {

@@ -10,8 +10,8 @@ from operator import attrgetter
 from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue
 from logmq.broker.queues.intake.unstable import UnstableJobs
 from logmq.broker.queues.serving.served import ServedQueue
-from logmq.broker.queues.state.changes import Buried, MessagesRead, Purged, Requeued
-from logmq.broker.queues.state.job_list import NEVER, Columns
+from logmq.broker.queues.state.changes import Buried, FactsSet, MessagesRead, Purged, Requeued
+from logmq.broker.queues.state.job_list import NEVER, Columns, pack_run
 from logmq.broker.queues.tools.admin import bring_up_to_date
 from logmq.broker.queues.tools.chosen_jobs import ChosenJobs
 from logmq.errors import JobFinished, UnknownJob, WrongJobState
@@ -69,6 +69,8 @@ def _make_ready(served: ServedQueue, index: int, offsets: list[int]) -> None:
         elif (used := jobs.delayed.attempts_of(offset)) is not None:
             ready.append(offset, now_ms, used)
 
+    if failed := [offset for offset in gated.offsets if offset in jobs.failed]:
+        queue.apply(FactsSet(queue.state.number, index, {"early_retries": pack_run(failed, now_ms)}))
     _revive(queue, index, offsets, now_ms)
     queue.apply(Requeued(queue.state.number, index, ready.pack(), is_delayed=False))
     if gated.offsets:  # they are due now, but must still meet their other conditions

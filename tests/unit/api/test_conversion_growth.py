@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Annotated, Any
 
 import pytest
-from pydantic import AfterValidator, BaseModel, Field, SecretStr
+from pydantic import AfterValidator, BaseModel, Field, SecretStr, create_model
 from tests.unit.api.task_values import needs_pydantic, signature
 
 from logmq.api.task_queue.keys import key_of
@@ -150,3 +150,18 @@ def test_the_number_of_calls_grows_linearly(shape, grow):
     if shape.has_fault and grow is Shape.deep:  # the search for the fault compares each level on the way to it
         assert max(growth.pop("argument"), growth.pop("result")) < QUADRATIC_GROWTH_MAX
     assert [(step, ratio) for step, ratio in growth.items() if ratio > GROWTH_MAX] == []
+
+
+def chain_of_classes(length):
+    """Each class has an instance of the next as its default. Only the last value differs from its default."""
+    kind = create_model("Leaf", number=(int, 0))
+    value = kind(number=1)
+    for index in range(length):
+        kind = create_model(f"Level{index}", child=(kind, kind()))
+        value = kind(child=value)
+    return value
+
+
+def test_the_calls_for_a_key_do_not_double_with_each_class_that_has_a_model_as_its_default():
+    short, long = [counted(key_of, chain_of_classes(length))[0] for length in (6, 12)]
+    assert long < 8 * short

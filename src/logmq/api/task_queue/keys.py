@@ -19,7 +19,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from inspect import Parameter
 from math import isfinite
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 
@@ -42,6 +42,9 @@ _CONTAINERS = (dict, list, tuple)
 _EXACT_TYPES = frozenset({type(None), bool, int, str})
 _REMARKS_ON_SPELLING = frozenset({"\0given", "\0set", "\0unset"})
 _START_OF_REMARKS = b'{"\\u0000'
+
+_Forms: TypeAlias = dict[int, tuple[object, Any]]
+"""By their ids, the parts of a value that have been compared with their defaults, each with its canonical form."""
 
 
 class Key(NamedTuple):
@@ -72,7 +75,7 @@ class _SortedAsJson(list[Any]):
 
 def key_of(value: object) -> Key:
     """The key of a value. Raises: TypeError, RecursionError."""
-    form = _canonical_form(value)
+    form = _canonical_form(value, {})
     encoded = _encoded(form)
     own = _hash(encoded)
     if _START_OF_REMARKS not in encoded and is_builtin(form):
@@ -103,9 +106,9 @@ def argument_input(received: object, stored: bytes, default: object) -> object:
         return received
 
     try:
-        form = _canonical_form(received)
+        form = _canonical_form(received, {})
     except _NO_FORM:  # only its annotation knows how to encode it, as with `HttpUrl`
-        form = _canonical(msgspec.json.decode(stored), received)
+        form = _canonical(msgspec.json.decode(stored), received, {})
 
     # A default does not go through JSON, so the task can tell `Color.RED` from the argument "red".
     if _have_same_form(default, received) and _differs_from(default, received):
@@ -122,18 +125,18 @@ def _differs_from(default: object, received: object) -> bool:
 
 def _have_same_form(default: object, value: object) -> bool:
     try:
-        return bool(_canonical_form(default) == _canonical_form(value))
+        return bool(_canonical_form(default, {}) == _canonical_form(value, {}))
     except _NO_FORM:  # as for a sentinel, or for no default
         return False
 
 
-def _canonical_form(value: object) -> Any:
+def _canonical_form(value: object, forms: _Forms) -> Any:
     """Built-in values that are the same for equal values. Raises: TypeError, RecursionError."""
     plain = _to_builtins(value)
     is_plain_json = is_builtin(value) and is_equal(plain, value)  # which has nothing more to tell
     if has_secrets(value):
         plain = revealed(value, plain)
-    return _canonical(plain, None if is_plain_json else value)
+    return _canonical(plain, None if is_plain_json else value, forms)
 
 
 def _with_remark(remark: str, value: object) -> object:
@@ -157,7 +160,7 @@ def _as_plain(value: Any) -> object:
     raise TypeError(f"it has a value of the type {type(value).__name__}")
 
 
-def _canonical(plain: Any, value: object) -> Any:
+def _canonical(plain: Any, value: object, forms: _Forms) -> Any:
     """The canonical form of the built-in values `plain`, which stand for `value`, if that is known."""
     if isinstance(plain, float):
         return _number(plain)
@@ -167,16 +170,16 @@ def _canonical(plain: Any, value: object) -> Any:
         return plain
 
     if value is None and isinstance(plain, dict):
-        return {key: _canonical(plain[key], None) for key in sorted(plain)}
+        return {key: _canonical(plain[key], None, forms) for key in sorted(plain)}
     if value is None:
-        return [_canonical(item, None) for item in plain]
+        return [_canonical(item, None, forms) for item in plain]
 
     if isinstance(plain, dict):
         plain = _omitted_defaults(value) | plain
     parts = {part.key: part for part in parts_of(value, plain)}
     if isinstance(plain, dict):
-        return {key: _part(plain[key], parts.get(key)) for key in sorted(plain)}
-    items = [_part(item, parts.get(index)) for index, item in enumerate(plain)]
+        return {key: _part(plain[key], parts.get(key), forms) for key in sorted(plain)}
+    items = [_part(item, parts.get(index), forms) for index, item in enumerate(plain)]
     if isinstance(value, _SortedAsJson):  # from `argument_input`
         return _SortedAsJson(items)
     value = without_root(value)
@@ -225,31 +228,38 @@ def _with_variants(plain: Any, usual: Any) -> Any:
     return variant
 
 
-def _part(plain: Any, part: Part | None) -> object:
+def _part(plain: Any, part: Part | None, forms: _Forms) -> object:
     if part is None:
-        return _canonical(plain, None)
+        return _canonical(plain, None, forms)
 
-    if part.model is None or part.is_unset == _looks_unset(part, plain):
-        return _canonical(plain, part.value)
+    if part.model is None or part.is_unset == _looks_unset(part, plain, forms):
+        return _canonical(plain, part.value, forms)
 
     if not part.is_unset and has_secrets(part.value):  # the secrets of an unset default are masked
         with suppress(*_NO_FORM, LookupError):
             plain = _with_variants(plain, _to_builtins(part.model)[part.key])
-    return _with_remark("unset" if part.is_unset else "set", _canonical(plain, part.value))
+    return _with_remark("unset" if part.is_unset else "set", _canonical(plain, part.value, forms))
 
 
-def _looks_unset(part: Part, plain: Any) -> bool:
+def _looks_unset(part: Part, plain: Any, forms: _Forms) -> bool:
     """Whether a field with this value is usually unset. The usual case has no remark, and so the key of 0.2.0."""
     if has_factory(part.field):
         return getattr(part.value, "model_fields_set", None) == set()
     if is_constant_default(part.field, part.value):
         return True
     try:
-        usual = _canonical_form(default_of(part.field))
-        # Making the form of a deeper value again at each of its levels would double the time with each level.
-        return not _is_deeper(part.value, plain, _depth(usual)) and bool(usual == _canonical_form(part.value))
+        usual = _remembered_form(default_of(part.field), forms)
+        return not _is_deeper(part.value, plain, _depth(usual)) and bool(usual == _remembered_form(part.value, forms))
     except _NO_FORM:  # as for a sentinel, or for no default
         return False
+
+
+def _remembered_form(value: object, forms: _Forms) -> Any:
+    """A part's canonical form. Making it again for each model around the part would double the time with each."""
+    if id(value) not in forms:
+        forms[id(value)] = value, _canonical_form(value, forms)  # with the value, so that its id is not used again
+    _, form = forms[id(value)]
+    return form
 
 
 def _depth(form: Any) -> int:
@@ -268,5 +278,5 @@ def _sorted(items: list[Any], members: Set[Any]) -> Any:
     """The items of a set in the order of its members if they have one, and otherwise in that of their JSON."""
     if not has_set(list(members)):  # sorting does not fail for sets, but `<` only finds subsets
         with suppress(TypeError):
-            return _canonical_form(sorted(members))
+            return _canonical_form(sorted(members), {})
     return _SortedAsJson(items)

@@ -7,6 +7,7 @@ from typing import Annotated, Any
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
+import pydantic
 import pytest
 from pydantic import AfterValidator, BaseModel, Field, field_validator
 from tests.unit.api.task_values import needs_pydantic
@@ -56,6 +57,7 @@ class Note(BaseModel):
     replies: list["Note"] = []
 
 
+@pytest.mark.skipif(pydantic.VERSION == "2.13.0", reason="for JSON, this version gives validators None as `info.data`")
 def test_a_default_is_tried_for_each_value_if_a_validator_decides_on_it():
     class Range(BaseModel):
         start: int

@@ -30,7 +30,7 @@ from logmq.broker.queues.operations.search import JobSearch
 from logmq.broker.queues.operations.workers import WAIT_SLICE_MS, WorkerOperations
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.storing.state_log import StateLog
-from logmq.broker.queues.tools.admin import bring_up_to_date, count_latest
+from logmq.broker.queues.tools.admin import bring_up_to_date, count_latest, sync_topics
 from logmq.broker.queues.tools.keys import busiest_keys
 from logmq.broker.queues.tools.listing import list_jobs
 from logmq.broker.queues.tools.reports import queue_report
@@ -263,10 +263,11 @@ class Queues:
         """On the group's coordinator, bring the group's queues up to date and return their reports."""
         if counts_latest:
             await count_latest(self.coordinators.of(group).of_group(group, topic))
+        await sync_topics(self.coordinators.of(group).of_group(group, topic))
         reports = []
         async for one in in_turns(self.coordinators.of(group).of_group(group, topic), _REPORTS_PER_TURN):
             with suppress(UnknownTopic):
-                await bring_up_to_date(one)
+                await bring_up_to_date(one, syncs=False)
                 report = queue_report(one, lists_tasks=lists_tasks)
                 if counts_latest:
                     report = replace(report, tasks=await one.results.summaries.activity.totals())

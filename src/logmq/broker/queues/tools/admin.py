@@ -12,12 +12,23 @@ from logmq.limits import JOB_SEARCH_TIME_S
 from logmq.wire.jobs import JobState
 
 
-async def bring_up_to_date(served: ServedQueue, *, reads_ahead: bool = True) -> None:
-    """Do the background work that is due, so that counts are exact. Raises: UnknownTopic, Unavailable."""
+async def sync_topics(queues: Sequence[ServedQueue]) -> None:
+    """Let these queues see all acknowledged messages, with at most one sync. Raises: Unavailable."""
+    if not queues or not (logs := queues[0].queue.context.logs).has_sync_interval:
+        return
+    topics = filter(None, (logs.topics.by_name.get(one.queue.state.topic) for one in queues))
+    await logs.sync_acknowledged(partition for topic in topics for partition in topic.partitions())
+
+
+async def bring_up_to_date(served: ServedQueue, *, reads_ahead: bool = True, syncs: bool = True) -> None:
+    """Do the background work that is due, so that counts are exact. Raises: UnknownTopic, Unavailable.
+
+    A caller that has called `sync_topics` passes `syncs=False`, or each busy queue would sync again.
+    """
     if served.queue.awaits_topic:
         return
-    if (logs := served.queue.context.logs).has_sync_interval:
-        await logs.sync_acknowledged(served.queue.topic().partitions())
+    if syncs:
+        await sync_topics([served])
     served.queue.advance()
     if reads_ahead:
         await served.intake.read_ahead()

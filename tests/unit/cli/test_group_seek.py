@@ -11,6 +11,8 @@ import pytest
 from tests.unit.cli.logmq_command import logmq
 
 from logmq import Client
+from logmq.cli.jobs.group_positions import prepare_for_handlers
+from logmq.client.address import parse_address
 from logmq.testing import Broker
 
 ZONE = timezone(timedelta(hours=9))
@@ -113,6 +115,38 @@ def test_a_handler_goes_on_where_a_consumer_has_stopped(http, logmq_broker, logm
 
         mq.work(timeout=0, raise_errors=True)
     assert sorted(handled) == [2, 3, 9]
+
+
+@pytest.mark.parametrize("first_call", ["whole", "interrupted"])
+@pytest.mark.parametrize("failing", [None, 2])
+def test_repeating_the_move_to_a_handler_runs_no_event_again(
+    http, logmq_broker, logmq_topic, capsys, first_call, failing
+) -> None:
+    """If the handler's first event waits for a retry, the queue still begins at the old group's position."""
+    old, new = f"{logmq_topic}-loop", f"{logmq_topic}-handler"
+    move = ("group", "seek", new, logmq_topic, "--handler", "--from-group", old)
+    handled = []
+    with Client(logmq_broker.address) as mq:
+        topic = mq.topic(logmq_topic, int)
+        for number in range(5):
+            topic.send(number, key=str(number))
+        assert logmq("group", "seek", old, logmq_topic, "2") == 0
+        if first_call == "interrupted":
+            prepare_for_handlers(parse_address(logmq_broker.address), new, logmq_topic)
+        assert logmq(*move) == 0
+
+        @topic.handler(group=new, name="handle")
+        def handle(number: int) -> None:
+            if number == failing:
+                raise ValueError(number)
+            handled.append(number)
+
+        mq.work(timeout=0)
+        capsys.readouterr()
+        assert logmq(*move) == 0
+        assert "nothing was changed" in capsys.readouterr().err
+        mq.work(timeout=0)
+    assert sorted(handled) == [number for number in (2, 3, 4) if number != failing]
 
 
 def test_a_group_of_consumers_is_not_changed_for_handlers(http, logmq_topic, capsys) -> None:

@@ -142,6 +142,8 @@ def seek(
     \b
         logmq group seek billing-handler orders --handler --from-group billing
 
+    With both options, the command never moves a handler back, so it can be repeated.
+
     A time such as 'yesterday 14:00' or 2026-01-31T14:00 is in this machine's time zone, unless it ends with Z or an
     offset such as +01:00.
     """
@@ -166,6 +168,11 @@ def seek(
     else:
         indexes = [one["partition"] for one in partitions]
         offsets = call(server, lambda link: offsets_at(link, target.topic, indexes, str(position)))
+    if is_handler and source is not None:
+        offsets = group_positions.not_reached_by(server, name, target.topic, partitions, offsets)
+        if not offsets:
+            click.echo("nothing was changed; to handle events again, pass a position instead of --from-group", err=True)
+            return
     if is_handler:
         group_positions.prepare_for_handlers(server, name, target.topic)
     admin.set_offsets(server, name, target.topic, offsets)

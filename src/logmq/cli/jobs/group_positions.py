@@ -12,7 +12,7 @@ from logmq.errors import GroupInUse, UnknownGroup
 from logmq.remote import admin
 from logmq.remote.calls import call
 from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, DESCRIBE_GROUP, GroupSettingsChange
-from logmq.wire.http.queues import CREATE_QUEUE
+from logmq.wire.http.queues import CREATE_QUEUE, LIST_QUEUES_OF_GROUP
 
 
 def committed_by(server: Address, group: str, topic: str, partitions: Sequence[Mapping[str, int]]) -> dict[int, int]:
@@ -36,6 +36,35 @@ def committed_by(server: Address, group: str, topic: str, partitions: Sequence[M
             )
         offsets[index] = max(start, committed.get(index, start))
     return offsets
+
+
+def not_reached_by(
+    server: Address, group: str, topic: str, partitions: Sequence[Mapping[str, int]], offsets: Mapping[int, int]
+) -> dict[int, int]:
+    """Keep the offsets before which a group's queue has unfinished jobs; all, if the group has no such queue.
+
+    Setting any other offset would make the finished jobs after it run again.
+    """
+    queues = []
+    with suppress(UnknownGroup):
+        if call(server, DESCRIBE_GROUP(group=group)).type == "share":
+            queues = call(server, LIST_QUEUES_OF_GROUP(group=group)).queues
+    queue = next((one for one in queues if one.topic == topic), None)
+    if queue is None:
+        return dict(offsets)
+
+    reached = {one.partition: one.start_offset for one in queue.partitions}
+    ahead = {}
+    for partition in partitions:
+        index = partition["partition"]
+        if offsets[index] > max(reached.get(index, 0), partition["log_start_offset"]):
+            ahead[index] = offsets[index]
+        else:
+            click.echo(
+                f"group {group} is already at or beyond offset {offsets[index]} in {topic}/{index}, and stays there",
+                err=True,
+            )
+    return ahead
 
 
 def prepare_for_handlers(server: Address, group: str, topic: str) -> None:

@@ -11,6 +11,8 @@ import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
+import confluent_kafka as kafka
+
 from logmq.errors import InvalidConfig
 
 _CONNECTING = ("security.", "ssl.", "ssl_", "sasl.", "enable.ssl.", "enable.sasl.", "broker.", "api.version.")
@@ -40,6 +42,7 @@ _LOGIN_MODULES = ("PlainLoginModule", "ScramLoginModule")
 _JKS_MAGICS = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")
 
 _PROPERTY = re.compile(r"([\w.-]+)(?:\s*[=:]\s*|\s+|$)(.*)")
+_FURTHER_PROPERTY = re.compile(r"(?:sasl|ssl|security)\.[\w.]+\s*[=:]")
 _JAAS_OPTION = re.compile(r"""(\w+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;]+))""")
 _ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|.)")
 _ESCAPED = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
@@ -52,20 +55,51 @@ def read_properties(path: Path) -> dict[str, str]:
     is_java = any(line.lstrip().startswith(_JAVA_ONLY) for line in lines)
 
     found: dict[str, str] = {}
+    line_numbers = {}
     for number, line in _logical_lines(lines, is_java=is_java):
         match = _PROPERTY.fullmatch(line)
         if match is None:
             raise InvalidConfig(f"line {number} of {path} is not of the form name=value")
         name, value = match.groups()
-        if name.startswith(_CONNECTING):
-            found[name] = _unescaped(value.strip()) if is_java else value.strip()
-    return _translated(found)
+        if not name.startswith(_CONNECTING):
+            continue
+        if name != _JAAS and not _is_secret(name) and _FURTHER_PROPERTY.search(value):
+            raise InvalidConfig(f"line {number} of {path} has several properties: put each on a line of its own")
+        found[name] = _unescaped(value.strip()) if is_java else value.strip()
+        line_numbers[name] = number
+
+    properties = _translated(found)
+    for name, number in line_numbers.items():
+        if name in properties and not _is_accepted(name, properties[name]):
+            raise InvalidConfig(
+                f"line {number} of {path} has a name or a value that librdkafka does not know: correct or remove it"
+            )
+    return properties
+
+
+def _is_accepted(name: str, value: str) -> bool:
+    """Whether librdkafka takes a property. Its own error would quote the line, which may contain a password.
+
+    librdkafka stops at the first property that it refuses. So an unknown last one keeps it from starting a client.
+    """
+
+    def refusal(properties: dict[str, str]) -> str:
+        try:
+            kafka.Producer({**properties, "logmq.unknown": ""})
+        except kafka.KafkaException as error:
+            return str(error)
+        raise AssertionError("librdkafka refuses unknown properties")
+
+    return refusal({name: value}) == refusal({})
 
 
 def secrets_in(properties: dict[str, str]) -> list[str]:
     """The values that must never be shown."""
-    words = ("password", "secret", "key.pem", "oauthbearer.config", "passphrase")
-    return [value for name, value in properties.items() if value and any(word in name for word in words)]
+    return [value for name, value in properties.items() if value and _is_secret(name)]
+
+
+def _is_secret(name: str) -> bool:
+    return any(word in name for word in ("password", "secret", "key.pem", "oauthbearer.config", "passphrase"))
 
 
 def _decoded(data: bytes) -> str:

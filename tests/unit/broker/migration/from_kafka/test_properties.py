@@ -46,6 +46,11 @@ def test_a_jaas_line_becomes_a_login(tmp_path: Path, options: str, password: str
         ),
         (f'{PLAIN} password="hunter2";', "needs username"),
         ('acks=all\n"hunter2";', "line 2"),
+        ("acks=all\nsecurity.protocol=SASL_PLAINTEXT sasl.password=hunter2", "line 2"),
+        ("sasl.mechanism=PLAIN\nsasl.passwordhunter2\nsasl.username=ada", "line 2"),
+        ("security.protocol=SASL_PLAINTEXT hunter2", "line 1"),
+        ("sasl.mechanism=PLAIN sasl.password=hunter2", "line 1"),
+        ("ssl.truststore.location=ca.pem ssl.truststore.password=hunter2", "line 1"),
     ],
 )
 def test_errors_do_not_show_passwords(tmp_path: Path, text: str, message: str) -> None:

@@ -5,9 +5,9 @@ FROM python:3.13-slim AS build
 WORKDIR /src
 # .dockerignore lists what this copies.
 COPY . .
-RUN python -m pip wheel --no-cache-dir --wheel-dir /wheels '.[cluster,payloads,postgresql,registry]' \
+RUN python -m pip wheel --no-cache-dir --wheel-dir /wheels '.[cluster,kafka,payloads,postgresql,registry]' \
  && python -m venv /opt/logmq \
- && /opt/logmq/bin/python -m pip install --no-cache-dir --no-index --find-links /wheels 'logmq[cluster,payloads,postgresql,registry]'
+ && /opt/logmq/bin/python -m pip install --no-cache-dir --no-index --find-links /wheels 'logmq[cluster,kafka,payloads,postgresql,registry]'
 
 FROM python:3.13-slim
 LABEL org.opencontainers.image.title="LogMQ" \

@@ -9,6 +9,7 @@ import sys
 import time
 from contextlib import closing
 from itertools import count
+from pathlib import Path
 from random import Random
 
 import confluent_kafka
@@ -20,6 +21,7 @@ from tests.integration.from_kafka.cluster import Cluster
 from tests.integration.from_kafka.move import Move
 from tests.integration.kafka.clients import CLIENTS
 from tests.integration.kafka.message import Message
+from tests.oracle.kafka import running_kafka
 from tests.support.waiting import attempts, until
 
 from logmq import Client
@@ -238,6 +240,29 @@ def test_records_that_kafka_has_deleted_are_deleted_in_the_copy(source: Cluster,
     move.check_copy()
 
 
+def test_the_last_report_has_the_notes_of_killed_and_refused_runs(source: Cluster, move: Move, name: str) -> None:
+    def kill() -> None:
+        raise InterruptedError
+
+    for topic in (name, f"{name}-recreated"):
+        source.create(topic)
+        source.send_numbers(topic, range(10))
+    move.run()
+    source.send_numbers(name, range(20))
+    source.delete_records(name, 25)
+    with pytest.raises(InterruptedError):
+        move.run(before_copy=kill)
+    source.delete(f"{name}-recreated")
+    source.create(f"{name}-recreated")
+    with pytest.raises(MigrationRefused, match="still in use"):
+        move.run(finish=True, after_copy=lambda: source.send_numbers(name, [1]))
+
+    assert move.run(finish=True).notes == [
+        f"Kafka has deleted the offsets 10 to 24 of {name}/0 before they were copied",
+        f"topic {name}-recreated was copied anew, because it was recreated in Kafka",
+    ]
+
+
 @pytest.mark.parametrize("start", [60, 100])
 def test_kafka_deletes_records_during_a_run(source: Cluster, move: Move, name: str, start: int) -> None:
     source.create(name)
@@ -402,6 +427,21 @@ def test_a_look_writes_nothing_and_names_what_is_not_kept(source: Cluster, move:
     assert f"topics {name}-A and {name}-a differ only in case" in output
 
 
+def test_a_look_reads_no_records_of_a_kafka_that_has_never_had_a_consumer(
+    kafka_version: str | None, tmp_path: Path
+) -> None:
+    """Kafka would create its topic for committed offsets."""
+    if kafka_version is None:
+        pytest.skip("LogMQ has that topic from its start")
+    with running_kafka(tmp_path, kafka_version) as port:
+        source = Cluster(port)
+        source.create("orders")
+        source.send_numbers("orders", range(10))
+        code, output = Move(source, "orders", tmp_path / "copy").command("--dry-run")
+        assert set(source.admin.list_topics(timeout=60).topics) == {"orders"}
+    assert (code, "no records were read" in output) == (0, True), output
+
+
 def test_a_share_group_is_named_as_not_copied(
     source: Cluster, move: Move, name: str, kafka_version: str | None
 ) -> None:
@@ -439,4 +479,6 @@ def test_killed_runs_end_in_a_whole_copy(source: Cluster, move: Move, name: str)
     move.check_copy()
     with move.copy() as copy:
         assert copy.commits(name) == source.commits(name)
-    assert move.command() == (1, f"logmq: the target holds topics already ({name}): choose an empty one\n")
+    code, output = move.command("--finish")
+    assert code == 1
+    assert f"the target holds topics already ({name}). A finished copy looks like this" in output

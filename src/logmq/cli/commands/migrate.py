@@ -289,7 +289,10 @@ async def _check_empty(target: _Location) -> None:
     names = await target.topic_names()
     filled = [name for name in names if name not in INTERNAL_TOPICS]
     if filled and MARK not in names:
-        raise MigrationRefused(f"the target holds topics already ({', '.join(filled[:5])}): choose an empty one")
+        raise MigrationRefused(
+            f"the target holds topics already ({', '.join(filled[:5])}). A finished copy looks like this: if an earlier"
+            " run has finished, start LogMQ on the target. Otherwise, choose an empty one"
+        )
 
 
 async def _list(source: _Location, target: _Location) -> None:

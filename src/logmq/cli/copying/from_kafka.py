@@ -21,6 +21,10 @@ from logmq.records.batches import Compression
 
 _DEFAULTS = Config()
 _TOPIC_HEADERS = ("topic", "partitions", "cleanup", "retention", "offsets")
+_NO_SIZES = (
+    "no records were read to estimate sizes, since Kafka seems never to have had a consumer. Any consumer makes it"
+    " create its empty topic __consumer_offsets, and so will the copy"
+)
 
 
 def check_obstacles(survey: Survey) -> None:
@@ -35,14 +39,16 @@ def check_obstacles(survey: Survey) -> None:
 def look(surveyor: Surveyor, compression: Compression) -> None:
     """Print what a run would copy, and what it would not keep. Raises: MigrationRefused."""
     survey = surveyor.survey()
-    sizes = estimate_sizes(surveyor.source, survey.topics.values(), compression)
-    rows = [(*_topic_cells(survey, topic), sizes[topic.name]) for topic in survey.topics.values()]
+    may_read = surveyor.source.has_had_consumers()
+    sizes = estimate_sizes(surveyor.source, survey.topics.values(), compression) if may_read else {}
+    rows = [(*_topic_cells(survey, topic), sizes.get(topic.name, "unknown")) for topic in survey.topics.values()]
 
     _print_title(surveyor, survey, "nothing was written")
     _print_topics((*_TOPIC_HEADERS, "estimated bytes"), rows)
     _print_groups(survey)
     _print_list("Not copied", surveyor.omissions(survey))
-    _print_list("Notes", [*cautions(survey), *open_transactions(survey), *_codec_notes(compression)])
+    size_notes = [] if may_read else [_NO_SIZES]
+    _print_list("Notes", [*size_notes, *cautions(survey), *open_transactions(survey), *_codec_notes(compression)])
     check_obstacles(survey)
 
 
@@ -61,7 +67,7 @@ async def run(
         else:
             await migration.check()
     except BaseException:
-        _print_list("Notes", migration.notes)  # the next run would not know them
+        _print_list("Notes", migration.notes)
         raise
 
     rows = [

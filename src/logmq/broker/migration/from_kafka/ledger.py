@@ -39,3 +39,5 @@ class Ledger(Struct):
 
     source: str
     topics: dict[str, Entry] = {}
+    notes: list[str] = []
+    """What has happened to the copy in any run, for the report of the last one."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, Callable, Mapping
+from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing
 
@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from logmq.broker.groups.entries import OffsetEntry, StoredOffset
 from logmq.broker.migration.from_kafka.batching import Piece
 from logmq.broker.migration.from_kafka.errors import WrongCopy
+from logmq.broker.migration.from_kafka.growths import mark_growths
 from logmq.broker.migration.from_kafka.ledger import Entry, Ledger
 from logmq.broker.migration.from_kafka.reading import Wanted, read
 from logmq.broker.migration.from_kafka.source import SourceTopic
@@ -38,8 +39,6 @@ class KafkaMigration:
 
     def __init__(self, surveyor: Surveyor, survey: Survey, target: Target, compression: Compression) -> None:
         self.survey = survey
-        self.notes: list[str] = []
-        """What has happened in this run that the user should know."""
         self.record_counts: Counter[str] = Counter()
         """The records that this run has copied, by topic."""
         self._surveyor = surveyor
@@ -47,6 +46,19 @@ class KafkaMigration:
         self._compression = compression
         self._ledger = Ledger(f"kafka:{surveyor.source.cluster_id}")
         self._wanted: dict[TopicPartition, Wanted] = {}
+        self._passing_notes: list[str] = []
+        """Those that a later run finds again, if they still hold."""
+
+    @property
+    def notes(self) -> list[str]:
+        """What the user should know about this run and all earlier ones."""
+        return [*self._ledger.notes, *self._passing_notes]
+
+    async def _keep_notes(self, notes: Sequence[str]) -> None:
+        """Store notes in the ledger. Call it before the change that they describe, which removes their evidence."""
+        if notes:
+            self._ledger.notes = list(dict.fromkeys([*self._ledger.notes, *notes]))
+            await self._target.save(self._ledger)
 
     # -- before the copy -----------------------------------------------------------------------------------------------
 
@@ -60,7 +72,7 @@ class KafkaMigration:
         for name, topic in self.survey.topics.items():
             entry = self._entry_of(topic) if name in held else None
             if entry is not None and (reason := self._reason_to_start_over(topic, held[name], entry)):
-                self.notes.append(f"topic {name} was copied anew, because {reason}")
+                await self._keep_notes([f"topic {name} was copied anew, because {reason}"])
                 await self._target.drop(held.pop(name).name)
                 entry = None
             entries[name] = entry or self._new_entry(topic, tuple(one.log_start_offset for one in topic.bounds))
@@ -70,8 +82,8 @@ class KafkaMigration:
 
         for name, topic in self.survey.topics.items():
             await self._target.shape(name, held.get(name), len(topic.bounds), self.survey.settings[name].overrides)
-            if name in held:
-                self._note_deleted_records(topic)
+        continued = [topic for name, topic in self.survey.topics.items() if name in held]
+        await self._keep_notes([note for topic in continued for note in self._deleted_records(topic)])
         await self._follow_starts(self.survey)
 
         for topic in self.survey.topics.values():
@@ -88,9 +100,9 @@ class KafkaMigration:
                     f" copy with --exclude-topic {name}"
                 )
         for name in unwanted:
-            await self._target.drop(name)
             reason = "it is excluded now" if name in existing else "Kafka no longer lists it"
-            self.notes.append(f"the copy of topic {name} was removed, because {reason}")
+            await self._keep_notes([f"the copy of topic {name} was removed, because {reason}"])
+            await self._target.drop(name)
 
     def _new_entry(self, topic: SourceTopic, ends: tuple[int, ...]) -> Entry:
         return Entry(topic.id, ends, self.survey.time_ms, self.survey.settings[topic.name].tombstone_retention_ms)
@@ -112,11 +124,11 @@ class KafkaMigration:
             return "its delete.retention.ms has passed since its last run, so Kafka may have dropped tombstones"
         return None
 
-    def _note_deleted_records(self, topic: SourceTopic) -> None:
+    def _deleted_records(self, topic: SourceTopic) -> Iterator[str]:
         for partition, bounds in topic.partitions():
             end = self._target.end(partition)
             if 0 < end < bounds.log_start_offset:
-                self.notes.append(
+                yield (
                     f"Kafka has deleted the offsets {end} to {bounds.log_start_offset - 1} of {partition} before they"
                     " were copied"
                 )
@@ -155,6 +167,17 @@ class KafkaMigration:
             self._condemn(error.topic)
             await self._target.save(self._ledger)
             raise
+        await self._mark_growths()
+
+    async def _mark_growths(self) -> None:
+        """Update the boundaries of the topics that have changed since the last complete run."""
+        held = await self._target.topics()
+        notes = [
+            await mark_growths(self._target, held[name])
+            for name, topic in self.survey.topics.items()
+            if topic.stable_ends != self._ledger.topics[name].ends
+        ]
+        await self._keep_notes([note for note in notes if note is not None])
 
     async def _read(
         self, wanted: Mapping[TopicPartition, Wanted], compression: Compression
@@ -178,7 +201,7 @@ class KafkaMigration:
     async def check(self) -> None:
         """End a run that is not the last: see what Kafka has changed meanwhile, and store what is certain now."""
         _, doubts = await self._compare()
-        self.notes += [*doubts, *open_transactions(self.survey)]
+        self._passing_notes += [*doubts, *open_transactions(self.survey)]
 
     async def finish(self, *, force: bool, quiet_ms: int = QUIET_MS) -> None:
         """End the last run: store the committed offsets, and release the store.
@@ -199,7 +222,7 @@ class KafkaMigration:
             for objection in objections:
                 refusal.add_note(f"  {objection}")
             raise refusal
-        self.notes += [f"finished by force, although {objection}" for objection in objections]
+        self._passing_notes += [f"finished by force, although {objection}" for objection in objections]
 
         await self._target.store_commits(self._commits())
         await self._target.release()
@@ -250,7 +273,7 @@ class KafkaMigration:
             for partition, (offset, metadata) in group.commits.items():
                 end = self._target.end(partition)
                 if offset > end:
-                    self.notes.append(
+                    self._passing_notes.append(
                         f"group {group.name} has committed offset {offset} of {partition}, which ends at {end}: the"
                         " group goes on at that end"
                     )

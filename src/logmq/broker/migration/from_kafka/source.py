@@ -18,11 +18,12 @@ from logmq.broker.migration.from_kafka.errors import SourceUnreachable
 from logmq.broker.migration.from_kafka.properties import secrets_in
 from logmq.broker.migration.from_kafka.users import list_users
 from logmq.errors import InvalidConfig, MigrationRefused
-from logmq.model import Bounds, TopicPartition
+from logmq.model import OFFSETS_TOPIC, Bounds, TopicPartition
 
 _TIMEOUT_S = 60.0
 _CONNECT_TIMEOUT_S = 10.0
 _POLL_S = 0.02
+_LOAD_POLL_S = 0.2
 _GROUPS_AT_ONCE = 200
 _NO_TOPIC_ID = "A" * 22
 """What brokers before Kafka 2.8 have for an id."""
@@ -202,7 +203,7 @@ class Source:
 
     def group_names(self) -> tuple[list[str], list[str]]:
         """The consumer groups, and all other groups: those for shares, Kafka Streams, and Kafka Connect's workers."""
-        listed = self._result(self._admin.list_consumer_groups(request_timeout=_TIMEOUT_S), "list the groups")
+        listed = self._listed_consumer_groups()
         if listed.errors:
             raise MigrationRefused(f"cannot list all groups in Kafka: {self.reason(listed.errors[0])}")
         consumer_groups = {group.group_id for group in listed.valid}
@@ -211,6 +212,23 @@ class Source:
             warnings.simplefilter("ignore", DeprecationWarning)  # no other call lists the groups of other types
             every_group = {group.id for group in self._admin.list_groups(timeout=_TIMEOUT_S)}
         return sorted(consumer_groups), sorted(every_group - consumer_groups)
+
+    def _listed_consumer_groups(self) -> Any:
+        """Wait for coordinators that are loading, as they are after a broker's start or Kafka's first consumer."""
+        for _ in range(int(_TIMEOUT_S / _LOAD_POLL_S)):
+            listed = self._result(self._admin.list_consumer_groups(request_timeout=_TIMEOUT_S), "list the groups")
+            if all(error.code() != KafkaError.COORDINATOR_LOAD_IN_PROGRESS for error in listed.errors):
+                break
+            time.sleep(_LOAD_POLL_S)
+        return listed
+
+    def has_had_consumers(self) -> bool:
+        """Whether the cluster is known to have its topic for committed offsets.
+
+        If it lacks that topic, reading records makes it create the topic: each consumer of librdkafka looks for a
+        coordinator, even if it joins no group. A user who may not describe the topic may still see groups.
+        """
+        return OFFSETS_TOPIC in self.topic_names() or any(self.group_names())
 
     def groups(self, consumer_groups: Sequence[str], other_groups: Sequence[str]) -> list[SourceGroup]:
         """The committed offsets of groups. Only consumer groups tell whether they have members."""

@@ -3,23 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 
 import msgspec
 
 from logmq.broker.applied_codecs import AppliedCodecs
 from logmq.broker.groups.entries import OffsetEntry
 from logmq.broker.groups.offsets import CommittedOffsets
+from logmq.broker.key_layouts import next_generation
 from logmq.broker.migration import MARK, mark
 from logmq.broker.migration.contents import Lost, pieces
-from logmq.broker.migration.from_kafka.batching import Piece, empty_piece
+from logmq.broker.migration.from_kafka.batching import BATCH_SIZE, Piece, empty_piece
 from logmq.broker.migration.from_kafka.errors import WrongCopy
 from logmq.broker.migration.from_kafka.ledger import Ledger
 from logmq.broker.tables.coordinators import KEEP_EVERYTHING, index_of
 from logmq.config.ignored_settings import parse_overrides
 from logmq.errors import MigrationRefused
 from logmq.limits import DECOMPRESSED_SIZE_MAX
-from logmq.model import OFFSETS_TOPIC, Format, SettingValue, TopicMetadata, TopicPartition
+from logmq.model import OFFSETS_TOPIC, Boundary, Format, KeyLayout, SettingValue, TopicMetadata, TopicPartition
 from logmq.records import batches
 from logmq.records.codec import CODECS
 from logmq.records.records import BatchRecord, decode
@@ -108,6 +109,13 @@ class Target:
             await self._store.create(specs_of(grown, first=held.partition_count))
             await mark.await_lead(self._store, [grown])
 
+    async def set_boundaries(self, name: str, boundaries: Sequence[tuple[int, ...]]) -> None:
+        """Store where the partitions of a topic ended at each of its growths."""
+        layout = KeyLayout()
+        for ends in boundaries:
+            layout = next_generation(layout, Boundary(ends, None, self._store.epochs.current))
+        await self._meta.revise_layout(name, lambda _: layout)
+
     async def _create(
         self, name: str, format: Format, partition_count: int, overrides: Mapping[str, SettingValue]
     ) -> TopicMetadata:
@@ -172,6 +180,18 @@ class Target:
                 return records[-1] if records[-1].offset >= bounds.log_start_offset else None
             offset = batches.header_at(batch, 0).base_offset - 1
         return None
+
+    async def records(self, partition: TopicPartition, start: int) -> AsyncGenerator[BatchRecord, None]:
+        """The records of a partition's copy from an offset on."""
+        bounds = self._store.bounds(partition)
+        start = max(start, bounds.log_start_offset)
+        while start < bounds.high_watermark:
+            chunk = await self._store.read(partition, start, BATCH_SIZE, uncommitted=True)
+            for position, header in batches.headers(chunk.data):
+                for record in decode(chunk.data[position : position + header.size], DECOMPRESSED_SIZE_MAX):
+                    if record.offset >= start:
+                        yield record
+            start = chunk.next_offset
 
     async def record_count(self, partition: TopicPartition) -> int:
         """Count the records of a partition's copy, which reads all of them."""

@@ -73,7 +73,9 @@ function ofQueue(queue: QueueRow, now_ms: number): Concern[] {
 
   const keyWait_ms = now_ms - (queue.oldest_key_wait_ms ?? now_ms);
   if (!queue.paused && keyWait_ms >= LONG_WAIT_MS) {
-    add("key", `${plural(queue.waiting, "job")} waiting`, `the longest wait for a key is ${duration(keyWait_ms)}`, queue.waiting, "keys");
+    // Jobs that wait only for the rate of their key count as ready.
+    const title = queue.waiting > 0 ? `${plural(queue.waiting, "job")} waiting` : "Keys at their rate";
+    add("key", title, `the longest wait for a key is ${duration(keyWait_ms)}`, queue.waiting, "keys");
   }
   return concerns;
 }

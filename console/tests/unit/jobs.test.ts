@@ -86,6 +86,7 @@ test("a long wait for a key needs attention, unless the queue is paused", () => 
   const held = { delayed: 18_000, waiting: 18_000, oldest_key_wait_ms: NOW - 90_000 };
   const lines = (fields: Partial<QueueRow>) => concernsOf([queue("t", { ...held, ...fields })], [], [], NOW).map(({ title, detail, path }) => `${title} | ${detail} | ${path.at(-1)}`);
   expect(lines({})).toEqual(["18,000 jobs waiting | the longest wait for a key is 1 min 30 s | keys"]);
+  expect(lines({ waiting: 0 })).toEqual(["Keys at their rate | the longest wait for a key is 1 min 30 s | keys"]);
   expect(lines({ oldest_key_wait_ms: NOW - 5000 })).toEqual([]);
   expect(lines({ paused: true })).toEqual(["Paused | 0 jobs ready, 18,000 waiting | ready"]);
 });

@@ -47,7 +47,7 @@ def keys(name: str, topic: str, limit: int, server: Address, output: OutputForma
     """List the exclusive keys for which the most jobs of a queue wait.
 
     The broker keeps only a hash of each key, so recognize a key by the task and the arguments of its first job. BACKLOG
-    counts the jobs that are due and wait for the key, and HOLDERS the jobs that have the key now.
+    counts the jobs that are due and wait for the key or for its rate, and HOLDERS the jobs that have the key now.
     """
     print_keys(keys_of(server, name, topic_of(server, name, topic), limit), output)
 

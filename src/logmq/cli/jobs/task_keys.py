@@ -24,7 +24,8 @@ def keys(limit: int, group: str, queue: str | None, server: Address, output: Out
     """List the exclusive keys for which the most jobs wait.
 
     The broker keeps only a hash of each key, so recognize a key by the task and the arguments of its first job. BACKLOG
-    counts the jobs of a queue that are due and wait for the key, and HOLDERS the jobs that have the key now.
+    counts the jobs of a queue that are due and wait for the key or for its rate, and HOLDERS the jobs that have the key
+    now.
     """
     if queue is not None:
         found = keys_of(server, group, topic_of(server, group, queue), limit)
@@ -39,7 +40,7 @@ def _keys_of_all_queues(server: Address, group: str, limit: int) -> list[KeyOfQu
     found = []
     for queue in call(server, LIST_QUEUES_OF_GROUP(group=group)).queues:
         try:
-            found += keys_of(server, group, queue.topic, limit) if queue.waiting else []
+            found += keys_of(server, group, queue.topic, limit) if queue.waiting or queue.oldest_key_wait_ms else []
         except NotAuthorized:
             name = queue_name(group, queue.topic)
             click.echo(visible_line(f"you may not read the queue {name}, so its keys are missing"), err=True)

@@ -130,6 +130,15 @@ def test_the_shell_lists_the_busiest_keys(run, words):
     assert (key["queue"], key["backlog"], key["hash"]) == ("default", 3, first[0])
 
 
+def test_the_shell_lists_a_key_whose_jobs_wait_only_for_its_rate(broker, run):
+    task = broker.task(name="push", queue="pushes", exclusive="acme", max_per_key=10, rate_per_key=0.001)(lambda: None)
+    for _ in range(8):
+        task.enqueue()
+    broker.work(queues=["pushes"], timeout=0)
+    _, first, *_ = run("task", "keys")
+    assert first[1:4] == ["pushes", "7", "7"]
+
+
 def test_keys_need_the_right_to_read_the_topic(stage):  # noqa: F811
     with logmq.Client(stage.broker.address, user="root", password=PASSWORD) as mq:
         fill(mq)

@@ -182,7 +182,7 @@ def a_failed_job_holds_its_place(patch: Patch) -> None:
     settings={"snooze_s": 4},
 )
 def a_snoozing_job_frees_its_place(patch: Patch) -> None:
-    def retry(self: Outcomes, lock: Any, offsets: Any, delay_ms: int | None = None, reason: str = "") -> None:
+    def retry(self: Outcomes, lock: Any, offsets: Any, delay_ms: int | None = None, reason: str = "", **_: Any) -> None:
         self.retry(lock, list(offsets), reason, delay_ms, self._clock.now_ms(), has_stopped=True)
 
     patch.setattr(Outcomes, "give_back", retry)

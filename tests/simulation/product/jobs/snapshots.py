@@ -67,7 +67,9 @@ def _dedup_ids(state: QueueState) -> dict[bytes, int]:
 def _fields_of(jobs: PartitionState) -> dict[str, object]:
     names = [name for name in (*jobs.__slots__, *FACTS) if name not in _STORED_AS_READY and not name.startswith("_")]
     fields = {name: _entries(getattr(jobs, name)) for name in names}
-    fields["ready"] = sorted(entry for due in jobs.due if due.count for entry in due.entries())
+    at_gate = jobs.parked_at_gate
+    fields["ready"] = sorted(entry for due in jobs.due if due.count and due not in at_gate for entry in due.entries())
+    fields["gated"] = sorted(entry for gated in (jobs.gated, *at_gate) if gated.count for entry in gated.entries())
     fields["bookmarks"] = jobs.bookmarks.by_offset
     fields["zones"] = [at for one in jobs.zones for at in range(one.start, one.end)]  # loading may merge them
     for name in ("dead", "revived"):

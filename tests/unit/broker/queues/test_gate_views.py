@@ -77,3 +77,27 @@ async def test_the_busiest_keys_of_a_queue(rig: SingleRig, monkeypatch: pytest.M
     keys = await queue.gate.busiest_keys(queue, 2)
     assert [(key.backlog, key.first.offset, key.holder_count) for key in keys] == [(19, 7, 1), (4, 0, 2)]
     assert [key.oldest_due_ms for key in keys] == pytest.approx([sent_ms] * 2, abs=100)
+
+
+@on_one_broker
+async def test_jobs_that_a_rate_holds_back_wait_for_their_key(rig: SingleRig) -> None:
+    await prepare(rig)
+    sent_ms = rig.clock.now_ms()
+    await rig.send(*map(call, range(4)), exclusive="x", max_per_key=10, rate_per_key=0.01)
+    await rig.send(*map(call, range(100, 109)), topic=OTHER, exclusive="x", max_per_key=10, rate_per_key=0.01)
+    await rig.ack(*await rig.take(10))
+    await asyncio.sleep(30)
+    queue = await settled_queue(rig)
+    assert queue.gate.waiting_count(queue) == 0
+    assert queue.gate.oldest_key_wait_ms(queue) == pytest.approx(sent_ms, abs=100)
+    (key,) = await queue.gate.busiest_keys(queue, 5)
+    assert (key.backlog, key.first.offset, key.holder_count) == (3, 1, 10)
+    assert key.oldest_due_ms == pytest.approx(sent_ms, abs=100)
+
+    await rig.send(call(4), call(5), exclusive="x", max_per_key=10, rate_per_key=0.01)
+    (key,) = await (await settled_queue(rig)).gate.busiest_keys(queue, 5)
+    assert (key.backlog, key.first.offset) == (5, 1)
+
+    await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, offset) for offset in range(1, 6)])
+    assert queue.gate.oldest_key_wait_ms(queue) is None
+    assert await queue.gate.busiest_keys(queue, 5) == []

@@ -82,12 +82,12 @@ def _apply(
         elif ack.outcome is Outcome.EXTEND:
             queue.extend(lock, offsets, ack.duration_ms or lock.duration_ms)
         else:
-            _note_refusal(queue, ack)
+            is_refused = _note_refusal(queue, ack)
             if ack.splits_batch:
                 _split(queue, lock, offsets, ack)
             if ack.is_snooze or ack.is_interrupted:
                 queue.runs.count_return(lock, offsets, ack)
-            outcomes.give_back(lock, offsets, ack.duration_ms, ack.reason)
+            outcomes.give_back(lock, offsets, ack.duration_ms, ack.reason, is_refused=is_refused)
             outcomes.note_ending(lock, offsets, ack.outcome if ack.token else None)
     queue.wake()
 
@@ -113,15 +113,18 @@ def _split(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
         queue.records.note_failed_batch(lock, offsets[0], shortened(ack.reason, 1))
 
 
-def _note_refusal(queue: Queue, ack: Ack) -> None:
+def _note_refusal(queue: Queue, ack: Ack) -> bool:
     """Note that a worker has snoozed a job because its code cannot run the job, so that such jobs are parked.
 
     If the job has failed or has snoozed itself instead, some worker has its code, and earlier refusals are forgotten.
+    Returns whether the acknowledgement is a refusal.
     """
     if ack.json and ack.duration_ms and (refusal := refusal_in(ack.json)):
         queue.parking.refusals.add(JobId(ack.partition, ack.offsets[0]), refusal, ack.duration_ms, ack.reason)
-    elif queue.parking.refusals.is_in_use and (ack.outcome is Outcome.RETRY or (ack.duration_ms and not ack.reason)):
+        return True
+    if queue.parking.refusals.is_in_use and (ack.outcome is Outcome.RETRY or (ack.duration_ms and not ack.reason)):
         queue.parking.refusals.forget(ack.partition, ack.offsets)
+    return False
 
 
 def _note_starts(lock: Lock, ack: Ack, now_ms: int) -> None:

@@ -80,10 +80,19 @@ class Outcomes:
         if rejected := self._drop_cancelled(lock, offsets):
             self._fail(lock, rejected, reason)
 
-    def give_back(self, lock: Lock, offsets: Iterable[int], delay_ms: int | None = None, reason: str = "") -> None:
+    def give_back(
+        self,
+        lock: Lock,
+        offsets: Iterable[int],
+        delay_ms: int | None = None,
+        reason: str = "",
+        *,
+        is_refused: bool = False,
+    ) -> None:
         """Return running jobs to the queue without counting their attempts: ready at once, or after `delay_ms`.
 
-        Jobs that the lock no longer holds are left alone. The `reason` is kept only if there is a delay.
+        Jobs that the lock no longer holds are left alone. The `reason` is kept only if there is a delay. `is_refused`
+        says that the worker cannot run the jobs. Those whose keys have no order then spend the delay at the gate.
         """
         ready_ms = self._clock.now_ms() + delay_ms if delay_ms else lock.started_ms
         if not (returned := self._drop_cancelled(lock, sorted(lock.attempts.keys() & offsets))):
@@ -97,7 +106,12 @@ class Outcomes:
             jobs.append(offset, turn_ms if offset in in_turn else ready_ms, lock.attempts[offset] - 1)
 
         reason = shortened(reason, JOB_SNOOZE_REASONS_KEPT_MAX) if delay_ms else ""
-        self._apply(Requeued(self._state.number, lock.partition, jobs.pack(), bool(delay_ms), snooze_reason=reason))
+        gated, others = jobs.split(set(partition.cleared.taking_turns(returned) if is_refused else ()))
+        number, index = self._state.number, lock.partition
+        if others.offsets:
+            self._apply(Requeued(number, index, others.pack(), bool(delay_ms), snooze_reason=reason))
+        if gated.offsets:
+            self._apply(Requeued(number, index, gated.pack(), True, snooze_reason=reason, is_gated=True))
 
     def retry(
         self,

@@ -7,17 +7,24 @@ A worker cannot run a job if it does not list its task, or has refused the job o
 not know what its jobs call, so it looks at the messages that it is about to send. A parked job is still shown as ready,
 and keeps its place, its priority and its keys. Parking is not stored: a queue that has been loaded finds out again.
 `serving/unknown_tasks.py` has the parts that take time.
+
+One kind of job gives up its place: it takes turns, and was refused, and no connected worker can run it. That job is
+sent back to the gate, which is stored, and is parked from there. It returns to the gate too, for a new place. Jobs of
+an unknown task keep their places, since all jobs with their keys have the same task.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from math import ceil
 from typing import TypeAlias
 
 from logmq.broker.queues.core.chains import Chains
+from logmq.broker.queues.core.owner import StateOwner
 from logmq.broker.queues.core.refusals import Refusals
 from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.state.changes import Requeued
+from logmq.broker.queues.state.job_list import Columns
 from logmq.broker.queues.state.ranked_list import RankedList
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.values import ParkingKey
@@ -37,11 +44,21 @@ _GROWTH = 8
 class Parking:
     """Moves the jobs of a queue between `ready` and `parked`. Not thread-safe."""
 
-    def __init__(self, state: QueueState, chains: Chains, refusals: Refusals) -> None:
+    def __init__(
+        self,
+        state: QueueState,
+        owner: StateOwner,
+        chains: Chains,
+        refusals: Refusals,
+        tell_gate: Callable[[int, list[int]], None],
+    ) -> None:
+        """`tell_gate` gets the partition and the offsets of jobs that have moved between `gated` and `parked`."""
         self.is_in_use = False
         """False only if no job is parked."""
         self._state = state
+        self._apply = owner.apply
         self._chains = chains
+        self._tell_gate = tell_gate
         self.refusals = refusals
         self._offered: list[JobId] = []
         self._pause_count = 0
@@ -67,21 +84,53 @@ class Parking:
             key = refusals.key_of(JobId(index, offset), task, value)
             if self.can_run(profile, index, key):
                 continue
-            if key in unfit or key in parked:
+            if key in unfit or key in parked or key._replace(is_gated=True) in parked:
                 unfit.setdefault(key, []).append(offset)
             elif room > (PARKED_TASKS_MAX // 2 if key.refused_by else 0):  # several workers make many such keys
                 unfit[key] = [offset]
                 room -= 1
         return unfit
 
-    def park(self, index: int, unfit: JobsByKey) -> None:
-        """Park those of these jobs that are ready."""
+    def park(self, index: int, unfit: JobsByKey, workers: list[WorkerProfile]) -> bool:
+        """Park those of these jobs that are ready. Returns whether any has given up its place.
+
+        `workers` are the connected workers. If one of those can run a job, the job keeps its place for that worker.
+        """
+        has_freed_places = False
         for key, offsets in unfit.items():
             self._chains.block_followers(index, offsets)  # only blocked jobs lend their exclusive keys
+            if key.shape and not any(self.can_run(profile, index, key) for profile in workers):
+                has_freed_places |= self._park_at_gate(index, key._replace(is_gated=True), offsets)
             parked = self._state.partitions[index].park(key, offsets)
             if key.shape:
                 self.refusals.note_waiting(index, parked)
             self.is_in_use = True
+        return has_freed_places
+
+    def _park_at_gate(self, index: int, key: ParkingKey, offsets: list[int]) -> bool:
+        """Take their places from the ready jobs that take turns, and park those. Returns whether there were any."""
+        jobs = self._state.partitions[index]
+        leaving = Columns.of(filter(None, map(jobs.ready.get, jobs.cleared.taking_turns(offsets))))
+        if not leaving.offsets:
+            return False
+        self._apply(Requeued(self._state.number, index, leaving.pack(), is_delayed=True, is_gated=True))
+        parked = jobs.park(key, leaving.offsets.tolist())
+        self.refusals.note_waiting(index, parked)
+        self._tell_gate(index, parked)
+        return True
+
+    def unpark(self, index: int, key: ParkingKey, count: int) -> None:
+        """Make the most urgent parked jobs with a key ready, or let them ask for places if they have none."""
+        parked = self._state.partitions[index].parked[key]
+        while count and parked.count:
+            offsets, _ = parked.top()[1].front(count)
+            self._unpark_jobs(index, key, sorted(offsets))
+            count -= len(offsets)
+
+    def _unpark_jobs(self, index: int, key: ParkingKey, offsets: list[int]) -> None:
+        self._state.partitions[index].unpark(key, offsets)
+        if key.is_gated:
+            self._tell_gate(index, offsets)
 
     def keys_for(self, profile: WorkerProfile, index: int) -> list[ParkingKey]:
         """The keys of a partition's parked jobs that a worker can run."""
@@ -119,7 +168,7 @@ class Parking:
         self._offered = self.refusals.expire_values(min(usual_count + _GROWTH * ended_count, _OFFERED_MAX), self.find)
         for id in self._offered:
             if (key := self.find(id)) is not None:
-                partitions[id.partition].unpark_one(key, id.offset)
+                self._unpark_jobs(id.partition, key, [id.offset])
 
     def tidy(self) -> None:
         """Drop the empty lists, and the refusals that have expired."""

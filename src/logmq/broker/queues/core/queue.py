@@ -10,6 +10,7 @@ import asyncio
 import itertools
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import AbstractContextManager
+from functools import partial
 from typing import Any, Protocol
 
 from msgspec.structs import replace
@@ -150,6 +151,10 @@ class QueueGate(Protocol):
         """Give the gate the conditions that the intake has decoded for the jobs that it has just entered."""
         ...
 
+    def note_parking(self, queue: Queue, index: int, offsets: list[int]) -> None:
+        """Note that gated jobs have been parked, or that parked jobs are back at the gate."""
+        ...
+
     async def settle(self, queue: Queue, until: Callable[[], object] = bool) -> None:
         """Wait, for a limited time, until the gate has acted on all changes so far or `until()` is true."""
         ...
@@ -183,7 +188,7 @@ class QueueGate(Protocol):
         ...
 
     def oldest_key_wait_ms(self, queue: Queue) -> int | None:
-        """The earliest due time among the jobs of a queue that are due and wait for their keys, if any do."""
+        """Since when the oldest job of a queue has waited for a place or for the rate of its key, if any job does."""
         ...
 
     async def busiest_keys(self, queue: Queue, count_max: int) -> list[BusyKey]:
@@ -214,7 +219,9 @@ class Queue:
         self.chains = Chains(state)
         self.followers = Followers(state, self.outcomes)
         self.batches = Batches(state, self.owner, self.chains, context.clock)
-        self.parking = Parking(state, self.chains, Refusals(context.clock))
+        self.parking = Parking(
+            state, self.owner, self.chains, Refusals(context.clock), partial(gate.note_parking, self)
+        )
         self.waiters: dict[Demand, None] = {}
         """The workers that wait and have credit, in the order in which they are served."""
         self.registered: RegisteredDemands = {}
@@ -894,13 +901,13 @@ class Queue:
             _keep_while(self.chains.known_end(index).__gt__, offsets, attempts)
         return offsets, attempts
 
-    def lock_jobs(self, index: int, request: TakeRequest, credit: int) -> Lock | None:
-        """Lock up to `credit` of a partition's next jobs for a request. Returns None if there are none to lock.
+    def lock_jobs(self, index: int, request: TakeRequest, credit: int, count_max: int) -> Lock | None:
+        """Lock up to `count_max` of a partition's next jobs for a request that lacks `credit` jobs, or return None.
 
         A suspect is locked only alone, for a request that has no other job yet. If this returns None after blocking or
         pacing jobs, another call may find more. The lock cannot expire before `deliver` is called.
         """
-        offsets, attempts = self.next_jobs(index, credit)
+        offsets, attempts = self.next_jobs(index, count_max)
         if any(attempts):
             for number, tried in enumerate(attempts):
                 if tried and self.is_suspect(index, offsets[number], tried):
@@ -940,7 +947,7 @@ class Queue:
             self.batches.failures.note_started(lock)
             is_full = len(lock.attempts) >= self.full_batch_count(index, request, batching)
             self.batches.filling.note_locked(index, is_full=is_full)
-        elif (single := self.lock_jobs(index, replace(request, count_max=1), 1)) is not None:
+        elif (single := self.lock_jobs(index, replace(request, count_max=1), 1, 1)) is not None:
             lock = single
         else:
             return None
@@ -1045,13 +1052,18 @@ class Queue:
         demands = itertools.chain(self.registered, self.waiting_workers())
         return any(demand.request.profile.can_run(task) for demand in demands)
 
-    def park_locked(self, lock: Lock, unfit: JobsByKey) -> None:
-        """Undo a lock from `lock_jobs`, and park those of its jobs that its worker cannot run."""
+    def park_locked(self, lock: Lock, unfit: JobsByKey) -> bool:
+        """Undo a lock from `lock_jobs`, and park those of its jobs that its worker cannot run. Returns as `park`."""
         if self._rate is not None:
             self._rate.refund(len(lock.attempts))
         self.gate.rates.refund(self.state.partitions[lock.partition], lock.attempts)
         self.outcomes.give_back(lock, list(lock.attempts))
-        self.parking.park(lock.partition, unfit)
+        return self.park(lock.partition, unfit)
+
+    def park(self, index: int, unfit: JobsByKey) -> bool:
+        """Park those of these jobs that are ready. Returns whether any has given up its place behind its key."""
+        workers = [demand.request.profile for demand in itertools.chain(self.registered, self.waiters)]
+        return self.parking.park(index, unfit, workers)
 
     def unpark_for(self, request: TakeRequest, count: int) -> None:
         """Make those parked jobs ready that may be among the next `count` of a worker."""
@@ -1060,7 +1072,7 @@ class Queue:
         for index, jobs in self.state.partitions.items():
             if count > 0 and (partitions is None or index in partitions):
                 for key in self.parking.keys_for(request.profile, index):
-                    jobs.unpark(key, min(count, self._capacity_of(jobs)))
+                    self.parking.unpark(index, key, min(count, self._capacity_of(jobs)))
 
     def _demand_for_parked(self) -> Demand | None:
         """The first waiting worker that can start a parked job."""

@@ -84,12 +84,13 @@ class GateSteps:
     # -- news ----------------------------------------------------------------------------------------------------------
 
     def examine(self, source: Source, offsets: list[int]) -> None:
-        """Accept jobs that have just been gated, or that have a new due time.
+        """Accept jobs that have just been gated or parked, or that have a new due time.
 
         Jobs that are already cleared go straight to the exclusion step. `advance` checks the conditions of the others.
         """
         cleared = source.jobs.cleared.get_many(offsets)
         if cleared.offsets:
+            self.exclusion.withdraw(source, cleared)
             self.exclusion.add(source, cleared)
             offsets = sorted(set(offsets).difference(cleared.offsets))
         self._unexamined += _in_steps(source, offsets)

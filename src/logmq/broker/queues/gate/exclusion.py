@@ -2,7 +2,8 @@
 
 All of this follows from the state: a cleared job holds its key unless it is gated, and the place of a gated one is its
 due time. So a key is held by a job and never outlives it, whatever happens to a worker or to the broker. A job that
-has used an attempt can be gated too (`Outcomes.retry`). Its place is ahead of all jobs that have used none.
+has used an attempt can be gated too (`Outcomes.retry`). Its place is ahead of all jobs that have used none. A
+parked job that is stored as gated (core/parking.py) neither holds its key nor is in line.
 
 The key for which a job waits is that of its line, which is its *own key* unless shared_lines.py says otherwise.
 """
@@ -81,14 +82,13 @@ class Exclusion:
         self._lines = KeyLines(_ROW_WIDTH)
 
     def add(self, source: Source, cleared: Columns) -> None:
-        """Accept cleared jobs, given as rows of `PartitionState.cleared`, or note their new due times.
+        """Accept cleared jobs, given as rows of `PartitionState.cleared`. For known jobs, call `withdraw` first.
 
-        Jobs that are still gated wait in `early` until they are due. If they have held their keys, or a place in line,
-        those go to the next jobs. The other jobs are entered as holders of their keys.
+        Jobs that are still gated wait in `early` until they are due. The other jobs are entered as holders of their
+        keys, unless they were parked without places.
         """
         self._sources[source.number] = source
         gated = source.jobs.gated.get_many(cleared.offsets.tolist())
-        self._withdraw(source, gated)
 
         if source.jobs.lines.count:
             for offset, own_key, _ in cleared.entries():
@@ -98,7 +98,7 @@ class Exclusion:
 
         self.early.setdefault(source, DueList()).update(gated)
         if len(gated.offsets) < len(cleared.offsets):
-            waiting = set(gated.offsets)
+            waiting = {*gated.offsets, *_parked_at_gate(source, cleared)}
             for offset, own_key, _ in cleared.entries():
                 if own_key != NO_KEY and offset not in waiting:
                     self._lines.add(_holder(self._shared.line_of_job(own_key, source, offset), source, offset))
@@ -106,11 +106,16 @@ class Exclusion:
                         self._note_unmoved(own_key)
         self.pass_keys_on()
 
-    def _withdraw(self, source: Source, gated: Columns) -> None:
-        """Take those of these gated jobs out of their lines that have come back to the gate, or have new due times."""
-        returned = [offset for offset, _, attempts in gated.entries() if attempts] if any(gated.attempts) else []
-        put_off = self.in_line[source].get_many(gated.offsets.tolist()).offsets
-        for offset, own_key in source.jobs.cleared.keys_of(sorted({*returned, *put_off})):
+    def withdraw(self, source: Source, cleared: Columns) -> None:
+        """Take jobs out of their lines that have come back to the gate, have new due times, or were parked from there.
+
+        If they have held their keys, those go to the next jobs in `add`.
+        """
+        parked = _parked_at_gate(source, cleared)
+        if source in self.early:
+            self.early[source].remove(parked)
+        gated = source.jobs.gated.get_many(cleared.offsets.tolist())
+        for offset, own_key in source.jobs.cleared.keys_of(sorted([*gated.offsets, *parked])):
             self._take_out(self._shared.line_of_job(own_key, source, offset), source, offset)
 
     def remove(self, source: Source, offsets: list[int]) -> None:
@@ -183,14 +188,15 @@ class Exclusion:
         return keys
 
     async def _backlogs(self, queue: Queue) -> AsyncIterator[tuple[int, int, Row]]:
-        """For each key, yield how many jobs of a queue wait for it, their earliest due time, and the first row."""
-        numbers = {source.number for source, jobs in self.in_line.items() if source.queue is queue and jobs.count}
+        """For each key, yield how many jobs of a queue wait for it, the earliest of their times, and the first row."""
+        sources = [source for source in self._sources.values() if source.queue is queue]
+        numbers = {source.number for source in sources if self.in_line[source].count or source.jobs.paced.count}
         backlog, oldest_ms = 0, NEVER
         first: Row = ()
         rows = self._lines.some_rows_from(()) if numbers else []
         while rows:
             for row in rows:
-                if row[1] == _HOLDING or row[-2] not in numbers:
+                if row[-2] not in numbers or (since_ms := self._waiting_since_ms(row)) is None:
                     continue
                 if backlog and row[0] != first[0]:
                     yield backlog, oldest_ms, first
@@ -198,11 +204,19 @@ class Exclusion:
                 if not backlog:
                     first = row
                 backlog += 1
-                oldest_ms = min(oldest_ms, row[1] % _RETRYING)
+                oldest_ms = min(oldest_ms, since_ms)
             await asyncio.sleep(0)
             rows = self._lines.some_rows_from(_after(rows[-1]))
         if backlog:
             yield backlog, oldest_ms, first
+
+    def _waiting_since_ms(self, row: Row) -> int | None:
+        """Return since when the job in a row has waited for a place or for its key's rate; None if for neither."""
+        if row[1] != _HOLDING:
+            return row[1] % _RETRYING
+        source, offset = self._job_in(row)
+        paced = source.jobs.paced.get(offset)
+        return None if paced is None else paced[1]
 
     # -- getting in line -----------------------------------------------------------------------------------------------
 
@@ -451,6 +465,12 @@ class Exclusion:
         while (row := self._lines.first_from(start)) is not None:
             yield row
             start = _after(row)
+
+
+def _parked_at_gate(source: Source, jobs: Columns) -> list[int]:
+    """Return the ascending offsets of those of these jobs that are parked without places."""
+    lists = source.jobs.parked_at_gate
+    return [offset for offset in jobs.offsets if any(one.get(offset) for one in lists)] if lists else []
 
 
 def _holder(key: int, source: Source, offset: int) -> Row:

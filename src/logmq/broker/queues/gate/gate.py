@@ -150,6 +150,10 @@ class Gate(QueueGate):
         if change.is_gated:
             self._examine(Source(queue, change.partition), packed_offsets(change.jobs))
 
+    def note_parking(self, queue: Queue, index: int, offsets: list[int]) -> None:
+        """Examine gated jobs that have been parked, or parked jobs that are back at the gate."""
+        self._examine(Source(queue, index), offsets)
+
     def _note_revived(self, queue: Queue, change: Buried) -> None:
         """Examine the jobs that have been sent back from the dead letters, if they now wait at the gate."""
         source = Source(queue, change.partition)
@@ -311,10 +315,11 @@ class Gate(QueueGate):
         return JobList() if early is None else early
 
     def oldest_key_wait_ms(self, queue: Queue) -> int | None:
-        """The earliest due time among the jobs of a queue that are due and wait for their keys, if any do."""
+        """Since when the oldest job of a queue has waited for a place or for the rate of its key, if any job does."""
         in_line = {} if self._conditions is None else self._conditions.exclusion.in_line
-        times_ms = [jobs.lowest_value() for source, jobs in in_line.items() if source.queue is queue and jobs.count]
-        return min(times_ms, default=None)
+        lists = [jobs for source, jobs in in_line.items() if source.queue is queue]
+        lists += [jobs.paced for jobs in queue.state.partitions.values()]
+        return min([jobs.lowest_value() for jobs in lists if jobs.count], default=None)
 
     async def busiest_keys(self, queue: Queue, count_max: int) -> list[BusyKey]:
         """The exclusive keys for which the most jobs of a queue wait, with the longest backlog first."""

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from logmq.broker.queues.core.acknowledgements import acknowledge
 from logmq.broker.queues.core.demand import Demand
 from logmq.broker.queues.core.holds import StoredStarts
+from logmq.broker.queues.core.parking import JobsByKey
 from logmq.broker.queues.core.prefetch import PrefetchRules
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.intake.damage import Damage
@@ -417,16 +418,17 @@ class ServedQueue:
     async def _take_from(self, topic: TopicMetadata, index: int, handout: Handout) -> None:
         """Lock the next jobs of one partition, read their messages, and add them to a handout.
 
-        If the worker cannot run some of the jobs, those are parked and none is added. If the partition cannot be read,
-        the jobs go back to the queue, and the error is kept in the handout.
+        If the worker cannot run some of the jobs, those are parked, and perhaps none is added. If the partition cannot
+        be read, the jobs go back to the queue, and the error is kept in the handout.
         """
         queue = self.queue
         jobs = self.queue.state.partitions[index]
         batching = queue.batching_of(handout.request) if handout.request.batching else None
-        while True:
+        count_max = handout.count_left
+        while count_max > 0:
             ready_count = jobs.ready.count
             if batching is None:
-                lock = queue.lock_jobs(index, handout.request, handout.count_left)
+                lock = queue.lock_jobs(index, handout.request, handout.count_left, count_max)
             else:
                 lock = queue.lock_batch(index, handout.request, batching)
             if lock is None:
@@ -443,23 +445,50 @@ class ServedQueue:
                 queue.outcomes.give_back(lock, list(lock.attempts))
                 handout.failure = error
                 return
-            if selection.found:
-                break
-            if selection.is_full:
+
+            if unfit := queue.parking.unfit_for(handout.request.profile, index, selection):
+                count_max = await self._park(topic, lock, unfit, handout)
+            elif selection.found:
+                self._add_to(handout, topic, lock, selection, commit, takes_batches=batching is not None)
+                return
+            elif selection.is_full:
                 handout.size_left = 0
                 return
+            else:
+                await asyncio.sleep(0)
+
+    async def _park(self, topic: TopicMetadata, lock: Lock, unfit: JobsByKey, handout: Handout) -> int:
+        """Undo a lock, and park its `unfit` jobs. Returns how many jobs the caller should lock again at once.
+
+        If parked jobs give up their places, a key's whole backlog may follow them. The lock's other jobs must not wait
+        for that, so only those are locked again.
+        """
+        fit_count = len(lock.attempts) - sum(map(len, unfit.values()))
+        handout.has_parked = True
+        if self.queue.park_locked(lock, unfit):
             await asyncio.sleep(0)
-        profile = handout.request.profile
-        if unfit := queue.parking.unfit_for(profile, index, selection):
-            queue.park_locked(lock, unfit)
-            handout.has_parked = True
-            with handout.noting_failure():
-                await self.unknown_tasks.park_ahead(topic, index, profile, handout.count_left)
-            return
+            return fit_count
+        with handout.noting_failure():
+            await self.unknown_tasks.park_ahead(topic, lock.partition, handout.request.profile, handout.count_left)
+        return 0
+
+    def _add_to(
+        self,
+        handout: Handout,
+        topic: TopicMetadata,
+        lock: Lock,
+        selection: Selection,
+        commit: asyncio.Future[LogMQError | None] | None,
+        *,
+        takes_batches: bool,
+    ) -> None:
+        """Add the jobs of a lock to a handout. `commit` is the result of `_commit_if_last`, if that was called."""
+        queue = self.queue
+        index = lock.partition
         taken = queue.taken(lock, selection, handout.request, is_plain=topic.format is Format.PLAIN)
         is_alone = taken.attempts[0] > 1 and queue.is_suspect(index, taken.offsets[0], taken.attempts[0] - 1)
         is_suspect = is_alone and queue.has_lost_worker(JobId(index, selection.found[0]))
-        if is_suspect or (batching is not None and queue.batches.failures.is_suspect(index, selection.found[0])):
+        if is_suspect or (takes_batches and queue.batches.failures.is_suspect(index, selection.found[0])):
             is_alone = True
             taken = replace(taken, is_suspect=True)
         handout.taken.append(taken)

@@ -41,7 +41,10 @@ class UnknownTasks:
         self._taken_count = 0
 
     async def park_ahead(self, topic: TopicMetadata, index: int, profile: WorkerProfile, count: int) -> None:
-        """Park a partition's most urgent jobs until `count` are left for a worker. Raises: as `JobReader.select`."""
+        """Park a partition's most urgent jobs until `count` are left for a worker, or other jobs have got places.
+
+        Raises: as `JobReader.select`.
+        """
         queue = self._queue
         jobs = queue.state.partitions[index]
         step_count = count
@@ -50,10 +53,10 @@ class UnknownTasks:
             messages = await queue.context.reader.select(topic, index, sorted(offsets), READ_SIZE)
             queue.topic()  # it may have been replaced while it was read
             unfit = queue.parking.unfit_for(profile, index, messages)
-            queue.parking.park(index, unfit)
+            has_freed_places = queue.park(index, unfit)
             await asyncio.sleep(0)
 
-            if not unfit or len(messages.found) - sum(map(len, unfit.values())) >= count:
+            if not unfit or has_freed_places or len(messages.found) - sum(map(len, unfit.values())) >= count:
                 return
             step_count *= 2
 
@@ -66,7 +69,7 @@ class UnknownTasks:
         count = sum([parked.count for parked in lists])
         for index, offset in queue.state.snooze_reasons:  # some of them are due, and have been parked
             jobs = queue.state.partitions[index]
-            count += bool(jobs.delayed.get(offset) or jobs.ready.get(offset))
+            count += bool(jobs.delayed.get(offset) or jobs.gated.get(offset) or jobs.ready.get(offset))
         return count
 
     def lacked_by(self, profile: WorkerProfile) -> list[str]:

@@ -90,6 +90,11 @@ class PartitionState(JobFacts):
         return self.ready, self.blocked, self.paced, self.unreadable, *self.parked.values()
 
     @property
+    def parked_at_gate(self) -> list[RankedList]:
+        """The lists of parked jobs that hold no places of their keys. They are stored as gated jobs."""
+        return [jobs for key, jobs in self.parked.items() if key.is_gated]
+
+    @property
     def waiting(self) -> tuple[Jobs, ...]:
         """The lists of jobs that wait for an attempt."""
         return *self.due, self.delayed, self.gated
@@ -331,24 +336,16 @@ class PartitionState(JobFacts):
         self.ready.add(self.paced.pop([offset]))
 
     def park(self, key: ParkingKey, offsets: list[int]) -> list[int]:
-        """Move the ready jobs among `offsets` to the parked jobs with this key, and return their offsets."""
+        """Park the ready jobs among `offsets`, or the gated jobs if the key says so, and return their offsets."""
         if key not in self.parked:
             self.parked[key] = RankedList(JobList(), self)
-        jobs = self.ready.pop(offsets)
+        jobs = (self.gated if key.is_gated else self.ready).pop(offsets)
         self.parked[key].add(jobs)
         return jobs.offsets.tolist()
 
-    def unpark_one(self, key: ParkingKey, offset: int) -> None:
-        """Make a job ready that is parked with this key."""
-        self.ready.add(self.parked[key].pop([offset]))
-
-    def unpark(self, key: ParkingKey, count: int) -> None:
-        """Make the most urgent parked jobs with a key ready."""
-        parked = self.parked[key]
-        while count and parked.count:
-            offsets, _ = parked.top()[1].front(count)
-            self.ready.add(parked.pop(sorted(offsets)))
-            count -= len(offsets)
+    def unpark(self, key: ParkingKey, offsets: list[int]) -> None:
+        """Return jobs that are parked with this key to where `park` has taken them from."""
+        (self.gated if key.is_gated else self.ready).add(self.parked[key].pop(offsets))
 
     def set_aside(self, offsets: list[int]) -> None:
         """Move these ready or blocked jobs to `unreadable`, since their messages cannot be read."""

@@ -2,7 +2,7 @@
 
 Some moves of jobs are not stored, because they follow from the time and from the messages: from `delayed` to `ready`,
 between `ready`, `blocked`, `paced`, `parked` and `unreadable`, and between a dead-letter topic and its `lost`
-counterpart.
+counterpart. A parked job that has given up its place is stored as gated, and moves from there to `parked`.
 """
 
 from __future__ import annotations

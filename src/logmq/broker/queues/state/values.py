@@ -151,6 +151,8 @@ class ParkingKey(NamedTuple):
     """The shape of its call, if a worker has refused this job or that shape."""
     refused_by: tuple[int, ...] = ()
     """The instances of the workers that have refused the values of its arguments."""
+    is_gated: bool = False
+    """Whether the job has given up its place behind its exclusive key, and so is stored as a job at the gate."""
 
 
 class Lock(Struct, array_like=True, eq=False, gc=False):

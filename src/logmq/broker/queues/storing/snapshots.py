@@ -128,7 +128,9 @@ def _rows_of_partition(number: int, index: int, jobs: PartitionState) -> Iterato
     position = Scanned(number, index, cursor, gaps=jobs.gaps, anchors=jobs.anchors, zones=list(jobs.zones))
     buried = [(one, letters.packed(), False) for one, letters in jobs.dead.items()]
     buried += [(one, letters.packed(), True) for one, letters in jobs.revived.items()]
-    ready = chain(*[one.packed() for one in reversed(jobs.due)])
+    parked_at_gate = jobs.parked_at_gate
+    ready = chain(*[one.packed() for one in reversed(jobs.due) if one not in parked_at_gate])
+    gated = chain(jobs.gated.packed(), *[one.packed() for one in parked_at_gate])
     facts = [(name, jobs.fact(name).packed()) for name in ROW_FACTS]  # first, since ready jobs are kept by priority
     read = partial(MessagesRead, number, index, cursor)
     lists = _rows(
@@ -137,7 +139,7 @@ def _rows_of_partition(number: int, index: int, jobs: PartitionState) -> Iterato
         (read(failed=piece) for piece in failed),
         (read(ready=piece) for piece in ready),
         (read(delayed=piece) for piece in jobs.delayed.packed()),
-        (read(delayed=piece, gated=packed_offsets(piece)) for piece in jobs.gated.packed()),
+        (read(delayed=piece, gated=packed_offsets(piece)) for piece in gated),
     )
     return chain(
         (Buried(number, index, one, piece, is_revived) for one, pieces, is_revived in buried for piece in pieces),

@@ -63,12 +63,9 @@ async def test_refused_jobs_do_not_hold_up_their_key(simulation: Simulation, cha
     assert app.running_max == 2
 
 
-@pytest.mark.parametrize("has_snapshots", [False, True], ids=["log", "snapshot"])
 @either_change
 @on_both_engines
-async def test_parked_jobs_need_places_after_a_restart(simulation: Simulation, monkeypatch, change, has_snapshots):
-    if has_snapshots:
-        monkeypatch.setattr(state_log, "QUEUE_LOG_SIZE_MIN", 0)
+async def test_parked_jobs_need_places_after_a_restart(simulation: Simulation, change) -> None:
     app = Import(simulation)
     refused = await app.enqueue(range(6), **change)
     old = app.start(app.old, concurrency=8)
@@ -86,6 +83,23 @@ async def test_parked_jobs_need_places_after_a_restart(simulation: Simulation, m
     for job in (*refused, *later):
         await job.result(timeout=90)
     assert app.running_max == 2
+
+
+@on_one_broker
+async def test_a_snapshot_has_parked_jobs_at_the_gate(simulation: Simulation) -> None:
+    app = Import(simulation)
+    await app.enqueue(range(6), **NEW_VALUE)
+    app.start(app.old)
+    (host,) = simulation.hosts
+    await asyncio.sleep(10.5)
+    state = host.broker.queues.coordinators.of("tasks").find("tasks", "tasks.queue.default").queue.state
+    assert any(jobs.count for jobs in state.partitions[0].parked_at_gate)
+
+    loaded = {}
+    for row in state_log.snapshot_of(state):
+        state_log._replay(loaded, row)
+    jobs = loaded[state.number].partitions[0]
+    assert (jobs.ready.count, jobs.gated.count) == (0, 6)
 
 
 @on_one_broker

@@ -126,6 +126,30 @@ async def test_slow_uploads_of_any_size_never_hold_up_quick_uploads(transit, tim
         assert [client.received_size for client in quick] == [quick_size] * 2
 
 
+async def test_a_quick_upload_goes_on_once_the_upload_in_its_way_has_become_slow(transit, time):
+    begun(transit, 10 * MIB, 2)
+    crawling = Client(transit, 16 * MIB)
+    crawling.send(MIB)
+    quick = Client(transit, 16 * MIB)
+    assert not quick.is_read
+
+    time.advance(2)
+    crawling.send(KIB)
+    await turns(2)
+    quick.send(16 * MIB)
+    assert quick.received_size == quick.size
+
+
+async def test_an_upload_that_has_stalled_within_the_spare_memory_keeps_nobody_out(transit, time):
+    begun(transit, 10 * MIB, 2)
+    Client(transit, 16 * MIB).send(MIB)
+    time.advance(2)
+
+    quick = Client(transit, 16 * MIB)
+    quick.send(16 * MIB)
+    assert quick.received_size == quick.size
+
+
 async def test_uploads_that_begin_quickly_and_then_crawl_are_bounded(transit, time):
     begun(transit, 10 * MIB, 2)
     clients = []

@@ -278,7 +278,7 @@ class UploadLine(Line):
         self._finishing: Upload | None = None
         """The one slow upload that may exceed their half, or they could fill it with parts and all be paused."""
         self._exceeding: set[Upload] = set()
-        """The quick uploads that may go on although the spare memory is full."""
+        """The quick uploads that use the spare memory although they do not fit into it."""
 
     def overtake(self, upload: Upload) -> bool:
         """Charge a waiting upload for what has arrived, and return whether it may read on."""
@@ -291,6 +291,8 @@ class UploadLine(Line):
             self.paused[upload] = None
             if overtaking is not None:
                 overtaking.pause()
+            if upload in self._exceeding:  # it has become slow
+                self._resume_paused()
             return False
 
         self.paused.pop(upload, None)
@@ -309,7 +311,9 @@ class UploadLine(Line):
         self._charge(overtaking, 0)
         if self._finishing is upload:
             self._finishing = None
+        self._resume_paused()
 
+    def _resume_paused(self) -> None:
         expected_use = self._spare_used
         for paused in list(reversed(self.paused)):  # the newest is the least likely to be slow
             if self._make_room(paused, expected_use):
@@ -333,9 +337,28 @@ class UploadLine(Line):
     def _make_room(self, upload: Upload, used_size: int) -> bool:
         """Whether an upload may read on while `used_size` bytes of the spare memory are in use."""
         overtaking = self._overtaking.get(upload)
+        needed_size = used_size + upload.expected_size - (0 if overtaking is None else overtaking.size)
         if overtaking is not None and overtaking.is_slow:
-            return self._make_room_for_slow(upload, used_size + upload.expected_size - overtaking.size)
-        return self._make_room_for_quick(upload, used_size)
+            return self._make_room_for_slow(upload, needed_size)
+        if needed_size <= self._spare_size or upload in self._exceeding:
+            return True
+
+        is_full = used_size > self._spare_size
+        if not is_full:
+            self._exceeding = set(filter(self._is_still_quick, self._exceeding))
+        # The uploads that exceed the limit halve in size from one to the next, so together they are less than twice
+        # the largest request. An upload that has hardly begun may be slow, and so keeps no other upload out.
+        has_room = all(other.size_max >= 2 * upload.size_max for other in self._exceeding)
+        if has_room and (is_full or upload.received_size > TRANSIT_SMALL_SIZE):
+            self._exceeding.add(upload)
+        return has_room
+
+    def _is_still_quick(self, upload: Upload) -> bool:
+        """Judge the pace of an upload now, since a client that has stalled never asks again."""
+        overtaking = self._overtaking.get(upload)
+        if overtaking is not None and not overtaking.is_slow:
+            overtaking.note_progress(upload.received_size, self._loop.time())
+        return overtaking is None or not overtaking.is_slow
 
     def _make_room_for_slow(self, upload: Upload, needed_size: int) -> bool:
         """Whether all of a slow upload would fit into the spare memory, of which slow uploads get only about half."""
@@ -344,18 +367,6 @@ class UploadLine(Line):
         if self._finishing is None and needed_size <= self._spare_size * 3 // 4:
             self._finishing = upload
         return self._finishing is upload and needed_size <= self._spare_size
-
-    def _make_room_for_quick(self, upload: Upload, used_size: int) -> bool:
-        """Whether spare memory is left, or else whether this quick upload may exceed that memory in order to finish."""
-        if used_size <= self._spare_size:
-            self._exceeding.clear()
-            return True
-
-        # The uploads that exceed the limit halve in size from one to the next, so together they are less than twice
-        # the largest request.
-        if all(other.size_max >= 2 * upload.size_max for other in self._exceeding):
-            self._exceeding.add(upload)
-        return upload in self._exceeding
 
 
 class _Overtaking:

@@ -24,9 +24,8 @@ async def test_half_received_bodies_do_not_fill_the_memory(http: HttpStage) -> N
     async with AsyncExitStack() as stack:
         for client in clients:
             task = await stack.enter_async_context(running(client, app))
-            for size in [MIB] if client is last else [MIB, 5 * MIB]:
-                client.send(b" " * size)
-                await eventually(lambda client=client: client.taken)
+            client.send(b" " * (4 * MIB))
+            await eventually(lambda client=client: client.taken)
         last.send(b'{"value": 2}', more=False)
 
         small = Client("POST", "/topics/t/records", headers=HEADERS)

@@ -20,7 +20,7 @@ from logmq.limits import KAFKA_RECEIVE_SILENCE_MAX_S, KAFKA_RECEIVE_TIME_MAX_S, 
 from logmq.model import Format
 from logmq.runtime.transit import Transit
 
-REQUEST = encode_request("produce", 9, produce_fields("t", batch(b"x" * 512 * KIB)))
+REQUEST = encode_request("produce", 9, produce_fields("t", batch(b"x" * 256 * KIB)))
 HALF = len(REQUEST) // 2
 
 
@@ -33,10 +33,9 @@ async def narrow(staged: Stage) -> Stage:
 
 
 def half_sent(stage: Stage) -> KafkaSession:
-    """A new client that has sent the first half of a request. If it overtakes, that fills the spare memory."""
+    """A new client that has sent the first half of a request."""
     client = stage.session()
-    client.connection.data_received(REQUEST[:KIB])
-    client.connection.data_received(REQUEST[KIB:HALF])
+    client.connection.data_received(REQUEST[:HALF])
     return client
 
 

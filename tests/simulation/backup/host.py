@@ -114,15 +114,19 @@ class Host:
         ]:
             await asyncio.wait(tasks)
 
+    def stored_bounds(self, partition):
+        """A partition's bounds without the compaction version, which only counts within one process."""
+        return msgspec.structs.replace(self.store.bounds(partition), compaction_version=0)
+
     async def state(self) -> dict:
         """Topics, users, and each log's bounds, records, times, producers and transactions."""
         topics = await self.meta.topics()
         state = {"topics": topics, "users": await self.meta.entries("user"), "id": await self.meta.cluster_id()}
         store = self.store
         for partition in (partition for topic in topics for partition in topic.partitions()):
-            bounds = store.bounds(partition)
+            bounds = self.stored_bounds(partition)
             state[partition] = (
-                msgspec.structs.replace(bounds, compaction_version=0),  # it only counts within one process
+                bounds,
                 await self.read(partition),
                 store.statistics(partition).last_append_ms,
                 [one for one in self._entries(partition) if one.offset < bounds.high_watermark],

@@ -130,7 +130,7 @@ async def test_random_damage_to_packs_loses_only_the_reported_ranges(site, seed)
     host, outcome = await site.restore()
     for partition in (one for topic in host.topics for one in topic.partitions()):
         start = host.store.bounds(partition).log_start_offset
-        assert host.store.bounds(partition) == site.host.store.bounds(partition)
+        assert host.stored_bounds(partition) == site.host.stored_bounds(partition)
         lost = [one for one in outcome.lost if one.partition == partition]
         (whole,) = await site.host.read(partition) or [b""]
         found = await host.read(partition)

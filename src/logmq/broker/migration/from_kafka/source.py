@@ -202,25 +202,30 @@ class Source:
     # -- groups --------------------------------------------------------------------------------------------------------
 
     def group_names(self) -> tuple[list[str], list[str]]:
-        """The consumer groups, and all other groups: those for shares, Kafka Streams, and Kafka Connect's workers."""
-        listed = self._listed_consumer_groups()
+        """The consumer groups, and all other groups: those for shares, Kafka Streams, and Kafka Connect's workers.
+
+        This waits for coordinators that are loading, as they are after a broker's start or Kafka's first consumer.
+        """
+        with self.asking("list the groups"):
+            for _ in range(int(_TIMEOUT_S / _LOAD_POLL_S)):
+                try:
+                    return self._list_groups()
+                except KafkaException as error:
+                    if error.args[0].code() != KafkaError.COORDINATOR_LOAD_IN_PROGRESS:
+                        raise
+                time.sleep(_LOAD_POLL_S)
+            return self._list_groups()
+
+    def _list_groups(self) -> tuple[list[str], list[str]]:
+        listed = self._admin.list_consumer_groups(request_timeout=_TIMEOUT_S).result()
         if listed.errors:
-            raise MigrationRefused(f"cannot list all groups in Kafka: {self.reason(listed.errors[0])}")
+            raise KafkaException(listed.errors[0])
         consumer_groups = {group.group_id for group in listed.valid}
 
-        with self.asking("list the groups"), warnings.catch_warnings():
+        with warnings.catch_warnings():
             warnings.simplefilter("ignore", DeprecationWarning)  # no other call lists the groups of other types
             every_group = {group.id for group in self._admin.list_groups(timeout=_TIMEOUT_S)}
         return sorted(consumer_groups), sorted(every_group - consumer_groups)
-
-    def _listed_consumer_groups(self) -> Any:
-        """Wait for coordinators that are loading, as they are after a broker's start or Kafka's first consumer."""
-        for _ in range(int(_TIMEOUT_S / _LOAD_POLL_S)):
-            listed = self._result(self._admin.list_consumer_groups(request_timeout=_TIMEOUT_S), "list the groups")
-            if all(error.code() != KafkaError.COORDINATOR_LOAD_IN_PROGRESS for error in listed.errors):
-                break
-            time.sleep(_LOAD_POLL_S)
-        return listed
 
     def has_had_consumers(self) -> bool:
         """Whether the cluster is known to have its topic for committed offsets.

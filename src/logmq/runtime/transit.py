@@ -340,11 +340,13 @@ class UploadLine(Line):
         needed_size = used_size + upload.expected_size - (0 if overtaking is None else overtaking.size)
         if overtaking is not None and overtaking.is_slow:
             return self._make_room_for_slow(upload, needed_size)
-        if needed_size <= self._spare_size or upload in self._exceeding:
+        if upload in self._exceeding:
             return True
 
         is_full = used_size > self._spare_size
         if not is_full:
+            if needed_size <= self._spare_size:
+                return True
             self._exceeding = set(filter(self._is_still_quick, self._exceeding))
         # The uploads that exceed the limit halve in size from one to the next, so together they are less than twice
         # the largest request. An upload that has hardly begun may be slow, and so keeps no other upload out.

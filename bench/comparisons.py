@@ -28,7 +28,6 @@ class Comparison(NamedTuple):
     peer: str
     theirs: Figure
     ratio: Figure
-    """It has a range only if the scenario has divided the rates of alternating turns."""
 
 
 _DRAMATIQ = ("Dramatiq", "Dramatiq, 2 ms", "Dramatiq, synced")
@@ -75,9 +74,18 @@ TABLES = {
 
 
 def compare(source: Source, cells: Mapping[str, Figure]) -> Comparison:
-    """LogMQ with its default options against the peer with the highest median."""
+    """LogMQ with its default options against the peer with the highest median.
+
+    The speed of a machine drifts, so only rates of the same round are divided. A scenario that takes shorter turns
+    within its rounds has stored the ratio itself.
+    """
     peer = max((name for name in source.peers if name in cells), key=lambda name: cells[name]["median"])
-    ratio = cells.get("ratio") or {"median": cells["LogMQ"]["median"] / cells[peer]["median"]}
+    if "ratio" in cells:
+        ratio = cells["ratio"]
+    else:
+        rounds = zip(cells["LogMQ"]["values"], cells[peer]["values"], strict=True)
+        ratio = results.figure_of([ours / theirs for ours, theirs in rounds])
+
     library = peer.split(",")[0]  # without its setting
     return Comparison(source.title, cells["LogMQ"], library, cells[peer], ratio)
 

@@ -1,6 +1,6 @@
 """The format of results, and the Markdown tables that are written from them.
 
-    {"machine": {...}, "versions": {...}, "rounds": 3, "figures": {ROW: {COLUMN: {"median": 2, "min": 1, "max": 4}}}}
+    {"machine": {...}, "versions": {...}, "rounds": 3, "figures": {ROW: {COLUMN: FIGURE}}}
 
 In a page, a table follows `<!-- results: NAME... -->`, or `<!-- results with ranges: NAME... -->`. Its first column and
 its header choose the figures, and its other cells are written from the results of these scenarios.
@@ -12,16 +12,29 @@ import json
 import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import Any
+from statistics import median
+from typing import Any, NotRequired, TypedDict
 
 ROOT = Path(__file__).resolve().parents[1]
 DIRECTORY = ROOT / "bench" / "results"
 PAGES = (ROOT / "docs" / "reference" / "benchmarks.md", ROOT / "README.md", DIRECTORY / "README.md")
 
-Figure = dict[str, float]
+_TABLE = re.compile(r"(?P<mark><!-- results(?P<ranges> with ranges)?: (?P<names>.+) -->\n\n)(?P<table>(\|.*\n)+)")
+
+
+class Figure(TypedDict):
+    median: float
+    min: float
+    max: float
+    values: NotRequired[list[float]]
+    """The value of each round, in order. Some older results lack them."""
+
+
 Figures = dict[str, dict[str, Figure]]
 
-_TABLE = re.compile(r"(?P<mark><!-- results(?P<ranges> with ranges)?: (?P<names>.+) -->\n\n)(?P<table>(\|.*\n)+)")
+
+def figure_of(values: list[float]) -> Figure:
+    return {"median": median(values), "min": min(values), "max": max(values), "values": values}
 
 
 def save(path: Path, results: dict[str, Any]) -> None:

@@ -10,13 +10,12 @@ from dataclasses import dataclass, field, replace
 from itertools import chain
 from math import inf
 from pathlib import Path
-from statistics import median
 from tempfile import TemporaryDirectory
 from typing import TypeVar
 
 from bench.page_cache import fill_free_memory
 from bench.peers.peer import Peer
-from bench.results import Figures
+from bench.results import Figures, figure_of
 
 Row = tuple[str, Mapping[str, float]]
 """A row's title, and its values by column. A scenario may yield a row in several parts."""
@@ -103,5 +102,5 @@ def summarise(rounds: Iterable[Iterable[Row]]) -> Figures:
 
     figures: Figures = {}
     for (row, title), found in cells.items():
-        figures.setdefault(row, {})[title] = {"median": median(found), "min": min(found), "max": max(found)}
+        figures.setdefault(row, {})[title] = figure_of(found)
     return figures

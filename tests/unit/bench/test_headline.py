@@ -10,8 +10,8 @@ from bench.rounds import Run, repeat
 from bench.slow_disk import slow_disk
 
 
-def figure(lowest, highest):
-    return {"median": lowest, "min": lowest, "max": highest}
+def figure(*rounds):
+    return results.figure_of(list(rounds))
 
 
 def row(**cells):
@@ -20,12 +20,17 @@ def row(**cells):
 
 
 def test_a_row_has_the_fastest_peer_and_the_ranges_however_wide():
-    cells = {"LogMQ": figure(10, 30), "auto": figure(90, 90), "Redis": figure(40, 41), "Dramatiq": figure(5, 50)}
-    assert row(**cells) == "| sends | 10 (10 to 30) | Redis | 40 (40 to 41) | 0.25x |"
+    cells = {"LogMQ": figure(10, 10, 30), "auto": figure(90), "Redis": figure(40, 40, 50), "Dramatiq": figure(5, 5, 60)}
+    assert row(**cells) == "| sends | 10 (10 to 30) | Redis | 40 (40 to 50) | 0.25x (0.25 to 0.60) |"
 
 
-def test_the_ratio_of_alternating_turns_is_preferred():
-    assert row(LogMQ=figure(10, 10), Redis=figure(40, 40), ratio=figure(0.3, 0.4)).endswith("| 0.30x (0.30 to 0.40) |")
+def test_a_ratio_divides_the_rates_of_the_same_round():
+    """The quotient of the two medians would be 1."""
+    assert row(LogMQ=figure(10, 20, 40), Redis=figure(20, 40, 10)).endswith("| 0.50x (0.50 to 4.00) |")
+
+
+def test_the_ratio_of_shorter_turns_is_preferred():
+    assert row(LogMQ=figure(10), Redis=figure(40), ratio=figure(0.3, 0.3, 0.4)).endswith("| 0.30x (0.30 to 0.40) |")
 
 
 @pytest.mark.parametrize("page", results.PAGES[:2], ids=lambda page: page.name)

@@ -222,6 +222,21 @@ class Program:
             self.mq.work(queues=["long"], concurrency=1, timeout=0)
         return job.status()
 
+    @step(1)
+    def take_turns(self, random):
+        task = self.tasks[0].using(queue="tenants")
+        tenants = random.choices(KEYS, weights=[5, 1, 1, 1], k=8)
+        self.mq.enqueue_many(task.using(exclusive=tenant, max_per_key=2).bind(Order(tenant)) for tenant in tenants)
+
+        self.runs = []
+        self.mq.work(queues=["tenants"], concurrency=1, timeout=0)
+        return self.runs
+
+    @step(1)
+    def debounce(self, random):
+        task = self.tasks[0].using(queue="edits", debounce=DAY_S)
+        return task.enqueue(Order(random.choice(KEYS[:2]))).status()
+
     @step(3)
     def status(self, random):
         return self.mq.job(random.choice(self.jobs).uuid).status()

@@ -80,17 +80,15 @@ def read_properties(path: Path) -> dict[str, str]:
 def _is_accepted(name: str, value: str) -> bool:
     """Whether librdkafka takes a property. Its own error would quote the line, which may contain a password.
 
-    librdkafka stops at the first property that it refuses. So an unknown last one keeps it from starting a client.
+    confluent-kafka sets the properties in order. A last property of the wrong type keeps it from starting a client.
     """
-
-    def refusal(properties: dict[str, str]) -> str:
-        try:
-            kafka.Producer({**properties, "logmq.unknown": ""})
-        except kafka.KafkaException as error:
-            return str(error)
-        raise AssertionError("librdkafka refuses unknown properties")
-
-    return refusal({name: value}) == refusal({})
+    try:
+        kafka.Producer({name: value, "error_cb": "not a function"})
+    except kafka.KafkaException:
+        return False
+    except TypeError:
+        return True
+    raise AssertionError("confluent-kafka refuses a callback that is not callable")
 
 
 def secrets_in(properties: dict[str, str]) -> list[str]:

@@ -12,6 +12,9 @@ waiting uploads *overtake* slow uploads in spare memory. The fuller the account 
     answers     reads, until their response is written
 
 A transfer moves through the lines only from top to bottom, so no two shares can wait for each other.
+
+The broker reads whole batches, so a read of a topic is large if its first batch is large. For FOLLOW, CONSUME and HTTP,
+the size after decompression counts.
 """
 
 from __future__ import annotations

@@ -95,7 +95,11 @@ class ValueType:
         return self._has_place_for_secrets and reveals_secret(value, stored)
 
     def _is_newly_revealed(self, value: object, encoding: Encoding) -> bool:
-        """Whether a result reveals a secret, and release 0.11 has refused it. Whatever that accepted stays accepted."""
+        """Whether a result reveals a secret, and release 0.11 has refused it. Whatever that accepted stays accepted.
+
+        So even with a serializer that reveals it, a secret fails a result that has a `Json[...]` field, is a generic
+        model without its type argument, or has a type that is left to pydantic, such as a union of `TypedDict`s.
+        """
         is_bare_generic = is_model(self._kind) and not isinstance(value, self._kind)  # `Page(...)` for `Page[Item]`
         if isinstance(encoding, NewEncoding) or is_bare_generic:
             return self.reveals_secret(value, encoding.stored)

@@ -97,7 +97,10 @@ class PrefetchRules:
         return list(slow)
 
     def lock(self, index: int, request: TakeRequest, prefetch: Prefetch, count: int) -> tuple[Lock | None, bool]:
-        """Lock up to `count` jobs of a partition. Also returns whether the next one needs a free slot."""
+        """Lock up to `count` jobs of a partition. Also returns whether the next one needs a free slot.
+
+        Nothing is prefetched while half of the partition's `share.partition.max.record.locks` are in use.
+        """
         queue = self._queue
         jobs = queue.state.partitions[index]
         spare_count = queue.settings.partition_locks_max // 2 - len(jobs.running)

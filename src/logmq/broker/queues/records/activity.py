@@ -292,7 +292,11 @@ class Activity:
 
 
 def _judge_jobs(task: str, cells: Cells, advancing: list[AdvancingJob]) -> BrokenTask | None:
-    """Whether most of the jobs that have started last neither are done nor advance. The newest cells come first."""
+    """Whether most of the jobs that have started last neither are done nor advance. The newest cells come first.
+
+    Jobs count by the time of their first attempt. The sample goes back from the newest job until it has `_SAMPLE_COUNT`
+    jobs. After `_RECENT_MS` it ends as soon as it has `_FAILURES_MIN` jobs, so that a rare task can be judged too.
+    """
     job_count = done_count = 0
     since_ms = 0
     for start_ms, entries in groupby(cells, key=itemgetter(0)):

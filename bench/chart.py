@@ -14,12 +14,12 @@ from bench.results import ROOT
 
 PATH = ROOT / "docs" / "images" / "benchmarks.svg"
 
-_WIDTH = 780
+_NUMBER_WIDTH = 50
 _LABEL_X = 16
 _EQUAL_X = 560
 """Where a ratio of 1 is."""
 _DOUBLING_WIDTH = 70
-_TICKS = (0.25, 0.5, 1, 2, 4)
+_TICKS = (0.25, 0.5, 1, 2, 4, 8)
 _TOP = 52
 _ROW_HEIGHT = 22
 _GROUP_GAP = 12
@@ -36,10 +36,12 @@ def draw(groups: Sequence[Sequence[Comparison]]) -> str:
             y += _ROW_HEIGHT
         y += _GROUP_GAP
 
+    ratios = [comparison.ratio["median"] for group in groups for comparison in group]
+    width = _x(max(*ratios, *_TICKS)) + _NUMBER_WIDTH
     lines = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {_WIDTH} {y}" width="{_WIDTH}"'
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {y}" width="{width}"'
         ' font-family="sans-serif" font-size="13" fill="#222">',
-        f'<rect width="{_WIDTH}" height="{y}" fill="white"/>',
+        f'<rect width="{width}" height="{y}" fill="white"/>',
         f'<text x="{_LABEL_X}" y="20" font-weight="bold">LogMQ\'s rate divided by the fastest peer\'s</text>',
         f'<text x="{_EQUAL_X - 10}" y="20" text-anchor="end" fill="{_SLOWER}">LogMQ is slower</text>',
         f'<text x="{_EQUAL_X + 10}" y="20" fill="{_FASTER}">LogMQ is faster</text>',

@@ -3,6 +3,7 @@
 import os
 import subprocess
 import sys
+from xml.etree import ElementTree
 
 import pytest
 from bench import chart, comparisons, results
@@ -42,6 +43,15 @@ def test_the_comparisons_have_the_stored_results(page):
 
 def test_the_chart_has_the_stored_results():
     assert chart.PATH.read_text("utf-8") == chart.draw(comparisons.charted()), "run `python -m bench tables`"
+
+
+@pytest.mark.parametrize("ratio", [0.5, 7.5, 40])
+def test_the_chart_is_wide_enough_for_the_number_after_its_longest_bar(ratio):
+    comparison = comparisons.Comparison("sends", figure(1), "Redis", figure(1), figure(ratio))
+    picture = ElementTree.fromstring(chart.draw([[comparison]]))
+    number = picture[-1]
+    assert number.text == f"{ratio:.2f}"
+    assert int(number.get("x")) + 8 * len(number.text) <= int(picture.get("width"))
 
 
 def test_no_round_begins_after_the_deadline(tmp_path):

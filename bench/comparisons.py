@@ -107,7 +107,7 @@ def table(comparisons: Iterable[Comparison]) -> str:
     lines = ["| per second | LogMQ | fastest peer | its rate | ratio |\n", "|---|--:|---|--:|--:|\n"]
     for one in comparisons:
         ratio = f"{one.ratio['median']:.2f}x"
-        if one.ratio.get("min") != one.ratio.get("max"):
+        if one.ratio["min"] != one.ratio["max"]:
             ratio += f" ({one.ratio['min']:.2f} to {one.ratio['max']:.2f})"
         ours = results.cell(one.ours, ranges=True)
         theirs = results.cell(one.theirs, ranges=True)

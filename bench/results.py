@@ -92,7 +92,7 @@ def row_line(cells: Sequence[str]) -> str:
 def cell(figure: Figure | None, *, ranges: bool) -> str:
     if figure is None:
         return ""
-    if ranges and figure.get("min") != figure.get("max"):
+    if ranges and figure["min"] != figure["max"]:
         return f"{format_number(figure['median'])} ({format_number(figure['min'])} to {format_number(figure['max'])})"
     return format_number(figure["median"])
 

@@ -94,7 +94,7 @@ def repeat(scenario: Callable[[Run], Rows], run: Run, round_count: int, end_s: f
 
 
 def summarise(rounds: Iterable[Iterable[Row]]) -> Figures:
-    """The median and the range of each cell's values."""
+    """Each cell's values, with their median and their range."""
     cells: dict[tuple[str, str], list[float]] = {}
     for row, values in chain.from_iterable(rounds):
         for title, value in values.items():

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import select
 import socket
 import struct
 from pathlib import Path
+from typing import BinaryIO
 
 import pytest
 from confluent_kafka import KafkaError
@@ -32,26 +32,23 @@ class LoadingCoordinator(TcpProxy):
 
     def _pass_on(self, pair: tuple[socket.socket, socket.socket]) -> None:
         client, server = pair
-        error_positions = {}
-        while frame := read_frame(source := select.select(pair, [], [])[0][0]):
-            if source is client:
-                api, version, correlation_id = struct.unpack_from(">hhi", frame, 4)
+        server.settimeout(None)
+        with client.makefile("rb") as requests, server.makefile("rb") as responses:
+            while request := read_frame(requests):
+                server.sendall(request)
+                response = read_frame(responses)  # each request of an admin client has one
+
+                api, version = struct.unpack_from(">hh", request, 4)
                 if api == LIST_GROUPS and version not in self.refused_versions:
                     self.refused_versions.add(version)
-                    error_positions[correlation_id] = ERROR_POSITIONS[version]
-                server.sendall(frame)
-            else:
-                (correlation_id,) = struct.unpack_from(">i", frame, 4)
-                if correlation_id in error_positions:
-                    position = error_positions.pop(correlation_id)
-                    struct.pack_into(">h", frame, position, KafkaError.COORDINATOR_LOAD_IN_PROGRESS)
-                client.sendall(frame)
+                    struct.pack_into(">h", response, ERROR_POSITIONS[version], KafkaError.COORDINATOR_LOAD_IN_PROGRESS)
+                client.sendall(response)
 
 
-def read_frame(source: socket.socket) -> bytearray:
+def read_frame(stream: BinaryIO) -> bytearray:
     """A request or a response with its size. Empty if the connection has ended."""
-    size = source.recv(4, socket.MSG_WAITALL)
-    return bytearray(size and size + source.recv(int.from_bytes(size), socket.MSG_WAITALL))
+    size = stream.read(4)
+    return bytearray(size + stream.read(int.from_bytes(size)))
 
 
 def test_the_groups_are_listed_once_the_coordinator_has_loaded(tmp_path: Path) -> None:

@@ -649,9 +649,9 @@ class TaskJob(_JobOfTask[R_co]):
         Raises `TaskFailed` if it has ended in any other way or has no result, and `TimedOut` after `timeout` seconds.
         Raises `TypeError` if another version of the task has stored a value that does not fit the return type.
 
-        In an async task this holds up all async jobs of the worker, so use the job from `aenqueue` there. If the call
-        has no `timeout`, and the job that it waits for is one of those jobs, `logmq worker` makes it raise
-        `RuntimeError`, except with `--processes`.
+        In an async task this holds up all async jobs of the worker, so use the job from `aenqueue` there. In a worker
+        for `@mq.task` without child processes, the call raises `RuntimeError` if it has no `timeout` and the job that
+        it waits for has already started on the same event loop.
         """
         wait_s = wait_seconds(timeout)
         if self._ended is not None:

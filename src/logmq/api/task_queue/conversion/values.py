@@ -97,8 +97,8 @@ class ValueType:
     def _is_newly_revealed(self, value: object, encoding: Encoding) -> bool:
         """Whether a result reveals a secret, and release 0.11 has refused it. Whatever that accepted stays accepted.
 
-        So even with a serializer that reveals it, a secret fails a result that has a `Json[...]` field, is a generic
-        model without its type argument, or has a type that is left to pydantic, such as a union of `TypedDict`s.
+        So even with a serializer that reveals it, a secret fails a result that has a `Json[...]` field, that is a
+        `Page(...)` returned for `Page[Item]`, or whose type is left to pydantic.
         """
         is_bare_generic = is_model(self._kind) and not isinstance(value, self._kind)  # `Page(...)` for `Page[Item]`
         if isinstance(encoding, NewEncoding) or is_bare_generic:

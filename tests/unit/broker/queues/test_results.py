@@ -53,6 +53,20 @@ async def test_a_cancelled_job_is_not_retried_after_its_broker_and_worker_crash(
     assert (found.state, found.is_cancelled) == (None, True)
 
 
+@pytest.mark.parametrize("ending", [{}, {"is_interrupted": True}, {"duration_ms": 1000}])
+@on_both_engines
+async def test_the_run_in_which_a_job_is_cancelled_counts_once(rig: Rig, ending: dict) -> None:
+    await rig.create()
+    await rig.configure(queue_job_records="true")
+    await rig.send(b"a")
+    (job,) = await rig.take()
+    await rig.broker.queues.cancel(GROUP, TOPIC, [job.id], list(JobState))
+    await rig.ack(job, outcome=Outcome.RETURN, **ending)
+
+    ended = (await rig.broker.queues.job(GROUP, TOPIC, job.id)).ended
+    assert (ended.outcome, ended.attempts, ended.snoozes, ended.interruptions) == ("cancelled", 1, 0, 0)
+
+
 @on_both_engines
 async def test_a_reason_that_reads_like_an_expired_lock_is_no_crash(rig: Rig) -> None:
     await rig.create()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from itertools import islice
+from itertools import filterfalse, islice
 from typing import NamedTuple
 
 from logmq.broker.queues.core.context import QueueContext
@@ -152,10 +152,13 @@ class Runs:
     # -- returns -------------------------------------------------------------------------------------------------------
 
     def count_return(self, lock: Lock, offsets: list[int], ack: Ack) -> None:
-        """Count a snooze or an interruption. Ordering: before the jobs wait again, or a crash could let them expire."""
+        """Count a snooze or an interruption. Ordering: before the jobs wait again, or a crash could let them expire.
+
+        A job that has been cancelled ends instead of waiting again, so its run counts only as its last attempt.
+        """
         jobs = self._state.partitions[lock.partition]
         counted = Columns()
-        for offset in offsets:
+        for offset in filterfalse(jobs.cancellations.get, offsets):
             old = jobs.returns.of(offset)
             bookmark = jobs.bookmarks.by_offset.get(offset)
             has_advanced = bookmark is not None and bookmark.changed_by == lock.token
@@ -166,7 +169,8 @@ class Runs:
                 no_progress=0 if has_advanced else old.no_progress + 1,
             )
             counted.append(*new.entry(offset))
-        self._set(lock.partition, returns=counted.pack())
+        if counted.offsets:
+            self._set(lock.partition, returns=counted.pack())
 
     def note_handed_out(self, index: int, messages: Selection) -> None:
         """Remember the tasks of the jobs that are stalled if they come back, while their messages are at hand."""

@@ -255,6 +255,9 @@ def test_a_job_runs_once_through_routine_changes(servers, tmp_path, has_private_
             # A worker has to reconnect when its lanes move, which it cannot do once its password has been changed.
             until(lambda: has_settled(browser.get("/cluster", timeout=60), 2), pause_s=0.5)
             check_worker(worker)
+            # Only the worker's stream of jobs is known to have moved. Its connection for the long job follows once the
+            # current poll for cancellations has ended, or once that poll is retried.
+            time.sleep(8)
         assert {browser.get("/topics", timeout=60).status_code for _ in range(10)} == {200}
 
         root = environment(PATH | {"LOGMQ_SERVER": router.url, "LOGMQ_USER": "root", "LOGMQ_PASSWORD": PASSWORD})

@@ -463,11 +463,6 @@ def test_a_task_never_gets_the_mask_of_a_secret_in_a_default_that_has_changed():
         received(signature(before), before(), signature(after))
 
 
-def test_the_refusal_of_a_result_says_that_its_secret_would_be_lost():
-    with pytest.raises(TypeError, match="would lose its secret content"):
-        returned(signature(SecretStr), SECRET)
-
-
 def test_the_secrets_of_a_generator_are_masked():
     assert PASSWORD not in shown(signature(Iterable[Any]), iter([SECRET]))
 

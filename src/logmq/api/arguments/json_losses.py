@@ -37,12 +37,7 @@ class Loss(NamedTuple):
     decoded: object
 
     def __str__(self) -> str:
-        if self.decoded is _UNSEEN:
-            fate = "not be stored as it is"
-        elif is_secret(self.sent):  # both values would be shown as the same mask
-            fate = "lose its secret content"
-        else:
-            fate = f"be read back as {_short.repr(self.decoded)}"
+        fate = "not be stored as it is" if self.decoded is _UNSEEN else f"be read back as {_short.repr(self.decoded)}"
         return f"value{self.path} is {_short.repr(self.sent)}, but would {fate}"
 
 

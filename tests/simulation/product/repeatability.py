@@ -6,6 +6,7 @@ import gc
 import re
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from itertools import count
 from random import Random
 from unittest.mock import patch
 from weakref import WeakKeyDictionary
@@ -42,11 +43,13 @@ _PLACE_OF_FRAME = re.compile(r'File ".*/(.*)", line \d+')
 def repeatable(seed: float) -> Iterator[None]:
     load_protocols()
     without_databases = patch.object(libraries, "PACKAGES", ())  # other tests may have imported them
+    first_saves = patch.object(handles, "_save_numbers", count(1))  # a higher number takes more bytes in the log
     with (
         _own_random_numbers(seed),
         _numbered_objects(),
         _without_traces_of_the_machine(),
         without_databases,
+        first_saves,
         _without_garbage_collection(),
     ):
         yield

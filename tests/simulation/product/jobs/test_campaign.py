@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 import threading
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -102,7 +103,7 @@ print(run_seed(int(sys.argv[1])).history.whole_story(), end="")
 
 @pytest.mark.parametrize("seed", [3, 4, 9], ids=["single", "failing jobs", "cluster"])
 @pytest.mark.slow
-def test_a_seed_gives_the_same_run_in_another_process(seed: int, tmp_path: Path) -> None:
+def test_a_seed_gives_the_same_run_in_another_process(seed: int, tmp_path: Path, monkeypatch) -> None:
     """That process has other addresses, hashes of strings, paths and host name, and has run nothing before."""
     root = tmp_path / "checkout"
     root.symlink_to(Path(__file__).parents[4])
@@ -110,6 +111,7 @@ def test_a_seed_gives_the_same_run_in_another_process(seed: int, tmp_path: Path)
     printed = subprocess.check_output(
         [sys.executable, "-c", _PRINT_STORY, str(seed)], cwd=tmp_path, env=environment, text=True
     )
+    monkeypatch.setattr("logmq.api.jobs.handles._save_numbers", count(300))  # as after the saves of earlier tests
     with socket.socket() as leftover:  # as from the client of an earlier test
         release_after_fork(leftover, leftover.fileno())
         assert run_seed(seed).history.whole_story() == printed

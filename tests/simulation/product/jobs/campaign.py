@@ -240,6 +240,9 @@ class _Run:
         if self._simulation.random.random() < 0.2:
             await self._faults.do(Step(0, "restart"))
             await self._questions.ask_everything()
+        if history.settings.has_slow_storage and history.orders:
+            # Under tiny limits, each attempt is counted in a slow commit of its own, so a burst of events takes long.
+            await asyncio.sleep(0.5 * len(history.orders))
         await self._questions.ask_for_failures()
         if history.orders:
             await application.web.party.start(application.orders.note_failures(application.web.mq))

@@ -16,8 +16,7 @@ class Source(NamedTuple):
     """Where the results have a row of such a table."""
 
     title: str
-    scenarios: str
-    """Their names. The first one that has results counts."""
+    scenario: str
     row: str
     peers: tuple[str, ...]
 
@@ -39,10 +38,10 @@ _KAFKA = ("Apache Kafka",)
 
 TABLES = {
     "main": (
-        Source("live typed tasks", "readme orders", "typed tasks on eight threads", _DRAMATIQ),
-        Source("a backlog of tasks", "readme tasks", "tasks on eight threads", _DRAMATIQ),
-        Source("single sends", "readme produce", "`send`, one at a time", _REDIS),
-        Source("bulk sends", "readme produce", "`send_many`, 1,000 at a time", _REDIS),
+        Source("live typed tasks", "readme", "typed tasks on eight threads", _DRAMATIQ),
+        Source("a backlog of tasks", "readme", "tasks on eight threads", _DRAMATIQ),
+        Source("single sends", "readme", "`send`, one at a time", _REDIS),
+        Source("bulk sends", "readme", "`send_many`, 1,000 at a time", _REDIS),
     ),
     "tasks": (
         Source("live typed tasks, processes", "orders", "typed tasks on two processes", ("Celery",)),
@@ -92,11 +91,9 @@ def compare(source: Source, cells: Mapping[str, Figure]) -> Comparison:
 
 def stored(name: str) -> list[Comparison]:
     """The rows of one of `TABLES`, from the stored results."""
-    rows = []
-    for source in TABLES[name]:
-        figures, *_ = results.stored(source.scenarios.split()).values()
-        rows.append(compare(source, figures[source.row]))
-    return rows
+    sources = TABLES[name]
+    figures = results.stored({source.scenario for source in sources})
+    return [compare(source, figures[source.scenario][source.row]) for source in sources]
 
 
 def charted() -> list[list[Comparison]]:

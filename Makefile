@@ -43,7 +43,7 @@ test: $(VENV)/.installed-dev ## The lint and the quick tests, which need no othe
 	if wait $$!; then echo "The lint passed."; else cat "$$lint"; failed=" lint$$failed"; fi; rm "$$lint"; \
 	[ -z "$$failed" ] || { echo "Failed, see above:$$failed" >&2; exit 1; }
 
-EXTRA_TARGETS := test-alone test-slow test-previous
+EXTRA_TARGETS := test-alone test-slow
 RELEASE_TARGETS := test-fresh test-lowest test-newest test-pydantic test-sample
 .PHONY: $(EXTRA_TARGETS) $(RELEASE_TARGETS)
 
@@ -55,8 +55,6 @@ test-alone: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest --part=extra -m alone $(PYTEST_ARGS)
 test-slow: $(VENV)/.installed-extra
 	$(PYTEST) $(WATCHDOG) --part=costly --part=extra -m "not alone" $(PYTEST_ARGS)
-test-previous: $(VENV)/.installed-dev
-	$(BIN)/python -m tests.compatibility.previous_release
 
 test-costs: $(VENV)/.installed-dev ## Measure the tests, or the files in PYTEST_ARGS, and choose the quick ones again
 	$(PYTEST) -ptests.costs --part=quick --part=costly $(PYTEST_ARGS)

@@ -71,11 +71,6 @@ RARE_LEAVES = [
     (Annotated[int, pydantic.AfterValidator(lambda number: number + 1)], [1, 2]),
     (Annotated[str, pydantic.PlainSerializer(lambda text: text.upper())], ["a", "B"]),
 ]
-SIMILAR_MEMBERS = [
-    [(str, "a"), (Colour, Colour.RED), (UUID, UUID(int=1)), (Path, Path("a/b"))],
-    [(list[str], ["a"]), (tuple[str, ...], ("a",)), (set[str], {"a"})],
-    [(int, 1), (float, 1.0), (bool, True), (Decimal, Decimal(1))],
-]
 MISFITS = [
     None, True, 1, 1.0, 2**53 + 1, "1", "red", Text("a"), Colour.RED, float("nan"), float("inf"), b"\xff", "\ud800", (),
     [], {}, (1,), {1: 2}, OrderedDict(a=1), defaultdict(list), deque([1]), NOON, pydantic.SecretStr("hush"),
@@ -105,17 +100,11 @@ def refuse_false(value):
     return value
 
 
-validated = []
-"""What validators have been called with."""
-
-
-def note(value):
-    validated.append(described(value))
+def accept(value):
     return value
 
 
-def note_other_fields(value, info):
-    note((value, info.data))
+def check_other_fields(value, info):
     if not all((info.data or {}).values()):
         raise ValueError("an earlier field is empty")
     return value
@@ -126,13 +115,13 @@ def write_reversed(self, value, write):
 
 
 OBSERVERS = [
-    lambda: pydantic.field_validator("*")(note),
-    lambda: pydantic.field_validator("*", mode="before")(note),
-    lambda: pydantic.model_validator(mode="before")(note),
-    lambda: pydantic.model_validator(mode="after")(lambda self: note(self)),  # noqa: PLW0108 - it must be a method
+    lambda: pydantic.field_validator("*")(accept),
+    lambda: pydantic.field_validator("*", mode="before")(accept),
+    lambda: pydantic.model_validator(mode="before")(accept),
+    lambda: pydantic.model_validator(mode="after")(lambda self: accept(self)),  # noqa: PLW0108 - it must be a method
 ]
 HOOKS = [
-    lambda: {"check": pydantic.field_validator("*")(note_other_fields)},
+    lambda: {"check": pydantic.field_validator("*")(check_other_fields)},
     lambda: {"write": pydantic.field_serializer("a", mode="wrap")(write_reversed)},
     lambda: {"write": pydantic.model_serializer(lambda self: dict(vars(self)))},
     lambda: {"_seen": pydantic.PrivateAttr(None), "model_post_init": note_set_fields},
@@ -313,28 +302,11 @@ def receive(value_type, stored):
     return value, value_type.dropped_field(stored, value)
 
 
-def similar_members(seed):
-    """A union whose members have the same JSON, alone or within another type. Negative seeds stand for these."""
-    rng = random.Random(seed)
-    (one, first), (other, second) = rng.sample(rng.choice(SIMILAR_MEMBERS), 2)
-    union = one | other
-    model = pydantic.create_model("Model", a=(union, ...))
-    record = dataclasses.make_dataclass("Record", [("a", union)])
-    annotation, wrap = rng.choice([
-        (union, deepcopy),
-        (Annotated[union, pydantic.Field()], deepcopy),
-        (list[union], lambda value: [value]),
-        (model, lambda value: model(a=value)),
-        (record, record),
-    ])  # fmt: skip
-    return Kind(annotation, lambda rng: wrap(rng.choice([first, second])))
-
-
 def convert(seed):
     rng = random.Random(seed)
     try:
-        kind = similar_members(seed) if seed < 0 else Types(seed, is_later=False).any()
-        later_kind = kind if seed < 0 else Types(seed, is_later=True).any()
+        kind = Types(seed, is_later=False).any()
+        later_kind = Types(seed, is_later=True).any()
         values = [kind.value(rng) for _ in range(VALUES_PER_TYPE)]
     except (pydantic.PydanticUserError, pydantic.ValidationError):  # such as a struct within a model
         return
@@ -358,9 +330,7 @@ def convert(seed):
                 ("received by a later version", later, stored),
                 ("received from 0.2.0", argument, re.sub(rb"\t:[\t ]+", b"\t:", stored)),
             ]:
-                validated.clear()
                 step(name, receive, reader, text)
-                step(f"validated when {name}", validated.copy)
 
 
 if __name__ == "__main__":

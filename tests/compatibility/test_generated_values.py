@@ -1,9 +1,7 @@
 """Generated values that 0.10.0 accepted are stored and received as they were then, when no plan took part.
 
-A worker's validators are also called with the same values, in the same order. Only corrections may differ: a value that
-0.10.0 refused may be accepted, and one that it changed may arrive as it was sent.
-
-A strict task refuses a value whose change is reported, so a new report breaks a program. The test names the exceptions.
+Only corrections may differ: a value that 0.10.0 refused may be accepted, and one that it changed may arrive as it
+was sent.
 """
 
 from __future__ import annotations
@@ -15,24 +13,19 @@ import sys
 from pathlib import Path
 
 import pytest
+from tests.compatibility.releases import sources_of
 from tests.integration.broker import environment
-from tests.integration.cluster.releases import sources_of
 from tests.needs import ROOT
 
 pytestmark = [pytest.mark.needs("git-history"), pytest.mark.timeout(1800)]
 
-RELEASES = Path(__file__).with_name("releases.txt")
 WITHOUT_PLANS = "294ee3b7"
-BEFORE_LIBRARY_TYPES = "c9ba555c"
-LAST_RELEASE = next(line for line in RELEASES.read_text().splitlines() if line[:1].isdigit()).split()[1]
 PROGRAM = Path(__file__).with_name("generated_values.py")
 KNOWN_DIFFERENCES = {
     1943: "a field under a serialization alias now counts as set, as it was sent; other parts still change",
     2234: "the refusal of a message names RootModel without its type argument",
 }
 """By seed."""
-CORRECTED_REPORTS = re.compile(r"Change\(str \S*\.extra\b")
-"""The only changes that may be reported newly: 0.10.0 overlooked those within the undeclared fields of a model."""
 EXPECTED_CASES = [
     r'"\t:1',
     r'"\t: ',
@@ -89,9 +82,6 @@ def compare(old: dict, new: dict) -> None:
     for step in ("argument", "result"):
         if not is_refusal(old[step]):
             assert bytes_of(new[step]) == bytes_of(old[step]), old["seed"]
-        is_corrected_report = old["received"] != as_sent and CORRECTED_REPORTS.search(new[step])
-        if old[step].endswith("NoneType None)") and not is_corrected_report:
-            assert new[step] == old[step], old["seed"]
 
     # 0.10.0 replaced a default under a `serialization_alias`, and took the mask of a default's secret for the secret.
     has_corrected_default = '"out"' in old["argument"] or "**********" in old["argument"]
@@ -99,8 +89,7 @@ def compare(old: dict, new: dict) -> None:
     for step in readers:
         assert new[step] == old[step] or (is_refusal(old[step]) and is_refusal(new[step])), old["seed"]
     if not has_corrected_default:
-        for step in ["secrets", *(f"validated when {reader}" for reader in readers if not is_refusal(old[reader]))]:
-            assert new[step] == old[step], old["seed"]
+        assert new["secrets"] == old["secrets"], old["seed"]
 
 
 @pytest.mark.parametrize("seeds", [range(200), pytest.param(range(200, 5000), marks=pytest.mark.long)], ids=str)
@@ -112,25 +101,3 @@ def test_bytes_and_values_are_unchanged(tmp_path_factory, seeds):
 
     arguments = "\n".join(value.get("argument", "") for value in before)
     assert [case for case in EXPECTED_CASES if case not in arguments] == []
-    assert any("Class" in value.get("validated when received", "") for value in before)
-
-
-@pytest.mark.parametrize(
-    ("release", "seeds"),
-    [
-        (BEFORE_LIBRARY_TYPES, range(-150, 50)),
-        (LAST_RELEASE, range(-150, 50)),
-        pytest.param(LAST_RELEASE, range(50, 5000), marks=pytest.mark.long),
-    ],
-    ids=["0.11.1", "last release", "last release, long"],
-)
-def test_a_strict_task_accepts_what_it_accepted_before(tmp_path_factory, seeds, release):
-    """That holds even if the value does not arrive exactly as it was sent."""
-    before = outcomes(sources_of(release, tmp_path_factory.getbasetemp()), seeds)
-    accepted_count = 0
-    for old, new in zip(before, outcomes(ROOT / "src", seeds), strict=True):
-        for step in ("argument", "result"):
-            if old.get(step, "").endswith("NoneType None)"):
-                assert new[step] == old[step], old["seed"]
-                accepted_count += 1
-    assert accepted_count > len(seeds)

@@ -8,7 +8,7 @@ import tomllib
 from pathlib import Path
 
 import pytest
-from tests.compatibility import previous_release
+from tests.compatibility.releases import listed_releases
 
 import logmq
 from logmq.config import SETTINGS
@@ -120,8 +120,8 @@ def test_the_changelog_and_the_chart_have_the_number_of_this_release() -> None:
 
 
 def test_the_changelog_and_the_list_of_releases_have_the_same_numbers() -> None:
-    """The newest is on top in both. `make test-previous` takes the first row of the list for the last release."""
-    earlier = previous_release.listed_releases()
+    """The newest is on top in both. The first row of the list is the last release."""
+    earlier = listed_releases()
     numbers = [re.match(r"\d+\.\d+\.\d+", heading)[0] for heading in changelog_headings()[1:]]
     assert list(dict.fromkeys(numbers)) == list(dict.fromkeys(release.number for release in earlier))
     assert earlier == sorted(earlier, key=lambda release: release.time, reverse=True)

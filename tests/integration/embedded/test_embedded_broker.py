@@ -159,3 +159,14 @@ async def test_the_broker_works_inside_an_event_loop() -> None:
     """Start and end do not block it."""
     async with logmq.Broker() as broker, logmq.client.connect(broker.address) as client:
         assert await client.produce("orders", b"one") == 0
+
+
+async def test_an_async_block_closes_the_brokers_client_and_keeps_its_messages(tmp_path):
+    async with logmq.Broker(tmp_path) as broker:
+        topic = broker.aio.topic("t")
+        await topic.send(b"kept")
+    with pytest.raises(logmq.ClientClosed):
+        await topic.send(b"late")
+
+    async with logmq.Broker(tmp_path) as broker:
+        assert [message.value async for message in broker.aio.topic("t").read()] == [b"kept"]

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 import sqlalchemy as sa
-from tests.compatibility.previous_release import check_out
+from tests.compatibility.releases import sources_of
 from tests.integration.broker import BrokerProcess
 from tests.integration.outbox.shop import new_shop, relay_batch
 
@@ -109,8 +109,8 @@ def test_the_calls_of_several_transactions_are_debounced_from_when_they_are_rela
 def older_broker(tmp_path_factory):
     """The address of a real broker of an earlier release."""
     directory = tmp_path_factory.mktemp("older")
-    check_out(RELEASE_WITHOUT_THEM, directory, "src")
-    with BrokerProcess(directory / "data", variables={"PYTHONPATH": str(directory / "src")}) as older:
+    sources = sources_of(RELEASE_WITHOUT_THEM, directory)
+    with BrokerProcess(directory / "data", variables={"PYTHONPATH": str(sources)}) as older:
         yield f"127.0.0.1:{older.port}"
 
 

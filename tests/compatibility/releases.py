@@ -1,0 +1,34 @@
+"""The list of the releases so far, and their sources from the git history."""
+
+from __future__ import annotations
+
+import subprocess
+import tarfile
+from functools import cache
+from io import BytesIO
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.needs import ROOT
+
+
+class Release(NamedTuple):
+    number: str
+    commit: str
+    time: str
+
+
+def listed_releases() -> list[Release]:
+    """The rows of `releases.txt`, the newest first."""
+    lines = Path(__file__).with_name("releases.txt").read_text().splitlines()
+    return [Release(*line.split()) for line in lines if not line.startswith("#")]
+
+
+@cache  # compiling them takes seconds, so all tests of a process share one copy
+def sources_of(commit: str, parent: Path) -> Path:
+    """Extract `src` of a commit into a directory within `parent`, which can then be the `PYTHONPATH`."""
+    directory = parent / f"release-{commit}"
+    archive = subprocess.check_output(["git", "archive", f"{commit}:src"], cwd=ROOT)
+    with tarfile.open(fileobj=BytesIO(archive)) as sources:
+        sources.extractall(directory, filter="data")
+    return directory

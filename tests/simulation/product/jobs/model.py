@@ -71,13 +71,23 @@ def a_job_waits_until_it_is_due(facts: Facts) -> Findings:
 
 @rule
 def a_job_waits_for_its_parents(facts: Facts) -> Findings:
-    """It starts when all its parents are done, or with `even_if_failed` have ended. (jobs/timing.md)"""
+    """It starts when all its parents are done, or with `even_if_failed` have ended. (jobs/timing.md)
+
+    If a failed parent is retried while the job still waits for another parent, the job waits for both.
+    """
     for run in facts.runs:
         job = run.job
-        for parent in job.parents:
-            states = ENDS if job.call.even_if_failed else ["done"]
-            if run.started_s < min(facts.earliest_s(parent, state, job.sent_s) for state in states):
+        states = ENDS if job.call.even_if_failed else ["done"]
+        waiting_s = job.sent_s  # it has certainly waited until then, so the retries until then count
+        while job.parents:
+            ends_s = {one: min(facts.earliest_s(one, state, waiting_s) for state in states) for one in job.parents}
+            parent = max(ends_s, key=ends_s.get)
+            if run.started_s < ends_s[parent]:
                 yield f"{job} has started before its parent {parent} had ended", [job]
+                break
+            if ends_s[parent] <= waiting_s:
+                break
+            waiting_s = ends_s[parent]
 
 
 @rule

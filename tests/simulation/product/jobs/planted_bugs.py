@@ -26,6 +26,7 @@ from logmq.broker.queues.core.outcomes import Outcomes
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.gate import exclusion, parent_watch, uniqueness
 from logmq.broker.queues.gate.conditions import GateSteps
+from logmq.broker.queues.gate.dependencies import Child
 from logmq.broker.queues.gate.jobs import Source
 from logmq.broker.queues.lookup.originals import Original
 from logmq.broker.queues.messages import arrivals
@@ -90,6 +91,17 @@ def a_renewal_waits_for_a_dropped_connection(patch: Patch) -> None:
     patch.setattr(locks, "_HEDGE_MIN_S", 3600)
     patch.setattr(locks, "SILENCE_S", 3600)
     patch.setattr("logmq.runtime.liveness.SILENCE_S", 3600)
+
+
+@planted(
+    "a_job_waits_for_its_parents",
+    enqueue(0, calls(script=("reject",), duration_s=4) + calls(duration_s=10)),
+    enqueue(0, calls(parents=(0, 1), even_if_failed=True)),
+    operator=[Step(8, "retry")],
+    settings={"concurrency": 2, "time_limit_s": 30},
+)
+def a_join_ignores_the_retry_of_a_parent(patch: Patch) -> None:
+    patch.setattr(Child, "are_failures_current", lambda _: True)
 
 
 def a_parent_that_ends_during_its_lookup_is_missed(patch: Patch) -> None:

@@ -10,7 +10,7 @@ from uuid import UUID
 
 import pytest
 from tests.unit.broker.queues.held_moves import lock_of_moves
-from tests.unit.broker.queues.rig import GROUP, TOPIC, Job, Rig, SingleRig, on_one_broker
+from tests.unit.broker.queues.rig import GROUP, TOPIC, Job, Rig, SingleRig, on_both_engines_slowly, on_one_broker
 
 from logmq.broker.producing.contents import Content, append_of
 from logmq.broker.queues.coordination.coordinator import QueueCoordinator
@@ -19,7 +19,7 @@ from logmq.broker.queues.lookup import by_id
 from logmq.broker.queues.records import results
 from logmq.broker.queues.tools import changing
 from logmq.model import TopicPartition
-from logmq.wire.jobs import JobId, JobState, Outcome
+from logmq.wire.jobs import Ack, JobId, JobState, Outcome
 
 OTHER = "others"
 
@@ -377,3 +377,97 @@ async def test_a_job_that_is_read_during_a_start_does_not_get_a_held_key(rig, mo
     assert await rig.take(wait_ms=10_000) == []
     await rig.ack(*running)
     assert await run_all(rig) == [[2]]
+
+
+# -- a failed parent is retried ----------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("event", ["nothing", "a dead letter", "a restart before", "a restart after"])
+@pytest.mark.parametrize("topic", [TOPIC, OTHER])
+@on_both_engines_slowly
+async def test_a_waiting_join_waits_again_for_a_failed_parent_that_is_retried(rig: Rig, topic: str, event: str) -> None:
+    await prepare(rig)
+    await rig.send(call(1), topic=topic)
+    (failing,) = await rig.take(topic=topic)
+    await rig.send(call(2))
+    (slow,) = await rig.take(lock_ms=60_000)
+    await rig.send(call(3), after=uuids(1, 2), even_if_failed="true")
+    assert await rig.take(wait_ms=100) == []
+
+    await finish(rig, topic, failing, Outcome.REJECT)
+    if event == "a dead letter":
+        await asyncio.sleep(5)
+    elif event == "a restart before":
+        await rig.restart()
+        assert await rig.take(wait_ms=100) == []
+    await rig.broker.queues.retry(GROUP, topic, [failing.id])
+    (retried,) = await rig.take(topic=topic, wait_ms=1000)
+    if event == "a restart after":
+        await rig.restart()
+
+    await rig.ack(slow)
+    assert await rig.take(wait_ms=1000) == []
+    await finish(rig, topic, retried, Outcome.REJECT)
+    assert await run_all(rig) == [[3]]
+
+
+async def finish(rig: Rig, topic: str, job: Job, outcome: Outcome) -> None:
+    ack = Ack(topic, job.id.partition, [job.id.offset], outcome, job.token)
+    assert await rig.broker.queues.workers.acknowledge(GROUP, "w", [ack]) == [None]
+
+
+@pytest.mark.parametrize("failing", range(5))
+@pytest.mark.usefixtures("four_watched_parents")
+@on_one_broker
+async def test_a_join_beyond_the_limit_waits_for_a_retried_parent_that_it_had_passed(rig: Rig, failing: int) -> None:
+    await prepare(rig)
+    await rig.send(*map(call, range(1, 6)))
+    parents = await rig.take(5)
+    await rig.ack(failed := parents.pop(failing), outcome=Outcome.REJECT)
+    await rig.send(call(6), after=uuids(1, 2, 3, 4, 5), even_if_failed="true")
+    for parent in reversed(parents[1:]):
+        assert await rig.take(wait_ms=100) == []
+        await rig.ack(parent)
+    assert await rig.take(wait_ms=100) == []
+
+    await rig.broker.queues.retry(GROUP, TOPIC, [failed.id])
+    (retried,) = await rig.take()
+    await rig.ack(parents[0])
+    assert await rig.take(wait_ms=1000) == []
+    await rig.ack(retried)
+    assert await run_all(rig) == [[6]]
+
+
+@on_one_broker
+async def test_a_join_waits_for_the_job_into_which_its_retried_parent_is_merged(rig: Rig) -> None:
+    await prepare(rig)
+    await rig.send(call(1), unique="u")
+    await rig.send(call(2))
+    failing, slow = sorted([*await rig.take(wait_ms=100), *await rig.take(wait_ms=100)])
+    await rig.send(call(3), after=uuids(1, 2), even_if_failed="true")
+    await rig.ack(failing, outcome=Outcome.REJECT)
+    await rig.send(call(4), unique="u")
+    await rig.broker.queues.reports(GROUP)
+
+    await rig.broker.queues.retry(GROUP, TOPIC, [failing.id])
+    await asyncio.sleep(1)
+    (original,) = await rig.take(10)
+    assert numbers([original]) == [4]
+    await rig.ack(slow)
+    assert await rig.take(wait_ms=1000) == []
+    await rig.ack(original)
+    assert await run_all(rig) == [[3]]
+
+
+@on_one_broker
+async def test_a_join_runs_although_its_failed_parent_was_cancelled_meanwhile(rig: Rig) -> None:
+    await prepare(rig)
+    await rig.send(call(1), call(2))
+    failing, slow = await rig.take(2)
+    await rig.send(call(3), after=uuids(1, 2), even_if_failed="true")
+    await rig.ack(failing, outcome=Outcome.REJECT)
+    assert await rig.take(wait_ms=100) == []
+
+    await rig.broker.queues.cancel(GROUP, TOPIC, [failing.id])
+    await rig.ack(slow)
+    assert await run_all(rig) == [[3]]

@@ -235,9 +235,8 @@ class GateSteps:
         while children := dependencies.passed[:_STEP_COUNT]:
             originals = await self.uniqueness.originals_for([child.job for child in children])
             del dependencies.passed[: len(children)]
-            jobs = [child.job for child in children if not child.is_removed]
+            jobs = [child.job for child in children if dependencies.release(child)]
             for job in jobs:
-                dependencies.remove(job.source, [job.offset])
                 self.deadlocks.note_moved_on(job.source, [job.offset])
             self._clear(jobs, originals)
             if dependencies.passed:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from array import array
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Any
@@ -18,8 +19,9 @@ from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER, Columns, DueList
 from logmq.broker.queues.state.values import JobEnd
 from logmq.errors import LogMQError
-from logmq.limits import JOB_PARENTS_WATCHED_MAX
+from logmq.limits import JOB_PARENTS_MAX, JOB_PARENTS_WATCHED_MAX
 from logmq.runtime.clock import Clock
+from logmq.wire.jobs import JobState
 
 _PARENTS_PER_TURN = 2_000
 _VERDICTS_PER_TURN = 250
@@ -39,7 +41,23 @@ class Child(Struct, eq=False, gc=False):
     """The parents that it watches, which have not ended."""
     unwatched_count: int = 0
     """So many of its first parents have yet to be looked at, since there was no room to watch them."""
+    failed_parents: dict[Source, array[int]] = {}
+    """With `even_if_failed`, the offsets of the parents that it no longer watches because they have failed."""
     is_removed: bool = False
+
+    def note_passed(self, verdict: Verdict) -> None:
+        """Note that a parent no longer holds the child back. A failed parent is remembered, as it may be retried."""
+        if verdict.failed_job is not None:
+            source, offset = verdict.failed_job
+            self.failed_parents.setdefault(source, array("q")).append(offset)
+
+    def are_failures_current(self) -> bool:
+        """Whether all of `failed_parents` are still failed, so that none has been retried."""
+        return all(
+            source.jobs.state_of(offset) is JobState.DEAD
+            for source, offsets in self.failed_parents.items()
+            for offset in offsets
+        )
 
 
 class Dependencies:
@@ -51,7 +69,7 @@ class Dependencies:
         self.children: dict[Source, dict[int, Child]] = {}
         """By offset."""
         self.passed: list[Child] = []
-        """For the caller to `remove`: those whose parents have all ended."""
+        """For the caller to `release`: those whose parents have all ended."""
         self._queues = queues
         self._examine = examine
         self._clock = clock
@@ -76,13 +94,14 @@ class Dependencies:
             if known.parents or not known.unwatched_count:
                 return
             child.since_ms = known.since_ms
+            child.failed_parents = known.failed_parents
             uuids = uuids[: known.unwatched_count]
         self.children.setdefault(job.source, {})[job.offset] = child
 
         if len(uuids) > max(1, JOB_PARENTS_WATCHED_MAX - self._watched_count):
             child.unwatched_count = len(uuids) - 1
             with suppress(LogMQError):  # the lookup of the watched parent reports it
-                child.unwatched_count = await _last_obstacle(self._queues(), uuids, even_if_failed=even_if_failed)
+                child.unwatched_count = await _last_obstacle(self._queues(), child, uuids)
             uuids = [uuids[child.unwatched_count]]
         await self._watch(child, uuids)
 
@@ -114,6 +133,24 @@ class Dependencies:
                 self.watch.remove(child, child.parents)
                 if source in self._deadlines:
                     self._deadlines[source].remove([offset])
+
+    def release(self, child: Child) -> bool:
+        """Remove a child that was in `passed`, and return whether its job may go on.
+
+        If a failed parent has been retried since its verdict, the child stays, and all its parents are looked up again.
+        Ordering: the caller must clear the job before it next awaits, or a retry could come in between.
+        """
+        if child.is_removed:
+            return False
+
+        if not child.are_failures_current():
+            child.failed_parents = {}
+            child.unwatched_count = JOB_PARENTS_MAX
+            self._examine(child.job)
+            return False
+
+        self.remove(child.job.source, [child.job.offset])
+        return True
 
     def first_child(self, source: Source) -> int:
         """The offset of the first job of a partition that waits for its parents; NEVER if there is none."""
@@ -210,7 +247,10 @@ class Dependencies:
         if verdict.outcome != "done" and not child.even_if_failed:
             end = JobEnd(job.source.partition, [job.offset], verdict.outcome, error=verdict.reason)
             job.source.queue.outcomes.end_unstarted(end)
-        elif child.unwatched_count:
+            return
+
+        child.note_passed(verdict)
+        if child.unwatched_count:
             self._examine(job)  # its message has the other parents
         elif not child.parents:
             self.passed.append(child)
@@ -224,10 +264,10 @@ def _empty_in_turns(maps: list[dict[Any, Any]]) -> None:
         asyncio.get_running_loop().call_soon(_empty_in_turns, maps)
 
 
-async def _last_obstacle(queues: Sequence[ServedQueue], uuids: list[str], *, even_if_failed: bool) -> int:
-    """Return the index in `uuids` of the last parent that keeps a job from running, or 0 if no parent does.
+async def _last_obstacle(queues: Sequence[ServedQueue], child: Child, uuids: list[str]) -> int:
+    """Return the index in `uuids` of the last parent that keeps a child from running, or 0 if no parent does.
 
-    Raises: Unavailable, UnknownTopic.
+    The child notes the parents that do not hold it back as passed. Raises: Unavailable, UnknownTopic.
     """
     for end in range(len(uuids), 0, -parent_watch.STEP_COUNT):
         start = max(0, end - parent_watch.STEP_COUNT)
@@ -236,7 +276,9 @@ async def _last_obstacle(queues: Sequence[ServedQueue], uuids: list[str], *, eve
             parent = parents.found.get(uuids[index])
             if parent is None or not parent.has_ended:
                 return index
-            if not even_if_failed and verdict_on_found(uuids[index], parent).outcome != "done":
+            verdict = verdict_on_found(uuids[index], parent)
+            if verdict.outcome != "done" and not child.even_if_failed:
                 return index
+            child.note_passed(verdict)
         await asyncio.sleep(0)
     return 0

@@ -92,8 +92,8 @@ class ParentWatch(Generic[C]):
             return
         for offset in offsets:
             for uuid, task in unfinished.pop(offset, {}).items():
-                verdict = verdict_on(uuid, task, outcome) if source.queue.settings.keeps_records else None
-                if verdict is None:
+                verdict = verdict_on(uuid, task, outcome, (source, offset))
+                if verdict is None or not source.queue.settings.keeps_records:
                     self._unchecked.append(uuid)
                 else:
                     self._decide(uuid, verdict)

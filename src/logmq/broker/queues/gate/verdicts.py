@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
+from logmq.broker.queues.gate.jobs import Source
 from logmq.broker.queues.lookup.parents import Parent
 from logmq.config.quantities import show_duration
 from logmq.wire.jobs import JobState
@@ -14,10 +15,12 @@ class Verdict(NamedTuple):
 
     outcome: Literal["done", "failed", "cancelled", "expired"]
     reason: str = ""
+    failed_job: tuple[Source, int] | None = None
+    """The source and the offset of a failed parent that its queue still has. A retry of that job undoes the verdict."""
 
 
-def verdict_on(uuid: str, task: str | None, outcome: str | None) -> Verdict | None:
-    """Return the verdict on a parent that has ended with this outcome.
+def verdict_on(uuid: str, task: str | None, outcome: str | None, place: tuple[Source, int] | None) -> Verdict | None:
+    """Return the verdict on a parent that has ended with this outcome. `place` is None if the parent is finished.
 
     Returns None if the outcome does not say what has become of the parent's work, as for a duplicate.
     """
@@ -25,7 +28,7 @@ def verdict_on(uuid: str, task: str | None, outcome: str | None) -> Verdict | No
         case "done" | "acknowledged":
             return Verdict("done")
         case "failed":
-            return Verdict("failed", f"{_name(uuid, task)} has failed")
+            return Verdict("failed", f"{_name(uuid, task)} has failed", place)
         case "cancelled":
             return Verdict("cancelled", f"{_name(uuid, task)} was cancelled")
         case "expired":
@@ -40,14 +43,16 @@ def verdict_on_found(uuid: str, parent: Parent) -> Verdict:
     """
     job = parent.job
     outcome = None if job.ended is None else job.ended.outcome
+    place = None
     if job.state is JobState.DEAD:
         outcome = "failed"
+        place = Source(parent.served.queue, job.id.partition), job.id.offset
     elif job.is_cancelled:
         outcome = "cancelled"
 
     causes = "its record has expired, its queue was purged, or that keeps no records (queue.job.records)"
     unknown = Verdict("failed", f"{_name(uuid, parent.task)} has ended, but no record says how: {causes}")
-    return verdict_on(uuid, parent.task, outcome) or unknown
+    return verdict_on(uuid, parent.task, outcome, place) or unknown
 
 
 def verdict_on_missing(uuid: str, waited_ms: int) -> Verdict:

@@ -12,9 +12,11 @@ from tests.simulation.cluster.world import Faults, Link, World
 from tests.support.clocks import MovedClock
 
 from logmq.config import Config
+from logmq.errors import UnreadableDirectory
 from logmq.storage.cluster.metadata.meta import ClusterMeta
 from logmq.storage.engine import Meta
 from logmq.storage.local.meta import SqliteMeta
+from logmq.wire.protocol import PROTOCOL
 
 
 class Local:
@@ -69,6 +71,19 @@ async def test_changes_replace_and_remove_entries(backend: Local | Cluster) -> N
         await meta.change_entries("user", {"a": "3", "b": None, "c": None})
         await meta.change_entries("user", {})
         assert await meta.entries("user") == {"a": "3"}
+
+
+async def test_an_older_database_gets_the_protocol_number_and_a_newer_one_is_refused(tmp_path: Path) -> None:
+    async with Local(tmp_path).open() as meta:
+        await meta.change_entries("user", {"a": "1"})
+        meta._database.execute("PRAGMA user_version = 2")
+    async with Local(tmp_path).open() as meta:
+        assert await meta.entries("user") == {"a": "1"}
+        assert meta._database.execute("PRAGMA user_version").fetchone() == (PROTOCOL,)
+        meta._database.execute(f"PRAGMA user_version = {PROTOCOL + 1}")
+    with pytest.raises(UnreadableDirectory, match="use the newer LogMQ"):
+        async with Local(tmp_path).open():
+            pass
 
 
 async def test_a_version_1_database_gets_the_entries_table(tmp_path: Path) -> None:

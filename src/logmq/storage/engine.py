@@ -753,6 +753,15 @@ class Membership(Protocol):
         ...
 
     @property
+    def protocol(self) -> int:
+        """The cluster's protocol number, which is that of its lowest member; a single broker's own.
+
+        The number rises within seconds after the last older member has left, once no such broker can join again. It
+        never falls.
+        """
+        ...
+
+    @property
     def is_upgraded(self) -> bool:
         """Whether all brokers know this version's formats, and earlier ones can no longer join."""
         ...

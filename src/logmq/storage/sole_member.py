@@ -8,6 +8,7 @@ from collections.abc import Callable
 from logmq.model import TopicPartition
 from logmq.storage.engine import Node
 from logmq.storage.member_features import ALL_FEATURES
+from logmq.wire.protocol import PROTOCOL
 
 _SECRET_SIZE = 32
 
@@ -16,6 +17,7 @@ class SoleMember:
     """The only broker, which leads everything."""
 
     features = ALL_FEATURES
+    protocol = PROTOCOL
 
     def __init__(self, host: str, port: int, node_id: int = 0) -> None:
         self._node = Node(node_id, host, port)

@@ -13,10 +13,8 @@ import pytest
 from obstore.store import S3Store
 from tests.integration.backup.s3_server import S3Server
 from tests.integration.broker import BrokerProcess, run
-from tests.integration.cluster.asking import answers
 from tests.integration.cluster.brokers import LONG_LEASE, Brokers
 from tests.integration.cluster.processes import Etcd, Seaweed
-from tests.integration.cluster.releases import earlier  # noqa: F401 - a fixture
 from tests.support.waiting import until
 
 from logmq import Client
@@ -180,60 +178,6 @@ def test_denied_deletes_show_in_the_status(tmp_path: Path, etcd: Etcd, s3: S3Ser
         code, words = logmq(brokers, "cluster", "gc", "--format=json")
         assert code == 0 and json.loads(words) == {"orphans": orphans, "deleted": 1001}
         assert not any("/dead/" in name for name in s3.objects)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("earlier", ["38c22497"], indirect=True)
-def test_backups_of_the_last_release_continue(tmp_path: Path, etcd: Etcd, earlier: dict[str, str]) -> None:  # noqa: F811
-    """Its brokers and commands work beside today's, and a rehearsal that it has restored is recognised."""
-    target = (tmp_path / "backup").as_uri()
-    with Brokers(tmp_path, etcd.address, flags=["--checkpoint-interval-ms=1000"]) as live:
-        (new,) = live.start_some(1)
-        answers(new.port, ["CREATE t 32", *(f"PRODUCE t/{index} x" for index in range(32))])
-        new.stop()
-        old = live.start(variables=earlier)
-        live.await_share(restarted(live), old)
-        assert "restored" not in old.output.text
-        assert logmq(live, "cluster", "backup", target, variables=earlier)[0] == 0
-        shutil.copytree(tmp_path / "backup", tmp_path / "rehearsal")
-
-        for variables in ({}, earlier, {}):
-            answers(old.port, [f"PRODUCE t/{index} y" for index in range(32)])
-            assert logmq(live, "cluster", "backup", target, variables=variables)[0] == 0
-        assert logmq(live, "cluster", "verify", f"--objects={target}", variables=earlier)[0] == 0
-
-    with Brokers(tmp_path, etcd.address, (tmp_path / "rehearsal").as_uri()) as rehearsal:
-        assert logmq(rehearsal, "cluster", "recover", variables=earlier)[0] == 0
-        code, words = logmq(rehearsal, "cluster", "backup", target)
-        assert code == 1 and "not part of this cluster's history" in words
-
-    with Brokers(tmp_path, etcd.address, target) as restored:
-        assert logmq(restored, "cluster", "recover")[0] == 0
-        old = restored.start(variables=earlier)
-        old.await_ready()
-        assert sum(line.startswith(b"MESSAGE") for line in answers(old.port, ["CONSUME t/31 0 9"])) == 4
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("earlier", ["a832b4db"], indirect=True)
-def test_changes_after_a_rollback_are_in_doubt(tmp_path: Path, etcd: Etcd, earlier: dict[str, str]) -> None:  # noqa: F811
-    """That release keeps no catalog up to date."""
-    with Brokers(tmp_path, etcd.address) as live:
-        old = live.start(variables=earlier)
-        old.await_ready()
-        assert old.ask(b"CREATE t 1", b"ALTER t retention.ms=1000") == [b"OK"] * 2
-        new = live.start()
-        new.await_ready()
-        new.stop()
-        live.await_share(old)
-        assert old.ask(b"ALTER t retention.ms=7d", b"PRODUCE t x") == [b"OK", b"OK 0"]
-
-    with Brokers(tmp_path, etcd.address, flags=["--checkpoint-interval-ms=1000"]) as recovered:
-        code, words = logmq(recovered, "cluster", "recover")
-        assert code == 0 and "in doubt: brokers of a release without a catalog" in words
-        (broker,) = recovered.start_some(1)
-        await_status(recovered, 1, "logmq cluster confirm")
-        assert b"MESSAGE 0 1 x" in answers(broker.port, ["CONSUME t 0 9"])
 
 
 def test_a_full_bucket_is_emptied_without_a_broker(tmp_path: Path, etcd: Etcd, s3: S3Server) -> None:

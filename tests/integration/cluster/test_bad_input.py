@@ -19,8 +19,8 @@ from tests.integration.deployment.container import Network
 from tests.needs import LIBFAKETIME
 
 from logmq.errors import StartupError
-from logmq.storage.cluster.metadata.identity import FORMAT
 from logmq.storage.objects.connecting import connect
+from logmq.wire.protocol import PROTOCOL
 
 
 @pytest.fixture
@@ -145,7 +145,7 @@ def test_objects_of_a_newer_version(brokers: Brokers, tmp_path: Path) -> None:
     mark = tmp_path / "objects" / "cluster"
     good = mark.read_text()
     mark.write_text(json.dumps(json.loads(good) | {"format": 99}))
-    assert f"the objects are of format 99, this LogMQ knows {FORMAT}: run the newer LogMQ" in refusal(brokers.start())
+    assert f"has protocol 99, and this LogMQ has protocol {PROTOCOL}: run the newer LogMQ" in refusal(brokers.start())
     mark.write_text("something else")
     assert "the object 'cluster' was not written by LogMQ: choose another path" in refusal(brokers.start())
     mark.write_text(good)

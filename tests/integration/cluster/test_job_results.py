@@ -1,4 +1,4 @@
-"""Results, progress, waiting and cancelling through every broker of a cluster, and at brokers that are too old."""
+"""Results, progress, waiting and cancelling through every broker of a cluster."""
 
 from __future__ import annotations
 
@@ -15,7 +15,6 @@ from tests.integration.broker import BrokerProcess, environment
 from tests.integration.cluster.asking import http
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
-from tests.integration.cluster.releases import WITHOUT_RECORDS, WITHOUT_RESULTS, earlier  # noqa: F401 - a fixture
 from tests.support.exposition import Exposition
 from tests.support.waiting import until
 from tests.unit.cli.logmq_command import logmq as command
@@ -23,7 +22,6 @@ from tests.unit.cli.logmq_command import logmq as command
 import logmq
 
 pytestmark = pytest.mark.slow
-without_results = pytest.mark.parametrize("earlier", [WITHOUT_RESULTS], indirect=True, ids=["38c22497"])
 
 QUEUE = "/groups/g/queues/t"
 
@@ -111,100 +109,8 @@ def test_waits_results_and_cancellations_outlast_the_broker_of_the_queue(etcd: E
             assert (queue.job(done["id"]).result, queue.wait(cancelled["id"], 0).outcome) == ("before", "cancelled")
 
 
-@pytest.mark.needs("git-history")
-@without_results
-def test_an_older_broker_is_named_as_the_cause(
-    tmp_path: Path,
-    earlier: dict[str, str],  # noqa: F811
-    capfd: Any,
-) -> None:
-    """In Python and on the command line. `logmq work --result` does not run a command whose result would be lost."""
-    too_old = r"the broker is too old to .*; upgrade it"
-    with (
-        BrokerProcess(tmp_path / "data", "--listen=http://127.0.0.1:0", variables=earlier) as broker,
-        logmq.Client(f"127.0.0.1:{broker.port}") as log,
-    ):
-        log.topic("t").send_many([b"a", b"b", b"c"])
-        queue = log.queue("g", "t")
-        with log.topic("t").jobs("g", prefetch=0) as jobs, next(jobs) as job:
-            for call in (job.set_result, job.set_progress, job.snooze):
-                with pytest.raises(logmq.RequestError, match=too_old):
-                    call(1)
-            with pytest.raises(logmq.RequestError, match=too_old):
-                queue.wait(job.id, 60)
-            with pytest.raises(logmq.RequestError, match=too_old):
-                queue.cancel(job.id, running=True)
-
-        for port in (broker.port, broker.output.wait_for(r":(\d+), for HTTP")[1]):
-            server = f"--server={port}"
-            assert command("group", "wait", "g", "t", "0-1", server) == 1
-            assert command("group", "cancel", "g", "t", "0-1", "--running", server) == 1
-            assert command("work", "t", "-gg", "--result=text", server, "--", "touch", str(tmp_path / "ran")) == 1
-            assert capfd.readouterr().err.count("the broker is too old to") == 3
-            assert command("work", "t", "-gg", "-n1", server, "--", "true") == 0
-        assert (queue.info().ready, queue.info().delayed, (tmp_path / "ran").exists()) == (0, 0, False)
-
-
-@pytest.mark.needs("git-history")
-@without_results
-def test_results_are_refused_until_the_end_of_a_rolling_upgrade(
-    etcd: Etcd,
-    tmp_path: Path,
-    earlier: dict[str, str],  # noqa: F811
-) -> None:
-    """The older broker would drop a result, and ignore a delay."""
-    with Brokers(tmp_path, etcd.address) as brokers:
-        old = brokers.start(variables=earlier)
-        old.await_ready()
-        new = brokers.start()
-        brokers.await_share(old, new)
-        job = new_job(new.port)
-        receipt = job["receipt"]
-        refusals = [
-            post(new.port, "done", receipt=receipt, result=1),
-            post(new.port, "progress", receipt=receipt),
-            post(new.port, "release", receipt=receipt, delay_ms=1000),
-            post(new.port, "jobs/cancel", ids=[job["id"]], running=True),
-        ]
-        assert all("until all brokers of the cluster have been upgraded" in one.text for one in refusals)
-
-        brokers.upgrade(old.port)
-        brokers.await_share(*brokers.running.values())
-        until(lambda: post(new.port, "done", receipt=receipt, result=1).is_success)
-        assert http(old.port, "GET", f"{QUEUE}/jobs/{job['id']}")["result"] == 1
-
-
 def double(number: int) -> int:
     return 2 * number
-
-
-@pytest.mark.needs("git-history")
-@pytest.mark.parametrize("earlier", [WITHOUT_RECORDS], indirect=True, ids=["23754b51"])
-def test_tasks_keep_their_results_through_a_rolling_upgrade_and_then_get_records(
-    etcd: Etcd,
-    tmp_path: Path,
-    earlier: dict[str, str],  # noqa: F811
-) -> None:
-    with Brokers(tmp_path, etcd.address) as brokers:
-        old = brokers.start(variables=earlier)
-        old.await_ready()
-        new = brokers.start()
-        brokers.await_share(old, new)
-        with logmq.Client(f"127.0.0.1:{new.port},127.0.0.1:{old.port}", timeout=120) as log:
-            task = log.task(double)
-            before = task.enqueue(1)
-            log.work(timeout=0)
-            waiting = task.enqueue(2)
-            assert before.result(60) == 2
-
-            brokers.upgrade(old.port)
-            brokers.await_share(*brokers.running.values())
-            until(lambda: httpx.get(f"http://127.0.0.1:{new.port}/jobs", trust_env=False, timeout=60).is_success)
-            log.work(timeout=0)
-            new.stop()
-
-            assert (task.job(before.id).result(60), task.job(waiting.uuid).result(60)) == (2, 4)
-            assert task.job(waiting.uuid).status().ended.outcome == "done"
 
 
 def test_many_waits_end_one_by_one_at_every_broker(etcd: Etcd, tmp_path: Path) -> None:

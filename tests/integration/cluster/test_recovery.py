@@ -13,7 +13,6 @@ from tests.integration.broker import BrokerProcess, logmq, run
 from tests.integration.cluster.asking import answers, http
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd, Seaweed
-from tests.integration.cluster.releases import earlier  # noqa: F401 - a fixture
 from tests.integration.registry_calls import register, url_of
 
 pytestmark = pytest.mark.long
@@ -155,29 +154,3 @@ def test_offsets_and_schema_ids_after_an_accepted_loss(tmp_path: Path, etcd: Etc
         assert register(url_of(broker), "A") > 10_000_000
         broker.stop()
         assert restarted(brokers).ask(b"COMMITTED g t") == [b"OFFSET 15"]
-
-
-@pytest.mark.needs("etcd")
-def test_a_cluster_can_be_recovered_from_its_first_upgraded_broker_on(
-    tmp_path: Path,
-    earlier: dict[str, str],  # noqa: F811
-) -> None:
-    """That broker also saves what the others change."""
-    with Etcd(tmp_path / "etcd") as etcd, Brokers(tmp_path, etcd.address) as brokers:
-        old = brokers.start(variables=earlier)
-        old.await_ready()
-        assert old.ask(b"PRODUCE before x") == [b"OK 0"]
-        new = brokers.start()
-        brokers.await_share(old, new)
-        assert old.ask(b"CREATE during 32") == [b"OK"]
-        answers(old.port, [f"PRODUCE during/{index} x" for index in range(32)])
-        code, words = command(brokers, "backup", f"file://{tmp_path}/backup")
-        assert code == 1 and "have been upgraded" in words
-        old.kill()
-        new.kill()
-
-        replace_data(etcd, tmp_path)
-        assert command(brokers, "recover")[0] == 0
-        (broker,) = brokers.start_some(1)
-        read = answers(broker.port, ["CONSUME before 0 9", *(f"CONSUME during/{index} 0 9" for index in range(32))])
-        assert read.count(b"MESSAGE 0 1 x") == 33

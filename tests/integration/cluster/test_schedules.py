@@ -12,7 +12,6 @@ import pytest
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.migrating import Place, place  # noqa: F401 - a fixture
 from tests.integration.cluster.processes import Etcd
-from tests.integration.cluster.releases import EARLIER, earlier  # noqa: F401 - a fixture
 
 import logmq
 from logmq.model import SCHEDULES_TOPIC
@@ -68,27 +67,4 @@ def test_schedules_are_migrated_in_both_directions(place: Place) -> None:  # noq
         code, words = place.migrate(direction, name=name)
         assert code == 0, words
         with start() if start else place.local(name) as broker, logmq.Client(f"127.0.0.1:{broker.port}") as log:
-            await_ticks(log.topic("t"), ["s"])
-
-
-@pytest.mark.parametrize("earlier", [EARLIER[2]], indirect=True)  # the last release without this feature
-def test_the_first_schedule_waits_for_the_end_of_a_rolling_upgrade(
-    etcd: Etcd,
-    tmp_path: Path,
-    earlier: dict[str, str],  # noqa: F811
-) -> None:
-    with Brokers(tmp_path, etcd.address) as brokers:
-        old = brokers.start(variables=earlier)
-        old.await_ready()  # it could not join a cluster that was begun in a newer format
-        new = brokers.start()
-        brokers.await_share(old, new)
-        with logmq.Client(f"127.0.0.1:{new.port}") as log:
-            log.create_topic("t")
-        url = f"http://127.0.0.1:{new.port}/topics/t/schedules/s"
-        refused = httpx.put(url, json={"every_ms": 1000, "value": "x"}, trust_env=False, timeout=60)
-        assert refused.status_code == 503 and "finish the upgrade" in refused.text
-        brokers.upgrade(old.port)
-        brokers.await_share(*brokers.running.values())
-        with logmq.Client(brokers.servers) as log:
-            log.topic("t").schedule("s", b"x", every=1)
             await_ticks(log.topic("t"), ["s"])

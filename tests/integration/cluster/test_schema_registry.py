@@ -10,7 +10,6 @@ import pytest
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.migrating import Place, place  # noqa: F401 - a fixture
 from tests.integration.cluster.processes import Etcd
-from tests.integration.cluster.releases import EARLIER, earlier  # noqa: F401 - a fixture
 from tests.integration.registry_calls import ask, register, url_of
 from tests.unit.protocols.http.registry.stage import holding, record
 
@@ -62,22 +61,3 @@ def test_the_registry_is_migrated_in_both_directions(place: Place) -> None:  # n
     assert place.migrate("to-local", name="back")[0] == 0
     with place.local("back") as broker:
         assert [register(url_of(broker), name) for name in "ABC"] == [1, 2, 3]
-
-
-@pytest.mark.parametrize("earlier", [EARLIER[2]], indirect=True)  # the last release without this feature
-def test_the_first_schema_waits_for_the_end_of_a_rolling_upgrade(
-    etcd: Etcd,
-    tmp_path: Path,
-    earlier: dict[str, str],  # noqa: F811
-) -> None:
-    with Brokers(tmp_path, etcd.address) as brokers:
-        old = brokers.start(variables=earlier)
-        old.await_ready()  # it could not join a cluster that was begun in a newer format
-        new = brokers.start()
-        brokers.await_share(old, new)
-        url = f"http://127.0.0.1:{new.port}"
-        refused = httpx.post(f"{url}/subjects/A/versions", json={"schema": '"int"'}, trust_env=False, timeout=60)
-        assert refused.status_code == 503 and "finish the upgrade" in refused.text
-        brokers.upgrade(old.port)
-        brokers.await_share(*brokers.running.values())
-        assert register(url, "A") == 1

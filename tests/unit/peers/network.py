@@ -33,6 +33,7 @@ from logmq.storage.engine import (
 from logmq.storage.member_features import ALL_FEATURES
 from logmq.storage.statistics import LogStatistics
 from logmq.wire.failures import EncodedError, error_of, failure_of
+from logmq.wire.protocol import PROTOCOL
 
 
 class Network:
@@ -92,6 +93,7 @@ class Membership:
     outage = None
     is_upgraded = True
     features = ALL_FEATURES
+    protocol = PROTOCOL
 
     def __init__(self, network: Network, node: Node) -> None:
         self._network = network

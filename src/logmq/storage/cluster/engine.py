@@ -27,6 +27,7 @@ from logmq.storage.cluster.metadata.catalog_writer import wait_for_brokers
 from logmq.storage.cluster.metadata.identity import ForeignObjects, claim
 from logmq.storage.cluster.metadata.leadership import Leadership
 from logmq.storage.cluster.metadata.meta import ClusterMeta
+from logmq.storage.cluster.metadata.upgrade import check_members
 from logmq.storage.cluster.metadata.view import announcement
 from logmq.storage.cluster.monitoring.reports import publish_problems, publish_rates
 from logmq.storage.cluster.recovery.database_rollback import LastSeen, RollbackGuard, open_guard
@@ -276,7 +277,9 @@ class _Joining:
         """Make sure that the KV store is current and names no predecessor; returns the other brokers' node ids."""
         await self._guard.settle(incarnation, self._objects, self._config, SYSTEM_CLOCK)
         await bring_up_to_date(self._kv, self._objects, self._config, SYSTEM_CLOCK)
-        return await evict_predecessor(self._kv, self._address, self._machine, self._network)
+        others = await evict_predecessor(self._kv, self._address, self._machine, self._network)
+        await check_members(self._kv)
+        return others
 
     async def _announce(self) -> _Announced:
         """Each attempt is another incarnation, to which the key of an unanswered one is that of a dead predecessor."""

@@ -65,7 +65,7 @@ from logmq.storage.producers import Remembered
 from logmq.storage.transactions import LogTransactions
 
 FORMAT = 3
-"""The version of these formats. It increases with each change that older brokers cannot read, see metadata/upgrade.py.
+"""The version of these formats. A new format takes the protocol number of its release, see metadata/upgrade.py.
 
 1   one leader for all lanes, and all lanes in each checkpoint; also meant by a mark without a version
 2   a leader for each lane, whose checkpoints say what its lanes need

@@ -560,7 +560,8 @@ class ClusterStore:
         """Do the background work that is due, and start compaction and erasure. Call this every second or so."""
         if self.failure is None:
             try:
-                await self.format_gate.advance()
+                with suppress(ServiceTimeout):
+                    await self.format_gate.advance()
                 await self.notes.maintain()
                 await self.maintenance.maintain()
                 self.compaction.begin()

@@ -35,12 +35,12 @@ from logmq.storage.local.database import Database
 from logmq.storage.local.files import Files, SyncFailed
 from logmq.storage.local.names import META, parse_segment, stored_partition
 from logmq.storage.local.refusal import NameCollides, meta_refusal_of
+from logmq.wire.protocol import PROTOCOL
 
 T = TypeVar("T")
 
 _log = logger(__name__)
 
-_VERSION = 2
 _SCHEMA = (
     """
     CREATE TABLE topics (
@@ -62,7 +62,8 @@ _SCHEMA = (
     "CREATE TABLE facts (name TEXT PRIMARY KEY, value TEXT NOT NULL)",
 )
 _ENTRIES = "CREATE TABLE entries (kind TEXT NOT NULL, key TEXT NOT NULL, value TEXT NOT NULL, PRIMARY KEY (kind, key))"
-"""Since version 2, so that a LogMQ without users does not open a database that has some."""
+_MISSING_TABLES = {0: (*_SCHEMA, _ENTRIES), 1: (_ENTRIES,)}
+"""By the version of a database, which is 0 for a new one."""
 _KEY_SIZES = {"topics": 1, "logs": 1, "facts": 1, "entries": 2, "sqlite_sequence": 1}
 """All tables, each after those that it refers to, with the number of columns that identify a row."""
 
@@ -138,9 +139,9 @@ class SqliteMeta:
 
     def _prepare(self) -> None:
         (version,) = self._database.execute("PRAGMA user_version").fetchone()
-        if version > _VERSION:
+        if version > PROTOCOL:
             raise UnreadableDirectory(
-                f"{META} has version {version}, this LogMQ knows version {_VERSION}: use the newer LogMQ that wrote it"
+                f"{META} has version {version}, this LogMQ knows version {PROTOCOL}: use the newer LogMQ that wrote it"
             )
         try:
             self._file.change(lambda: self._create_tables(version), grows=True)
@@ -150,12 +151,12 @@ class SqliteMeta:
             self._file.change(lambda: self._create_tables(version))  # without free pages everything else still works
 
     def _create_tables(self, version: int) -> None:
-        """Create those that are missing since `version`."""
-        if version == _VERSION:
+        """Create the tables that `version` lacks, and store the protocol number, which keeps older brokers out."""
+        if version == PROTOCOL:
             return
-        for statement in (_ENTRIES,) if version else (*_SCHEMA, _ENTRIES):
+        for statement in _MISSING_TABLES.get(version, ()):
             self._database.execute(statement)
-        self._database.execute(f"PRAGMA user_version = {_VERSION}")
+        self._database.execute(f"PRAGMA user_version = {PROTOCOL}")
         self._read_cluster_id()
 
     async def _run(self, function: Callable[[], T], *, grows: bool = False) -> T:

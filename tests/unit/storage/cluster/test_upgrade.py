@@ -5,17 +5,21 @@ from __future__ import annotations
 import asyncio
 import json
 from base64 import b64decode
+from contextlib import nullcontext
 
 import pytest
 from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import World
 from tests.unit.storage.cluster.brokers import Broker
 
+from logmq.errors import StartupError
 from logmq.model import TopicPartition
 from logmq.storage.cluster import formats
 from logmq.storage.cluster.formats import BROKERS, CHECKPOINTS, COUNTERS, DRAINS, SEGMENTS, UNSWEPT
 from logmq.storage.cluster.log import paging
 from logmq.storage.cluster.maintenance import segments
+from logmq.storage.cluster.metadata.upgrade import check_members
+from logmq.wire.protocol import PREVIOUS_PROTOCOL, PROTOCOL
 
 OLDER_BROKER = {BROKERS + "older": b"{}", DRAINS + "older": b""}
 
@@ -52,13 +56,61 @@ def test_the_old_format_is_kept_until_the_last_older_broker_has_left(monkeypatch
         world.commit({}, {}, OLDER_BROKER)
         await a.member.store.maintain()
         await a.member.store.maintenance.checkpoint()
-        assert formats_in(world) == (3, {b"LMC3", b"LMI1"})
+        assert formats_in(world) == (PROTOCOL, {b"LMC3", b"LMI1"})
 
         a.crash()
         world.commit({}, OLDER_BROKER, ())
         b = await Broker(world, "b").start()
         await b.member.store.maintenance.checkpoint()
-        assert formats_in(world) == (3, {b"LMC3", b"LMI1"})
+        assert formats_in(world) == (PROTOCOL, {b"LMC3", b"LMI1"})
+
+    run(scenario())
+
+
+def member_with(facts: dict) -> dict[str, bytes]:
+    return {BROKERS + "other": json.dumps(facts).encode(), DRAINS + "other": b""}
+
+
+def test_the_cluster_has_the_number_of_its_lowest_member_and_never_falls() -> None:
+    """Meanwhile it writes the newest format of objects, which both numbers know."""
+    previous = member_with({"format": PREVIOUS_PROTOCOL, "debounce": True})
+
+    async def scenario() -> None:
+        world = older_cluster(World())
+        world.commit({}, previous, ())
+        a = await Broker(world, "a").start()
+        await a.member.store.maintain()
+        await a.member.store.maintenance.checkpoint()
+        assert a.member.membership.protocol == PREVIOUS_PROTOCOL
+        assert formats_in(world) == (PREVIOUS_PROTOCOL, {b"LMC3"})
+
+        world.commit({}, {}, previous)
+        await a.member.store.maintain()
+        assert a.member.membership.protocol == formats_in(world)[0] == PROTOCOL
+
+        world.commit({}, previous, ())  # that broker will see the mark, and exit
+        await a.member.store.maintain()
+        assert a.member.membership.protocol == PROTOCOL
+
+    run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("facts", "may_join"),
+    [
+        ({}, False),
+        ({"format": 3, "version": "0.13.0"}, False),
+        ({"format": 3, "version": "0.14.1", "debounce": True}, True),
+        ({"format": PROTOCOL + 1}, True),
+        ({"format": PROTOCOL + 2}, False),
+    ],
+)
+def test_a_broker_joins_only_members_whose_number_differs_by_one_at_most(facts: dict, may_join: bool) -> None:
+    async def scenario() -> None:
+        a = await Broker(older_cluster(World()), "a").start()
+        a.world.commit({}, member_with(facts), ())
+        with nullcontext() if may_join else pytest.raises(StartupError, match="may differ by one at most"):
+            await check_members(a.member.store.leadership.kv)
 
     run(scenario())
 
@@ -75,7 +127,7 @@ def test_an_older_broker_that_joins_just_before_the_mark_changes_is_noticed() ->
     async def scenario() -> None:
         a = await Broker(older_cluster(Racing()), "a").start()
         await a.member.store.maintenance.checkpoint()
-        assert formats_in(a.world) == (3, {b"LMC1"})
+        assert formats_in(a.world) == (PROTOCOL, {b"LMC1"})
 
     run(scenario())
 

@@ -48,7 +48,7 @@ class ClusterMembership:
         """Run the callbacks if the last view or the lanes led by this broker have changed."""
         led = frozenset(lane for lane in self._store.partitions.lanes if self._store.pipeline.is_open(lane))
         view = self._view
-        state = led, None if view is None else (dict(view.owners), dict(view.brokers))
+        state = led, None if view is None else (dict(view.owners), dict(view.brokers)), self.protocol
         if state != self._told:
             self._told = state
             self.tell()
@@ -97,6 +97,11 @@ class ClusterMembership:
     def is_drained(self) -> bool:
         """Whether this broker was drained in the last view."""
         return self._view is not None and self._incarnation in self._view.drained
+
+    @property
+    def protocol(self) -> int:
+        """The protocol number of the cluster's lowest member, below which no broker can join any more."""
+        return self._store.format_gate.protocol
 
     @property
     def is_upgraded(self) -> bool:

@@ -10,5 +10,5 @@ catalog.py          the copy of the metadata in the object store (decision 24)
 catalog_writer.py   keeps that copy up to date
 identity.py         marks a location in the object store with its cluster
 fencing.py          keeps the brokers of two etcds or databases from writing to one store
-upgrade.py          allows a new format once no older broker runs or can join
+upgrade.py          raises the cluster's protocol number once no older broker runs
 """

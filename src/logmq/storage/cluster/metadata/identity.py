@@ -4,9 +4,9 @@ Brokers delete all objects that their cluster does not need. Two clusters at one
 objects, and so would a cluster that started over without its KV store. So the location is marked with the cluster's
 id, which the KV store holds too; if the two differ, nothing is written or deleted.
 
-    cluster     JSON: the id of the cluster and the format of its objects; beside `wal/` and the others
+    cluster     JSON: the id of the cluster, and as `format` its protocol number; beside `wal/` and the others
 
-A broker that does not know the format leaves the location alone: it would misread the objects, or report damage.
+A broker with a lower protocol number leaves the location alone: it would misread the objects, or report damage.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import json
 from logmq.storage.cluster.formats import COUNTERS, FORMAT, LANES, OLDEST_FORMAT, decode_head
 from logmq.storage.cluster.services.services import KVStore, ObjectMissing, Objects
 from logmq.storage.objects.contract import CLUSTER_MARK
+from logmq.wire.protocol import PROTOCOL
 
 _MARK_SIZE_MAX = 1024
 
@@ -53,11 +54,11 @@ async def check(kv: KVStore, objects: Objects) -> bool:
 async def claim(kv: KVStore, objects: Objects) -> None:
     """Mark the location as this cluster's. The KV store must hold its id. Raises: ForeignObjects, OutcomeUnknown."""
     if not await check(kv, objects):
-        await objects.put(CLUSTER_MARK, json.dumps({"cluster_id": await id_of(kv), "format": FORMAT}).encode())
+        await objects.put(CLUSTER_MARK, json.dumps({"cluster_id": await id_of(kv), "format": PROTOCOL}).encode())
 
 
-async def raise_format(kv: KVStore, objects: Objects) -> bool:
-    """Write this version's format into the mark, which keeps older brokers out; returns False if there is no mark.
+async def raise_protocol(kv: KVStore, objects: Objects, protocol: int) -> bool:
+    """Raise the mark's protocol number, which keeps older brokers out; returns False if there is no mark.
 
     Raises: ForeignObjects, ServiceTimeout.
     """
@@ -67,8 +68,8 @@ async def raise_format(kv: KVStore, objects: Objects) -> bool:
         mark = json.loads(await objects.get(CLUSTER_MARK, 0, _MARK_SIZE_MAX))
     except ObjectMissing:
         return False
-    if mark["format"] < FORMAT:
-        await objects.put(CLUSTER_MARK, json.dumps(mark | {"format": FORMAT}).encode())
+    if mark["format"] < protocol:
+        await objects.put(CLUSTER_MARK, json.dumps(mark | {"format": protocol}).encode())
     return True
 
 
@@ -103,7 +104,8 @@ async def copy_mark(source: Objects, target: Objects) -> None:
 
 async def rename(kv: KVStore, objects: Objects, cluster_id: str) -> None:
     """Give a copy its own id, so that its original's bucket and backups refuse it. Raises: ServiceTimeout."""
-    await objects.put(CLUSTER_MARK, json.dumps({"cluster_id": cluster_id, "format": FORMAT}).encode())
+    mark = json.loads(await objects.get(CLUSTER_MARK, 0, _MARK_SIZE_MAX))
+    await objects.put(CLUSTER_MARK, json.dumps(mark | {"cluster_id": cluster_id}).encode())
     await finish_renaming(kv, objects, cluster_id)
 
 
@@ -129,9 +131,9 @@ async def _theirs(objects: Objects) -> str | None:
         return None
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise ForeignObjects(f"the object {CLUSTER_MARK!r} was not written by LogMQ: choose another path") from error
-    if format > FORMAT:
+    if format > PROTOCOL:
         raise ForeignObjects(
-            f"the objects are of format {format}, this LogMQ knows {FORMAT}: run the newer LogMQ that began it"
+            f"the cluster has protocol {format}, and this LogMQ has protocol {PROTOCOL}: run the newer LogMQ"
         )
     if format < OLDEST_FORMAT:
         raise ForeignObjects(

@@ -1,8 +1,8 @@
-"""Deciding when a cluster may use the newest format: all brokers know it, and older ones can no longer join.
+"""Deciding which protocol number a cluster has, and which brokers may join it.
 
-Each broker announces the newest format that it knows. A broker that finds no older one among them
+Each broker announces its own number. A broker that finds that the lowest number among them has risen
 
-    1. writes the new format into the location's mark (identity.py), and then
+    1. writes that number into the location's mark (identity.py), and then
     2. reads the announcements again.
 
 A starting broker of any version does the opposite: it announces itself, and then checks the mark before it reads or
@@ -13,30 +13,53 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from logmq.storage.cluster.formats import BROKERS, FORMAT
+from logmq.errors import StartupError
+from logmq.storage.cluster.formats import FORMAT, OLDEST_FORMAT
 from logmq.storage.cluster.metadata import identity
-from logmq.storage.cluster.metadata.view import announced
-from logmq.storage.cluster.services.services import KVStore, Objects, ServiceTimeout
+from logmq.storage.cluster.metadata.applicants import read_brokers
+from logmq.storage.cluster.services.services import KVStore, Objects
+from logmq.wire.protocol import PROTOCOL
 
 
 class FormatGate:
     """Tells one broker whether it may write what older brokers cannot read."""
 
     def __init__(self, kv: KVStore, objects: Objects) -> None:
+        self.protocol = OLDEST_FORMAT
+        """No broker with a lower protocol number runs or can join. It never falls."""
         self.is_open = False
-        """Once open, it stays open."""
+        """Whether the newest format of objects may be written. Once open, it stays open."""
         self._kv = kv
         self._objects = objects
 
     async def advance(self) -> None:
-        """Open the gate if no older broker is left. After a failure it stays closed until the next call."""
-        with suppress(ServiceTimeout, identity.ForeignObjects):
-            if self.is_open or await self._has_older_brokers():
-                return
-            is_marked = await identity.raise_format(self._kv, self._objects)
-            if is_marked and not await self._has_older_brokers():
-                self.is_open = True
+        """Rise to the number of the lowest running broker. Raises: ServiceTimeout."""
+        if self.protocol == PROTOCOL:
+            return
+        lowest = await self._lowest_protocol()
+        if lowest <= self.protocol:
+            return
 
-    async def _has_older_brokers(self) -> bool:
-        brokers = await self._kv.under(BROKERS)
-        return any(announced(stored).format < FORMAT for stored in brokers.values())
+        with suppress(identity.ForeignObjects):  # whatever else uses the location reports that
+            is_marked = await identity.raise_protocol(self._kv, self._objects, lowest)
+            if is_marked and await self._lowest_protocol() >= lowest:
+                self.protocol = max(self.protocol, lowest)
+                self.is_open = self.protocol >= FORMAT
+
+    async def _lowest_protocol(self) -> int:
+        brokers = await read_brokers(self._kv)
+        return min([PROTOCOL, *(one.protocol for one in brokers.values())])
+
+
+async def check_members(kv: KVStore) -> None:
+    """Check that no member's protocol number differs from this broker's by more than one.
+
+    Raises: StartupError, ServiceTimeout.
+    """
+    for member in (await read_brokers(kv)).values():
+        if abs(member.protocol - PROTOCOL) > 1:
+            raise StartupError(
+                f"broker {member.node.node_id} runs LogMQ {member.version} with protocol {member.protocol}, and this"
+                f" LogMQ has protocol {PROTOCOL}; the brokers of a cluster may differ by one at most: upgrade all of"
+                " them to a release in between, or stop all of them before you start this release"
+            )

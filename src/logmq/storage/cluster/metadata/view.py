@@ -11,10 +11,8 @@ from logmq.storage.cluster.formats import (
     BROKERS,
     CHANGES,
     DRAINS,
-    FORMAT,
     LANE_COUNT,
     LANES,
-    OLDEST_FORMAT,
     STOPPING,
     Head,
     decode_head,
@@ -22,6 +20,8 @@ from logmq.storage.cluster.formats import (
 from logmq.storage.cluster.services.services import KVStore, StoredValue
 from logmq.storage.engine import Node
 from logmq.storage.member_features import ALL_FEATURES, AnnouncedFeature, MemberFeature
+from logmq.wire import protocol_3
+from logmq.wire.protocol import PROTOCOL
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,8 +34,8 @@ class Announcement:
     """The revision of its key."""
     machine: str = ""
     """The machine that it runs on, until that is started again, and where it listens there; empty if unknown."""
-    format: int = OLDEST_FORMAT
-    """The newest stored format that it knows, see upgrade.py."""
+    protocol: int = PROTOCOL
+    """Its protocol number, which is stored as `format`; see upgrade.py."""
     features: frozenset[AnnouncedFeature] = frozenset()
     network: str = ""
     """The broker's network namespace on its machine; empty if unknown."""
@@ -112,7 +112,7 @@ def announcement(node: Node, version: str, machine: str = "", network: str = "")
     """The value of a broker's key."""
     facts = {"node_id": node.node_id, "host": node.host, "port": node.port, "version": version, "machine": machine}
     features = dict.fromkeys(sorted(ALL_FEATURES), True)
-    return json.dumps(facts | features | {"format": FORMAT, "network": network}).encode()
+    return json.dumps(facts | features | {"format": PROTOCOL, "network": network}).encode()
 
 
 def announced(stored: StoredValue) -> Announcement:
@@ -124,7 +124,7 @@ def announced(stored: StoredValue) -> Announcement:
         facts.get("version", "?"),
         stored.revision,
         facts.get("machine", ""),
-        facts.get("format", OLDEST_FORMAT),
+        protocol_3.number_of_member(facts),
         frozenset(feature for feature in ALL_FEATURES if facts.get(feature)),
         facts.get("network", ""),
     )

@@ -57,8 +57,8 @@ from logmq.storage.cluster.services.parallel import for_each
 from logmq.storage.cluster.services.services import KVStore, ObjectMissing, Objects, ScannableObjects, answered_within
 from logmq.storage.objects.contract import PROBES
 from logmq.storage.objects.retrying import RequestAbandoned
+from logmq.wire.protocol import PREVIOUS_PROTOCOL
 
-_FIRST_FORMAT_WITH_HOLDS = 3
 _RETRY_TIME_S = 60.0
 _MARKER = b"logmq cluster backup\n"
 _UNCONFIRMED = (
@@ -99,7 +99,7 @@ async def back_up(
     await identity.check_marked(source)
     await identity.check(kv, source)
     await check_keys(kv, source)
-    if any(announced(one).format < _FIRST_FORMAT_WITH_HOLDS for one in (await kv.under(BROKERS)).values()):
+    if any(announced(one).protocol < PREVIOUS_PROTOCOL for one in (await kv.under(BROKERS)).values()):
         raise StartupError("a running cluster can be backed up once all of its brokers have been upgraded")
 
     # One key both suspends garbage collection and keeps other backups away from this target.

@@ -17,7 +17,8 @@ States, changes, packs and the notes of sweeps have the same layout, with little
     header   `Header` as MessagePack, compressed with zstd
     data     the bytes of the header's pieces, one after another
 
-In version 1, a change had all of each changed log. It is still read. A note of a sweep may have no header.
+The version is the protocol number, so an older broker refuses the backup as it refuses the directory. In version 1, a
+change has all of each changed log. A note of a sweep may have no header.
 """
 
 from __future__ import annotations
@@ -41,6 +42,7 @@ from logmq.storage.local.checkpoint import LogCheckpoint
 from logmq.storage.local.index import IndexEntry
 from logmq.storage.producers import Remembered
 from logmq.storage.transactions import AbortEntry
+from logmq.wire.protocol import PROTOCOL
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -48,7 +50,7 @@ V = TypeVar("V")
 STATES, RECENT, HISTORY, PACKS, SWEPT = "states/", "recent/", "history/", "packs/", "swept/"
 
 _MAGIC = b"LMQBACKP"
-_VERSION = 2
+_VERSION = PROTOCOL
 _PREFIX = struct.Struct("<8sIII")
 _CHECKED_SIZE = 16
 _STREAM_BITS = 40

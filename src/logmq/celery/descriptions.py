@@ -187,4 +187,5 @@ def _parts_of(arguments: object) -> Iterator[object]:
         yield part
         if isinstance(part, _COLLECTIONS) and id(part) not in seen:
             seen.add(id(part))
-            parts += chain(part, part.values()) if isinstance(part, dict) else part
+            # Not `+=`: the lazy list of a Celery group would take that operator over.
+            parts.extend(chain(part, part.values()) if isinstance(part, dict) else part)

@@ -444,3 +444,23 @@ def test_a_copy_of_a_message_does_not_inherit_that_it_has_no_secret(broker, app)
         republish(producer, message)
     assert which_are_masked(broker) == [False, True]
     assert HID_ARGUMENTS not in last_message().properties
+
+
+@pytest.mark.parametrize("place", ["chain", "chord", "link"])
+def test_a_lazy_group_is_sent_whole_although_there_is_a_receiver(broker, app, place):
+    def receiver(**_):
+        pass
+
+    first = app.signature("first")
+    lazy = celery.group((app.signature("step", [f"part-{number}"]) for number in range(2)), app=app)
+    before_task_publish.connect(receiver)
+    try:
+        if place == "chain":
+            (first | lazy).delay()
+        else:
+            app.send_task("first", **{place: lazy})
+    finally:
+        before_task_publish.disconnect(receiver)
+
+    [record] = broker.topic(CELERY_QUEUE[1]).read()
+    assert b"part-0" in record.value and b"part-1" in record.value

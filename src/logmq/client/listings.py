@@ -82,11 +82,11 @@ async def listed_jobs(
     return await _listed(caller, page, "jobs", kind, limit)
 
 
-async def listed_schedules(caller: Caller, topic: str | None) -> list[ScheduleAnswer]:
+async def listed_schedules(caller: Caller, topic: str | None, *, messages: bool = False) -> list[ScheduleAnswer]:
     """The schedules of one topic or of all, sorted by topic and name. Raises: the errors of `caller`."""
 
     def page(after: str, _: int) -> HttpRequest[Any]:
-        return LIST_SCHEDULES(SchedulesQuery(topic, after))
+        return LIST_SCHEDULES(SchedulesQuery(topic, after, messages=messages))
 
     return (await _listed(caller, page, "schedules", list[ScheduleAnswer]))[0]
 

@@ -39,10 +39,12 @@ from logmq.records.job_headers import AFTER
 from logmq.remote.calls import call
 from logmq.values.escaping import visible_line
 from logmq.wire.http.queues import DESCRIBE_JOB, RERUN_JOB, JobAnswer
-from logmq.wire.http.schedules import RUN_SCHEDULE, TASK_SCHEDULE_PREFIX
+from logmq.wire.http.schedules import RUN_SCHEDULE, TASK_SCHEDULE_PREFIX, ScheduleAnswer
 from logmq.wire.http.tasks import queue_name
-from logmq.wire.job_records import as_uuid
+from logmq.wire.job_records import as_uuid, task_in
 from logmq.wire.jobs import JobId
+
+_SCHEDULES_SHOWN_MAX = 10
 
 
 class Json(click.ParamType):
@@ -158,40 +160,64 @@ def _choose_queue(server: Address, group: str, task: str) -> str:
 
 
 @click.command()
-@_name_argument
+@argument("name", type=NameOf("task"), help="The full name of a task, or the name of a schedule.")
 @queue_option
 @_start_options
 def run(name: str, queue: str | None, group: str, server: Address, **reporting: Any) -> None:
     """Run a scheduled task now, and print the job's uuid.
 
-    This is for a task with `cron` or `every`. The job is the same as that of a tick, and the next tick stays as it is.
+    This is for a task with `cron` or `every`, and for a schedule from `mq.schedule`. Give the name of that schedule, or
+    that of its task if the task has no other. The job is the same as that of a tick, and the next tick stays as it is.
     """
     _check_waiting(**reporting)
-    schedule = TASK_SCHEDULE_PREFIX + name
-    topic = _topic_of_schedule(server, group, queue, name)
-    with _noting_lost_answer(group, name):
-        placed = call(server, RUN_SCHEDULE(topic=topic, schedule=schedule))
+    schedule = _find_schedule(server, group, queue, name)
+    task = _task_of(schedule)
+    with _noting_lost_answer(group, task):
+        placed = call(server, RUN_SCHEDULE(topic=schedule.topic, schedule=schedule.name))
 
     id = str(JobId(placed.partition, placed.offset))
-    _report(server, group, _Started(name, topic, id, uuid=None), **reporting)
+    _report(server, group, _Started(task or name, schedule.topic, id, uuid=None), **reporting)
 
 
-def _topic_of_schedule(server: Address, group: str, queue: str | None, task: str) -> str:
-    """The topic that has the schedule of a task. Raises: SystemExit: there is none. UsageError: there are several."""
-    schedules = call(server, lambda link: listed_schedules(link, None))
-    topics = [one.topic for one in schedules if one.name == TASK_SCHEDULE_PREFIX + task]
-    topics = [one for one in topics if is_task_queue(group, one) and queue in {None, one, queue_name(group, one)}]
-    if len(topics) > 1:
-        queues = " and ".join(queue_name(group, topic) for topic in topics)
-        raise click.UsageError(f"task {task} has a schedule in the queues {queues}; choose one with --queue")
-    if topics:
-        return topics[0]
+def _find_schedule(server: Address, group: str, queue: str | None, name: str) -> ScheduleAnswer:
+    """The schedule in the decorator of this task, or else the one with this name, or else the one that calls this task.
+
+    Raises: SystemExit: there is none. UsageError: there are several.
+    """
+    schedules = [
+        one
+        for one in call(server, lambda link: listed_schedules(link, None, messages=True))
+        if is_task_queue(group, one.topic) and queue in {None, one.topic, queue_name(group, one.topic)}
+    ]
+    declared = [one for one in schedules if one.name == TASK_SCHEDULE_PREFIX + name]
+    named = [one for one in schedules if one.name == name]
+    found = declared or named or [one for one in schedules if _task_of(one) == name]
+    if len(found) == 1:
+        return found[0]
+
+    names = sorted({one.name for one in found})
+    if len(names) > 1:
+        shown = ", ".join(names[:_SCHEDULES_SHOWN_MAX])
+        rest = " (`logmq schedule list` has the others)" if len(names) > _SCHEDULES_SHOWN_MAX else ""
+        raise click.UsageError(f"task {name} has {len(names)} schedules; name the one to run: {shown}{rest}")
+    if found:
+        queues = " and ".join(queue_name(group, one.topic) for one in found)
+        raise click.UsageError(f"task {name} has a schedule in the queues {queues}; choose one with --queue")
 
     advice = "a worker sets the schedule when it starts, and `logmq task enqueue` starts any other task"
     where = "" if queue is None else f" in the queue {queue}"
-    click.echo(visible_line(f"logmq: {group} has no schedule for the task {task}{where}; {advice}"), err=True)
+    click.echo(visible_line(f"logmq: {group} has no schedule for the task {name}{where}; {advice}"), err=True)
     suggest_or_name_others(server, group)
     raise SystemExit(ExitCode.REFUSED)
+
+
+def _task_of(schedule: ScheduleAnswer) -> str | None:
+    """The task that a schedule calls. None if only its message would tell, and this user may not read that."""
+    if schedule.name.startswith(TASK_SCHEDULE_PREFIX):
+        return schedule.name.removeprefix(TASK_SCHEDULE_PREFIX)
+    if schedule.message is msgspec.UNSET or not isinstance(schedule.message.value, str):
+        return None
+    return task_in(schedule.message.value.encode())
 
 
 @click.command()

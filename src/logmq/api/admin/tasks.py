@@ -7,6 +7,7 @@ from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, TypedDict, TypeVar
+from uuid import UUID
 
 from msgspec.structs import replace
 
@@ -19,12 +20,14 @@ from logmq.api.failure_reports import FailureGroup
 from logmq.api.job_reports import FoundJob, TaskInfo, WorkerInfo
 from logmq.api.record import time_of
 from logmq.client.older_brokers import needing_bookmarks, needing_records
-from logmq.errors import UnknownGroup
+from logmq.errors import InvalidJobId, UnknownGroup
 from logmq.limits import JOB_SEARCH_PAGE_MAX
 from logmq.values.arguments import check_count, checked
 from logmq.wire.http import tasks as calls
 from logmq.wire.http.call import HttpRequest
+from logmq.wire.job_records import as_uuid
 from logmq.wire.job_state import as_task_word
+from logmq.wire.jobs import JobId
 
 A = TypeVar("A")
 C = TypeVar("C", calls.TaskList, calls.TaskHistory, calls.FailureList)
@@ -115,7 +118,8 @@ class TaskAdmin:
     async def failures(self, given: FailureArguments) -> list[FailureGroup]:
         """The groups of failed jobs or attempts, the largest first."""
         _check_names(given, FailureArguments, "list_failures")
-        task, release = _text(given, "task"), _text(given, "release")
+        task = _task_name(given.get("task"))
+        release = _text(given, "release")
         since_ms = self._time_ms(given.get("since"), "since") or 0
         attempts = checked(given.get("attempts", False), bool, "attempts")
         request = calls.LIST_FAILURES(calls.FailuresQuery(self._group, self._queue, task, release, since_ms, attempts))
@@ -130,7 +134,7 @@ class TaskAdmin:
             _check_states([state], calls.SearchedState)
         filters = self._filters(given)
         search = checked(words, str, "words")
-        query = calls.JobSearchQuery(self._group, self._queue, _text(given, "task"), state, search, **filters)
+        query = calls.JobSearchQuery(self._group, self._queue, _task_name(given.get("task")), state, search, **filters)
 
         with suppress(UnknownGroup):
             return list(map(_found_job, (await found_jobs(partial(self._call, "search jobs"), query, limit)).jobs))
@@ -142,7 +146,7 @@ class TaskAdmin:
         """Retry or cancel the jobs that match and are in some states."""
         _check_names(given, ChangeArguments, f"{action}_jobs")
         _check_states(states, _STATES[action])
-        fields = (None if task is None else checked(task, str, "task"), self._group, self._queue, list(states) or None)
+        fields = (_task_name(task), self._group, self._queue, list(states) or None)
         options = self._filters(given) | {
             "search": checked(given.get("words", ""), str, "words"),
             "dry_run": checked(given.get("dry_run", False), bool, "dry_run"),
@@ -193,6 +197,20 @@ def _check_names(given: Mapping[str, object], accepted: type, method: str) -> No
 
 def _text(given: Mapping[str, object], name: str) -> str | None:
     return None if given.get(name) is None else checked(given[name], str, name)
+
+
+def _task_name(task: object) -> str | None:
+    """Check the filter `task`. A job in its place would match nothing. Raises: TypeError, ValueError."""
+    if task is None:
+        return None
+    name = str(task) if isinstance(task, UUID) else checked(task, str, "task")
+    if as_uuid(name) is None:
+        try:
+            JobId.parse(name)
+        except InvalidJobId:
+            return name
+    advice = "for a single job, use retry(), cancel() or status() of mq.job(uuid)"
+    raise ValueError(f"{name} is a job, not the name of a task; {advice}")
 
 
 def _failure_ids(failure: object) -> str | None:

@@ -536,6 +536,20 @@ class _JobOfTask(Generic[R_co]):
         except JobFinished:
             return False
 
+    async def _retry(self, admin: Admin, fresh: bool) -> bool:
+        """Make the job ready if it has failed; for a duplicate, its original. Returns whether the job is now ready."""
+        checked(fresh, bool, "fresh")
+        self._ended = None
+        job = await self._find(admin)
+        if (original := await self._merged_into(admin, job)) is not None:
+            return await self._handle_of(original)._retry(admin, fresh)
+        if job.state != "dead":
+            return False
+        try:
+            return await self._queue(admin).change_jobs("retry", [job.id], fresh=fresh) > 0
+        except JobFinished:
+            return False
+
     def _unknown(self) -> ServerError:
         """The `UnknownJob` error which says that the task has no job with this id."""
         return ServerError("UNKNOWN_JOB", f"task {self._task.name} has no job {self.id}")
@@ -694,6 +708,14 @@ class TaskJob(_JobOfTask[R_co]):
         """
         return self._run(self._cancel)
 
+    def retry(self, *, fresh: bool = False) -> bool:
+        """Make a failed job ready again, with the same uuid and new attempts. Returns whether it did.
+
+        It returns `False` for a job that has not failed, and for a failed job that the broker no longer keeps.
+        The job resumes at its bookmark, unless `fresh` is true.
+        """
+        return self._run(partial(self._retry, fresh=fresh))
+
     def _run(self, call: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
         """Run a request about the job on the client's event loop, and block until it has its result."""
         runner = self._definition.client.runner()
@@ -735,6 +757,15 @@ class AsyncTaskJob(_JobOfTask[R_co]):
         the broker has refused it, its row is deleted at once.
         """
         return await self._cancel(self._admin())
+
+    @must_be_awaited(lambda job: f"job {job.id} was not retried, since the call was never awaited")
+    async def retry(self, *, fresh: bool = False) -> bool:
+        """Make a failed job ready again, with the same uuid and new attempts. Returns whether it did.
+
+        It returns `False` for a job that has not failed, and for a failed job that the broker no longer keeps.
+        The job resumes at its bookmark, unless `fresh` is true.
+        """
+        return await self._retry(self._admin(), fresh)
 
     def _admin(self) -> Admin:
         """The object through which the client's session makes requests about jobs."""

@@ -14,6 +14,8 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from decimal import Decimal
+from itertools import product
+from uuid import UUID
 
 import pytest
 from pydantic import SecretStr
@@ -238,6 +240,75 @@ def test_a_scheduled_task_runs_under_its_own_name(mq, run):
     assert "for the task shop.nightly in the queue mail;" in run("task", "run", "shop.nightly", "--queue", "mail")[1]
     code, printed = run("task", "rerun", "shop.nightly")
     assert code == 2 and "`logmq task run`" in printed
+
+
+def test_a_schedule_from_the_program_runs_under_its_own_name_or_that_of_its_task(mq, run):
+    def result_of(*arguments):
+        code, printed = run("task", "run", *arguments)
+        assert code == 0 and "enqueued shop.make_invoice in queue default" in printed
+        mq.work(timeout=0)
+        return mq.job(printed.splitlines()[0]).result()
+
+    task = mq.task(name="shop.make_invoice")(make_invoice)
+    mq.schedule("invoice:7", task.bind(7), cron="0 3 * * *")
+    assert result_of("invoice:7") == result_of("shop.make_invoice") == 7
+
+    mq.schedule("invoice:8", task.bind(8), cron="0 3 * * *")
+    assert result_of("invoice:8") == 8
+    code, printed = run("task", "run", "shop.make_invoice")
+    assert code == 2 and "has 2 schedules; name the one to run: invoice:7, invoice:8" in printed
+    assert run("task", "run", "invoice:8", "--application", "other")[0] == 1
+    assert run("task", "run", "invoice:8", "--queue", "mail")[0] == 1
+    assert len(mq.search_jobs()) == 3
+
+
+def test_a_job_is_not_taken_for_the_name_of_a_task(mq):
+    job = mq.task(name="shop.make_invoice")(make_invoice).enqueue(1)
+    calls = [mq.retry_jobs, mq.cancel_jobs, mq.search_jobs, mq.list_failures]
+    for call, reference in product(calls, [job.uuid, UUID(job.uuid), UUID(job.uuid).hex, job.id]):
+        with pytest.raises(ValueError, match=r"is a job, not the name of a task.*mq\.job\(uuid\)"):
+            call(task=reference)
+    assert job.status().state == "ready"
+
+
+def test_only_a_failed_job_is_retried_through_its_handle(mq):
+    outcomes = iter([0, 1])
+    task = mq.task(name="shop.divide", max_attempts=1)(lambda: 1 // next(outcomes))
+    job = task.enqueue()
+    delayed = task.using(delay=3600).enqueue()
+    assert not job.retry() and not delayed.retry()
+
+    mq.work(timeout=0)
+    assert job.status().state == "failed"
+    assert mq.job(job.uuid).retry() and not job.retry()
+    mq.work(timeout=0)
+    assert job.result() == 1 and not job.retry()
+    assert delayed.status().state == "delayed"
+
+
+@pytest.mark.parametrize("fresh", [False, True])
+def test_a_failed_job_is_retried_by_the_async_client(logmq_own_broker, fresh):
+    bookmarks, is_repaired = [], False
+
+    async def resume():
+        job = logmq.current_job()
+        bookmarks.append(job.bookmark(str, None))
+        await job.save_bookmark("half")
+        if not is_repaired:
+            raise ValueError("broken")
+
+    async def main():
+        nonlocal is_repaired
+        async with logmq.AsyncClient(logmq_own_broker.address) as mq:
+            job = await mq.task(name="resume", retry_on=OSError, resumable=True)(resume).enqueue()
+            await mq.work(timeout=0)
+            is_repaired = True
+            assert await job.retry(fresh=fresh)
+            await mq.work(timeout=0)
+            return (await job.status()).state
+
+    assert asyncio.run(main()) == "done"
+    assert bookmarks == [None, None if fresh else "half"]
 
 
 def test_an_ended_job_runs_again_with_its_secrets_masked(mq, run):

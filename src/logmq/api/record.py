@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from copy import copy
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Generic, NamedTuple, TypeVar
@@ -34,7 +35,7 @@ def time_of(time_ms: int) -> datetime:
     return _EPOCH + timedelta(milliseconds=min(max(time_ms, _TIME_MIN_MS), _TIME_MAX_MS))
 
 
-class Record(Struct, Generic[T_co], eq=False, gc=False):
+class Record(Struct, Generic[T_co], eq=False):
     """A message that was read from a topic.
 
     `topic`, `partition` and `offset` say where it is stored. `value` has the topic's type, or is `None` for a
@@ -104,12 +105,19 @@ _VALUE = Record.__dict__["value"]
 """The slot of `Record.value`, which `UndecodableMessage` hides."""
 
 
-class UndecodableMessage(Record[T_co], eq=False, gc=False):
+class UndecodableMessage(Record[T_co], eq=False):
     """A message whose value slot has the error that reading `value` raises, so that a loop can catch it and go on."""
 
 
 def _raise_stored(record: Record[object]) -> None:
-    raise _VALUE.__get__(record).with_traceback(None)
+    raise _copy_of(_VALUE.__get__(record))
+
+
+def _copy_of(stored: Exception) -> Exception:
+    """An error to raise. With a traceback, the stored error would be in a cycle with the reader's frames."""
+    error = copy(stored)
+    error.__cause__ = stored.__cause__
+    return error
 
 
 UndecodableMessage.value = property(_raise_stored)  # type: ignore[misc]  # msgspec would take it for a default in the class

@@ -72,6 +72,7 @@ class RepeatableSend:
             return
         self.is_withdrawn = True
         self._message.heir = None
+        self._message = None  # this object may be its owner, and the collector would not find that cycle
         if self._receipt is None:
             with suppress(ClientClosed):
                 self._runner.call_soon(self._runner.session.drop_withdrawn)
@@ -82,5 +83,3 @@ class RepeatableSend:
 
     def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
         """The sender has given the message up, so the next call sends it anew."""
-        for message in messages:
-            message.owner = None

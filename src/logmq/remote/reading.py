@@ -57,7 +57,7 @@ _LEADER_TIMEOUT_S = 2.0
 """How long to try to reach the leaders of the partitions before the given broker is asked to forward the requests."""
 
 
-class HttpRecord(Record[bytes | None], eq=False, gc=False):
+class HttpRecord(Record[bytes | None], eq=False):
     """A record that was read over HTTP."""
 
     decoded: DecodedAnswer | None = None

@@ -34,7 +34,11 @@ class OptionalHeaders(dict[str, str]):
 
 
 class Outgoing(msgspec.Struct, gc=False):
-    """A message on its way to the broker. `owner` learns its outcome, and `number` is its place among the owner's."""
+    """A message on its way to the broker. `owner` learns its outcome, and `number` is its place among the owner's.
+
+    The garbage collector does not see these objects, which saves `send_many` a third of its processor time. So no cycle
+    may outlast the sending: a failed message loses its owner, whose error leads back to the message.
+    """
 
     owner: Any
     number: int

@@ -176,6 +176,7 @@ class SendBuffer:
 
     def withdraw(self) -> None:
         """At the end of `send_many`: if it was interrupted, what has not been sent yet is never sent."""
+        self.error = None  # its traceback leads back here, and that cycle would keep the caller's frames
         self._added.clear()
         if self._unanswered_count:
             self.is_withdrawn = True

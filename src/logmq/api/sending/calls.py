@@ -16,11 +16,16 @@ from logmq.api.record import Receipt
 from logmq.errors import LogMQError
 
 
-class AwaitedSend(asyncio.Future[Receipt]):
-    """The `SendListener` of a single message."""
+class AwaitedSend(asyncio.Future[Receipt | None]):
+    """The `SendListener` of a single message. Its result is None if the message has failed.
+
+    The error is not the future's exception, which a future keeps. The error's traceback leads back to the future, and
+    that cycle would hold the message and the caller's frames until the garbage collector happens to run.
+    """
 
     waiting_since_s = 0.0
     is_withdrawn = False
+    _error: Exception | None = None
 
     def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int, time_ms: int | None) -> None:
         """Give the caller its receipt, unless it has stopped waiting."""
@@ -28,9 +33,16 @@ class AwaitedSend(asyncio.Future[Receipt]):
             self.set_result(receipt_of(messages[0], partition, first_offset, time_ms))
 
     def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
-        """Raise the error in the caller, unless it has stopped waiting."""
+        """Wake the caller for `take_error`, unless it has stopped waiting."""
         if not self.done():
-            self.set_exception(error)
+            self._error = error
+            self.set_result(None)
+
+    def take_error(self) -> Exception:
+        """Return why the message has failed, and forget that error."""
+        error, self._error = self._error, None
+        assert error is not None
+        return error
 
 
 class DirectAttempt(Struct, eq=False):

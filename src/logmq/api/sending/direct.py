@@ -24,7 +24,6 @@ from logmq.api.sending.numbering import Numbering
 from logmq.api.sending.partition_queue import PartitionQueue
 from logmq.api.sending.routing import Route
 from logmq.api.sending.sender import Sender
-from logmq.api.waiting import ignore_outcome
 from logmq.client.errors import CannotConnect, ConnectionLost
 from logmq.records.batches import Compression
 from logmq.runtime.background import Tasks
@@ -181,7 +180,6 @@ class DirectSender(Sender):
         retry.in_doubt = attempt.is_in_doubt
         awaited = attempt.awaited = attempt.message.owner = AwaitedSend(loop=self._loop)
         awaited.waiting_since_s = retry.began_s
-        awaited.add_done_callback(ignore_outcome)  # the caller may get an answer of its own, or be gone
         queue.layout_version = attempt.layout_version or queue.layout_version
         queue.unsent.insert(0, attempt.message)
         queue.seal(lent.producer, size_max=0, transactional=False)  # the same batch, with just this message

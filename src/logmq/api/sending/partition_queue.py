@@ -191,9 +191,12 @@ def _frame_size(message: Outgoing) -> int:
 
 
 def report_failed(messages: list[Outgoing], error: Exception) -> None:
-    """Tell the owners of these messages that sending has failed."""
+    """Tell the owners of these messages that sending has failed. The messages then have no owner."""
     for owner, run in groupby(messages, OWNER):
-        owner.failed(list(run), error)
+        failed = list(run)
+        for message in failed:
+            message.owner = NOBODY
+        owner.failed(failed, error)
 
 
 def emptied(items: list[Any]) -> list[Any]:

@@ -193,13 +193,16 @@ class ClientSession:
     async def _outcome(self, awaited: AwaitedSend) -> Receipt:
         self._awaited.add(awaited)
         try:
-            return await awaited
+            receipt = await awaited
         except asyncio.CancelledError:
             awaited.is_withdrawn = True
             self._sender.drop_withdrawn()
             raise
         finally:
             self._awaited.discard(awaited)
+        if receipt is None:
+            raise awaited.take_error()
+        return receipt
 
     def buffer(self, codec: ValueCodec, call_soon: Callable[[Callable[[], None]], object] = call) -> SendBuffer:
         """A new buffer. For any thread that passes the `call_soon` with which it reaches the loop."""

@@ -32,7 +32,7 @@ class Section:
         """How many of the jobs may start, by group."""
 
 
-class _Place(Struct, gc=False):
+class _Place(Struct):
     section: Section
     number: int
     size: int

@@ -29,7 +29,7 @@ _DEADLINE_RECHECK_MS = 60_000
 """A child outlives its deadline if the date is set back before the last lookup."""
 
 
-class Child(Struct, eq=False, gc=False):
+class Child(Struct, eq=False):
     """A job that waits for its parents."""
 
     job: Job

@@ -85,7 +85,7 @@ def exclusive_of(task: str | None, conditions: Conditions) -> Exclusive:
     return Exclusive(key, conditions.max_per_key, _hash_of_key(task, conditions.line), conditions.rate_per_key)
 
 
-class Job(Struct, eq=False, gc=False):
+class Job(Struct, eq=False):
     """A job whose message has been read. The gate keeps it only until it is cleared."""
 
     source: Source

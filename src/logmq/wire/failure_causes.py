@@ -18,7 +18,7 @@ from zlib import crc32
 _TEXT_LENGTH_MAX = 120
 _LINKS_MAX = 4
 _CHAINING = re.compile(
-    r"\n+(?:The above exception was the direct cause of the following exception"
+    r"(?<!\n)\n++(?:The above exception was the direct cause of the following exception"
     r"|During handling of the above exception, another exception occurred):\n+"
 )
 _MESSAGE = re.compile(r"^(?:  \| )?(?!Traceback \(most)(\S.*)", re.MULTILINE)

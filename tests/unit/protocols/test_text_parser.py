@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import gc
 import random
 import sys
-import time
 import tracemalloc
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from itertools import pairwise
 
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
+from tests.support.growth import assert_time_grows_little
 
 from logmq.errors import LogMQError
 from logmq.limits import COMMAND_LINE_SIZE_MAX
@@ -333,21 +332,6 @@ def test_time_grows_with_the_input_only(name: str) -> None:
             pass
 
     assert_time_grows_little(run, 10_000)
-
-
-def assert_time_grows_little(run: Callable[[int], object], size: int) -> None:
-    """12 times as much takes less than 60 times the CPU time, in one of three attempts: a machine may be busy."""
-
-    def cpu_seconds(size: int) -> float:
-        started = time.process_time()
-        run(size)
-        return time.process_time() - started
-
-    gc.disable()
-    try:
-        assert any(cpu_seconds(12 * size) < 60 * max(cpu_seconds(size), 0.0005) for _ in range(3))
-    finally:
-        gc.enable()
 
 
 def test_small_pieces_of_a_large_line() -> None:

@@ -14,7 +14,7 @@ from decimal import Decimal
 from logmq.schemas.protobuf import tree
 from logmq.schemas.protobuf.literals import INTEGER, integer
 
-_FRACTION = re.compile(r"-?(?:\d+\.?\d*|\.\d+)(?:[eE][-+]?\d{1,2})?")
+_FRACTION = re.compile(r"-?(?:\d++\.?\d*|\.\d+)(?:[eE][-+]?\d{1,2})?")
 
 
 def normalized(file: tree.File) -> tree.File:

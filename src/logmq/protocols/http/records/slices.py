@@ -153,8 +153,7 @@ class LineSplitter:
 
 
 _STRUCTURE = re.compile(rb'["{}\[\]]')
-_STRING_END = re.compile(rb'[^"\\]*(?:\\.[^"\\]*)*"', re.DOTALL)
-_BACKSLASHES = re.compile(rb"\\*\Z")
+_STRING_END = re.compile(rb'[^"\\]*+(?:\\.[^"\\]*+)*+"', re.DOTALL)
 
 
 class ObjectSplitter:
@@ -214,9 +213,9 @@ class ObjectSplitter:
             self._in_string = False
             return found.end()
         if position < len(data):
-            backslashes = _BACKSLASHES.search(data, position)
-            assert backslashes is not None
-            self._escaped = len(backslashes[0]) % 2 == 1
+            rest = data[position:]
+            backslash_count = len(rest) - len(rest.rstrip(b"\\"))
+            self._escaped = backslash_count % 2 == 1
         return None
 
     def end(self) -> Iterator[bytes]:

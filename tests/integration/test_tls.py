@@ -126,6 +126,22 @@ def test_text_by_openssl(broker: BrokerProcess, authority: Authority) -> None:
     assert broker.ask(b"CONSUME letters 0") == [b"MESSAGE 0 1 a"]
 
 
+@pytest.mark.parametrize("uses_tls", [False, True])
+def test_the_error_for_a_malformed_write_arrives_after_a_large_message(
+    broker: BrokerProcess, authority: Authority, uses_tls: bool
+) -> None:
+    """The client reads only when it has sent everything, so a close with unread bytes would reset it."""
+    topic = b"notes-%d" % uses_tls
+    message = b"DROP %b\n" % topic * 2_000_000
+    sent = b"PRODUCE %b kept\nWRITE %b $%d\n%b\n" % (topic, topic, len(message), message)
+
+    stored, error = exchange(broker.port, sent, trusting(authority) if uses_tls else None).splitlines()
+
+    assert stored == b"OK 0"
+    assert error.startswith(b"ERR BAD_LENGTH ")
+    assert broker.ask(b"CONSUME %b 0" % topic) == [b"MESSAGE 0 4 kept"]
+
+
 def test_text_in_bulk(broker: BrokerProcess, authority: Authority) -> None:
     """A megabyte of lines, more than a TLS record holds by far, in one go; each is answered, in order."""
     lines = b"".join(b"PRODUCE bulk %06d%s\n" % (number, b"x" * 94) for number in range(10_000))

@@ -115,14 +115,7 @@ class Connection:
 
     async def send(self, topic: str, payload: Payload, *, partition: int = 0) -> int:
         """Store one message as `produce` does, except that a new topic gets the `batch` format instead of `plain`."""
-        value = payload_bytes(payload, "payload")
-        if not requests.is_short_line(value):  # a broker without SEND would run the payload's lines as commands
-            try:
-                await self._ask(requests.EMPTY_SEND, Ok)
-            except ServerError as error:
-                if error.code == "UNKNOWN_COMMAND":
-                    raise
-        return await self._store(requests.send(topic, partition, value))
+        return await self._store(requests.send(topic, partition, payload_bytes(payload, "payload")))
 
     async def _store(self, request: bytes) -> int:
         offset = (await self._ask(request, Ok)).offset

@@ -17,13 +17,12 @@ from logmq.errors import (
     InvalidTokenName,
     InvalidUserName,
 )
-from logmq.limits import COMMAND_LINE_SIZE_MAX, GROUP_NAME_SIZE_MAX
+from logmq.limits import GROUP_NAME_SIZE_MAX
 from logmq.model import check_topic_name
 from logmq.values.arguments import check_offset, check_several, payload_bytes
 from logmq.wire.acl import Rule
 
 PING = b"PING\n"
-EMPTY_SEND = b"SEND\n"
 TOPICS = b"TOPICS\n"
 GROUPS = b"GROUPS\n"
 USERS = b"USERS\n"
@@ -58,14 +57,7 @@ def send(topic: str, partition: int, payload: bytes) -> bytes:
     """Store one payload, in a topic that becomes a batch topic if it is new."""
     _target(topic, partition)
     start = b"SEND %b/%d" % (topic.encode(), partition)  # without a partition, the broker would choose one
-    if is_short_line(payload):
-        return b"%b -- %b\n" % (start, payload)
     return b"%b length=%d\n%b\n" % (start, len(payload), payload)
-
-
-def is_short_line(payload: bytes) -> bool:
-    """Whether a payload can end a command's line, even for a broker that does not know the command."""
-    return 0 < len(payload) <= COMMAND_LINE_SIZE_MAX // 2 and b"\n" not in payload and not payload.endswith(b"\r")
 
 
 def batches(payloads: Iterable[Payload], size_max: int, count_max: int) -> Iterator[list[Payload]]:

@@ -231,12 +231,17 @@ class ClientConnection(asyncio.BaseProtocol):
             return
         may_hear = not self._has_ended and (self._is_paused or self._may_be_sending())
         if may_hear and self._is_open() and self.transport.can_write_eof():
-            self._lingers = True
-            self.transport.write_eof()
-            self.resume_reading()
-            self._set_timer(self.LINGER_S, self._close_transport)
+            self._linger(self._close_transport)
         else:
             self._close_transport()
+
+    def _linger(self, close: Callable[[], None]) -> None:
+        """Close the broker's side, which TLS cannot, and read on. `close` is called after `LINGER_S`."""
+        self._lingers = True
+        if self.transport.can_write_eof():
+            self.transport.write_eof()
+        self.resume_reading()
+        self._set_timer(self.LINGER_S, close)
 
     def _close_transport(self) -> None:
         self.transport.close()

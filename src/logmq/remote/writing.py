@@ -161,12 +161,12 @@ class ValueWriter(_Writer):
     def _send_first(self, value: bytes) -> list[int]:
         """Store the first message with SEND, so that a new topic can also take keys. Returns its offset.
 
-        Returns nothing if it is refused or the broker is too old for SEND. PRODUCE then stores it, or says why not.
+        Returns nothing if it is refused. PRODUCE then stores it, or says why not.
         """
         try:
             return [self._runner.run(self._connection.send(self._topic, value, partition=self._partition))]
         except ServerError as error:
-            if error.code != "UNKNOWN_COMMAND" and not isinstance(error, RequestError):
+            if not isinstance(error, RequestError):
                 raise
             return []
 

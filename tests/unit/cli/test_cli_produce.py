@@ -45,9 +45,9 @@ def test_non_utf8_argument_is_stored_unchanged(broker: ScriptedBroker) -> None:
 
 
 def test_partition_follows_the_topic_after_a_slash(broker: ScriptedBroker) -> None:
-    """`orders/2` is partition 2 of orders, as in the text protocol. A broker that does not know SEND gets PRODUCE."""
+    """`orders/2` is partition 2 of orders, as in the text protocol."""
     assert logmq("produce", "t/2", "x") == 0
-    assert broker.lines == [b"PING", b"SEND t/2 -- x", b"PRODUCE t/2 x"]
+    assert broker.lines == [b"PING", b"SEND t/2 length=1"]
 
 
 def test_each_line_of_standard_input_is_a_message(

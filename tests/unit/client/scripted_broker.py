@@ -69,6 +69,11 @@ class ScriptedBroker:
             case [b"WRITE", topic, size]:
                 payload = await reader.readexactly(int(size) + 1)
                 return await self._append(topic, payload[:-1])
+            case [b"SEND", topic, length]:
+                payload = await reader.readexactly(int(length.removeprefix(b"length=")) + 1)
+                topic = topic.removesuffix(b"/0")
+                scripted = self.answers.get(b"PRODUCE %b %b" % (topic, payload[:-1]))  # a message is refused either way
+                return scripted or await self._append(topic, payload[:-1])
             case [b"CONSUME", topic, offset, *count]:
                 return self._consume(topic, offset, int(count[0]) if count else None)
             case [b"FOLLOW", topic, offset]:

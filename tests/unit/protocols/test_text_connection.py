@@ -242,18 +242,8 @@ MISTAKES: list[tuple[bytes, bytes]] = [
     (b"FOLLOW old 0\n", b"OUT_OF_RANGE"),
     (b"FOLLOW t\n", b"MISSING_ARGUMENT"),
     (b"FOLLOW t 0 1\n", b"UNEXPECTED_ARGUMENT"),
-    (b"WRITE t\n", b"MISSING_ARGUMENT"),
-    (b"WRITE t x\n", b"BAD_LENGTH"),
-    (b"WRITE t -1\n", b"BAD_LENGTH"),
-    (b"WRITE my notes\n", b"BAD_LENGTH"),
-    (b"SEND t priority=12\n", b"MISSING_ARGUMENT"),
-    (b"SEND t size=12 -- order\n", b"UNEXPECTED_ARGUMENT"),
-    (b"SEND report 2026 -- order 12\n", b"UNEXPECTED_ARGUMENT"),
+    (b"SEND\n", b"MISSING_ARGUMENT"),
     (b"SEND t -- " + b"x" * 1_100_000 + b"\n", b"MESSAGE_TOO_LARGE"),
-    (b"WRITE t 5\nhelloworld\n", b"MISSING_NEWLINE"),
-    (b"WRITE t 3\nhello\n", b"MISSING_NEWLINE"),
-    (b"WRITE t 3\nabc\rd\n", b"MISSING_NEWLINE"),
-    (b"WRITE ../x 6\nQUIT\n\n\n", b"BAD_TOPIC"),
     (b"WRITE t/7 1\nx\n", b"UNKNOWN_PARTITION"),
     (b"CREATE\n", b"MISSING_ARGUMENT"),
     (b"CREATE t\n", b"TOPIC_EXISTS"),
@@ -291,6 +281,7 @@ MISTAKES: list[tuple[bytes, bytes]] = [
     (b"PRODUCE t " + b"x" * 1_048_577 + b"\n", b"MESSAGE_TOO_LARGE"),
     (b"PRODUCE t " + b"x" * 1_100_000 + b"\n", b"MESSAGE_TOO_LARGE"),
     (b"WRITE t 1048577\n" + b"x" * 1_048_577 + b"\n", b"MESSAGE_TOO_LARGE"),
+    (b"SEND t length=1048577\r\n" + b"x" * 1_048_577 + b"\r\n", b"MESSAGE_TOO_LARGE"),
     (b"PRODUCE " + b"x" * 1_100_000 + b" y\n", b"BAD_TOPIC"),
 ]
 
@@ -317,74 +308,84 @@ async def test_an_invalid_request_gets_an_error(line: bytes, code: bytes) -> Non
 
 
 BODY = b"a\ndrop t\nb c"
+NOTE = "Привет, это заметка\ndrop t"
+
+MALFORMED = [
+    (b"WRITE", b"MISSING_ARGUMENT"),
+    (b"WRITE t", b"MISSING_ARGUMENT"),
+    (b"WRITE  12", b"MISSING_ARGUMENT"),
+    (b"WRITE t -1", b"BAD_LENGTH"),
+    (b"WRITE t $12", b"BAD_LENGTH"),
+    (b"WRITE t 12.0", b"BAD_LENGTH"),
+    (b"WRITE my notes", b"BAD_LENGTH"),
+    (b"WRITE my notes 12", b"UNEXPECTED_ARGUMENT"),
+    (b"WRITE ../x 12", b"BAD_TOPIC"),
+    (b"WRITE " + b"n" * 5000 + b" 12", b"LINE_TOO_LONG"),
+    (b"write\tnotes\t12\r", b"UNKNOWN_COMMAND"),
+    (b" WRITE notes 12", b"UNKNOWN_COMMAND"),
+    (b"\xef\xbb\xbfWRITE notes 12", b"UNKNOWN_COMMAND"),
+    (b"SEND ", b"MISSING_ARGUMENT"),
+    (b"SEND t 12", b"MISSING_ARGUMENT"),
+    (b"SEND t lenght=12", b"MISSING_ARGUMENT"),
+    (b"SEND t length:12", b"MISSING_ARGUMENT"),
+    (b"SEND t length=", b"BAD_LENGTH"),
+    (b"SEND t length=1 length=12", b"UNEXPECTED_ARGUMENT"),
+    (b"SEND t delay=soon length=12", b"BAD_TIME"),
+    (b"SEND t length=12 -- b", b"UNEXPECTED_ARGUMENT"),
+    (b"SEND t size=12 -- order", b"UNEXPECTED_ARGUMENT"),
+    (b"SEND my notes -- draft length=12", b"UNEXPECTED_ARGUMENT"),
+    (b"SEND my:notes key=" + b"k" * 5000 + b" length=12", b"BAD_TOPIC"),
+    (b"SEND t key=" + b"k" * 1_100_000 + b" length=12", b"MESSAGE_TOO_LARGE"),
+    (b"SEND t lenght=12 -- " + b"x" * 1_100_000, b"MESSAGE_TOO_LARGE"),
+    (b"WRITE t 3", b"MISSING_NEWLINE"),
+    (b"WRITE t 13", b"MISSING_NEWLINE"),
+    (b"WRITE t 3\nabc\rd", b"MISSING_NEWLINE"),
+    (f"WRITE t {len(NOTE)}\n{NOTE}".encode(), b"MISSING_NEWLINE"),
+    (f"SEND t length={len(NOTE)}\n{NOTE}".encode(), b"MISSING_NEWLINE"),
+]
 
 
-@pytest.mark.parametrize(
-    "line",
-    [
-        b"WRITE my notes 12",
-        b"WRITE notes 12 bytes",
-        b"WRITE  12",
-        b"WRITE 12 notes",
-        b"WRITE notes length=12",
-        b"WRITE notes 12.0",
-        b"WRITE notes 000000000000000000000012",
-        b"write\tnotes\t12\r",
-        b" WRITE notes 12",
-        b"\xef\xbb\xbfWRITE notes 12",
-        b"SEND notes 12",
-        b"SEND notes length= 12",
-        b"SEND notes LENGTH=12",
-        b"SEND notes length=x length=12",
-        b"SEND report 2026 length=12",
-        b"SEND  length=12",
-        b'SEND notes length="12"',
-        b"SEND notes length=12, key=a",
-        b"SEND notes size=12",
-        b"SEND notes len=12",
-        b"WRITE notes '12'",
-        b"WRITE notes 12B",
-        b"WRITE notes 12;",
-    ],
-)
-async def test_the_body_of_a_malformed_line_is_skipped(line: bytes) -> None:
-    session = await _session_with_topics()
-    error, *rest = (await session.say(line + b"\n" + BODY + b"\nCONSUME t 0\n")).splitlines()
-    assert error.startswith(b"ERR ")
-    assert rest == [b"EOF"]
-
-
-@pytest.mark.parametrize("length", [b"1,200", b"1_200"])
-async def test_the_body_is_skipped_after_a_length_with_separators(length: bytes) -> None:
-    session = await _session_with_topics()
-    error, *rest = (await session.say(b"WRITE notes " + length + b"\n" + BODY * 100 + b"\nCONSUME t 0\n")).splitlines()
-    assert error.startswith(b"ERR BAD_LENGTH")
-    assert rest == [b"EOF"]
-
-
-@pytest.mark.parametrize(
-    ("line", "codes"),
-    [
-        (b"WRITE report 1 12", [b"UNEXPECTED_ARGUMENT"]),
-        (b"SEND notes length=1 length=12", [b"UNEXPECTED_ARGUMENT"]),
-        (b"SEND my notes -- draft length=12", [b"UNEXPECTED_ARGUMENT"]),
-        (b"WRITE " + b"n" * 5000 + b" 12", [b"LINE_TOO_LONG"]),
-        (b"SEND my:notes key=" + b"k" * 5000 + b" length=12", [b"BAD_TOPIC"]),
-        (b"SEND t key=" + b"k" * 1_100_000 + b" length=12", [b"MESSAGE_TOO_LARGE"]),
-        (b"WRITE report 0 twelve", [b"UNEXPECTED_ARGUMENT", b"MISSING_NEWLINE"]),
-    ],
-    ids=lambda value: repr(value)[:30],
-)
-async def test_a_body_of_unknown_length_ends_the_connection(line: bytes, codes: list[bytes]) -> None:
+@pytest.mark.parametrize(("line", "code"), MALFORMED, ids=[repr(line[:30]) for line, _ in MALFORMED])
+async def test_a_message_whose_end_is_unknown_ends_the_connection(line: bytes, code: bytes) -> None:
     """The lines before it are answered, and nothing after it is executed."""
     session = await _session_with_topics()
-    stored_answer, *errors = (await session.say(b"PRODUCE t kept\n" + line + b"\n" + BODY + b"\nPING\n")).splitlines()
+    answers = await session.say(b"PRODUCE t kept\nPING\n" + line + b"\n" + BODY + b"\nPING\n")
+    *earlier, error = answers.splitlines()
 
-    assert stored_answer == b"OK 0"
-    assert [error.split()[1] for error in errors] == codes
-    assert b"closing the connection" in errors[-1]
-    assert session.transport.closed
+    assert earlier == [b"OK 0", b"PONG"]
+    assert error.split()[1] == code
+    assert b"closing the connection" in error
+    assert await session.say(b"DROP t\n") == b""
     assert await stored(session.broker, T0) == b"\0\0\0\4kept"
+    session.time.advance(2 * TextConnection.LINGER_S)
+    assert session.transport.closed
+
+
+@pytest.mark.parametrize("rest", [b"x\n", b"\rx\n"])
+async def test_a_skipped_message_that_is_longer_than_announced_ends_the_connection(rest: bytes) -> None:
+    session = await _session_with_topics()
+    answers = await session.say(b"WRITE t 1048577\n" + b"x" * 1_048_577 + rest[:1])
+    answers += await session.say(rest[1:] + b"DROP t\n")
+    assert [line.split()[1] for line in answers.splitlines()] == [b"MESSAGE_TOO_LARGE", b"MISSING_NEWLINE"]
+
+
+async def test_a_malformed_write_ends_a_follow_and_the_connection() -> None:
+    session = await _session_with_topics()
+    await session.say(b"FOLLOW t 0\n")
+    end, error = (await session.say(b"WRITE t x\n" + BODY + b"\n")).splitlines()
+    assert end == b"END 0"
+    assert error.startswith(b"ERR BAD_LENGTH")
+
+
+async def test_a_refused_message_may_arrive_for_as_long_as_any_other() -> None:
+    """Closing earlier would reset the connection of a client that has yet to read the answer."""
+    session = await _session_with_topics()
+    await session.say(b"WRITE t x\n")
+    began = session.time.now
+    while not session.transport.closed:
+        assert await session.say(BODY) == b""
+        session.time.advance(0.5)
+    assert session.time.now - began == CONFIG.write_body_timeout_ms / 1000
 
 
 async def test_out_of_range_names_the_range() -> None:

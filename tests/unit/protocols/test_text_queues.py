@@ -124,13 +124,11 @@ async def test_invalid_lines(broker: BrokerCore) -> None:
         (b"DONE other t 0-0-1", b"UNKNOWN_GROUP"),
         (b"RETRY g t 0-0-1 10s", b"UNEXPECTED_ARGUMENT"),
         (b"CANCEL g t 0-9", b"UNKNOWN_JOB"),
-        (b"SEND t delay=1s", b"MISSING_ARGUMENT"),
         (b"SEND t due=tomorrow -- b", b"BAD_REQUEST"),
         (b"SEND t due=2030-01-31T09:00:00Z delay=1s -- b", b"BAD_REQUEST"),
         (b"SEND t/1 -- b", b"UNKNOWN_PARTITION"),
         (b"SEND plain delay=1s -- b", b"BAD_REQUEST"),
-        (b"SEND t delay=soon length=6\nDROP t", b"BAD_TIME"),
-        (b"SEND t length=6 -- b\nDROP t", b"UNEXPECTED_ARGUMENT"),
+        (b"SEND t/1 length=6\nDROP t", b"UNKNOWN_PARTITION"),
     ]:
         (answer,) = (await session.say(line + b"\n")).splitlines()
         assert answer.split()[:2] == [b"ERR", code], line

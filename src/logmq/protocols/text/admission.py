@@ -93,5 +93,5 @@ class Admission:
 def _remark_on(request: Request) -> str:
     """What the refusal of a request has to say besides its error."""
     if type(request) is Invalid and request.ends_connection:
-        return "; closing the connection, because the length of the message is unknown"
+        return "; closing the connection, so that no line of the message runs as a command"
     return ""

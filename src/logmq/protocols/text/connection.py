@@ -109,8 +109,8 @@ class TextConnection(ClientConnection, asyncio.Protocol):
     """Processes a client's requests and answers them, both in order."""
 
     __slots__ = (
-        "_admission", "_begun_count", "_broker", "_clock", "_config", "_context", "_cursor", "_ending",
-        "_failed_logins", "_following", "_gatherer", "_held", "_in_flight", "_jobs", "_output", "_parser",
+        "_admission", "_begun_count", "_broker", "_clock", "_config", "_context", "_cursor", "_discards_until",
+        "_ending", "_failed_logins", "_following", "_gatherer", "_held", "_in_flight", "_jobs", "_output", "_parser",
         "_pipeline", "_prepared", "_reading_loop", "_security", "_session", "_taking", "_task", "_upload", "_worker",
     )  # fmt: skip
 
@@ -149,6 +149,8 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         self._output = TextOutput()
         self._cursor = ChunkCursor(broker)
         self._ending = _IN_USE
+        self._discards_until = -inf
+        """After a request that ends the connection, the time until which the client may go on sending its message."""
         self._held: Request | None = None
         """The next request, which has to wait."""
         self._prepared: Request | None = None
@@ -286,6 +288,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         """Answer a request, start a task that will, or hold the request back."""
         if type(request) is Invalid and request.ends_connection:
             self._ending = _Ending.CLOSE
+            self._discards_until = self._now() + self._config.write_body_timeout_ms / 1000
         freshness = self._security.freshness
         if freshness is not None and self._must_wait_for_rules(freshness):
             self._held = request
@@ -526,6 +529,7 @@ class TextConnection(ClientConnection, asyncio.Protocol):
         """
         self._held = None
         self._ending = _Ending.CLOSE
+        self._discards_until = -inf
         if self._following is not None and self._task is not None:
             self._task.cancel()
         self._stop_taking()
@@ -563,7 +567,21 @@ class TextConnection(ClientConnection, asyncio.Protocol):
                 self._admission.refuse(unfinished, unfinished.error)
         self._ending = _Ending.CLOSE
         self._output.flush()
-        self._close()
+        if self._now() < self._discards_until and not self._has_ended:
+            self._linger(self._close_once_silent)
+        else:
+            self._close()
+
+    def _close_once_silent(self) -> None:
+        """Close the connection unless the refused message is still arriving.
+
+        Many clients read the answer only after they have sent the whole message, and a reset would end them before.
+        """
+        now = self._now()
+        if now < self._discards_until and now - self._heard_at < self.LINGER_S:
+            self._set_timer(self.LINGER_S, self._close_once_silent)
+        else:
+            self._close_transport()
 
     # -- deadlines ---------------------------------------------------------------------------------------------------
 

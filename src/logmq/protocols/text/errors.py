@@ -6,8 +6,8 @@
         ├── MissingArgument, UnexpectedArgument
         ├── BadOffset, BadPartition, BadCount, BadLength, BadTime, BadDuration
         ├── LineTooLong, MessageLineTooLong
-        ├── MissingNewline, UnfinishedLine
-        ├── RequestTooSlow, IdleTooLong, LoginTooSlow     the connection is closed after these
+        ├── UnfinishedLine
+        ├── MissingNewline, RequestTooSlow, IdleTooLong, LoginTooSlow     the connection is closed after these
         └── TopicReplaced
 
 `answers.py` has their codes.
@@ -121,7 +121,7 @@ class MissingNewline(CommandError):
 
     def __init__(self, length: int) -> None:
         super().__init__(
-            f"no newline after the {length} bytes of the message; nothing was stored, the rest of the line was skipped"
+            f"no newline after the {length} bytes of the message, so it was not stored (count bytes, not characters)"
         )
         self.length = length
 

@@ -53,14 +53,14 @@ def parse_done(usage: str, rest: bytes) -> Done:
 
 def parse_retry(usage: str, rest: bytes) -> Retry:
     """Parse the arguments of RETRY: a group, a topic, a receipt, and any delay and reason. Raises: LogMQError."""
-    head, reason = cut_text(rest)
+    head, reason = _cut_text(rest)
     (group, topic, receipt), options = _split(usage, head, _RECEIPT, {b"delay"})
     return Retry(*parse_queue(group, topic), _text(receipt), _duration(options.get(b"delay")), _text(reason or b""))
 
 
 def parse_reject(usage: str, rest: bytes) -> Reject:
     """Parse the arguments of REJECT: a group, a topic, a receipt, and any reason. Raises: LogMQError."""
-    head, reason = cut_text(rest)
+    head, reason = _cut_text(rest)
     (group, topic, receipt), _ = _split(usage, head, _RECEIPT, ())
     return Reject(*parse_queue(group, topic), _text(receipt), _text(reason or b""))
 
@@ -79,7 +79,7 @@ def parse_cancel(usage: str, rest: bytes) -> Cancel:
 
 def parse_send(usage: str, rest: bytes) -> Send | AnnouncedWrite:
     """Parse the arguments of SEND, whose message follows `--` or is announced by `length=`. Raises: LogMQError."""
-    head, message = cut_text(rest)
+    head, message = _cut_text(rest)
     lengths = [word.removeprefix(b"length=") for word in head.split() if word.startswith(b"length=")]
     if not lengths:
         if message is None:
@@ -100,7 +100,7 @@ def _send(usage: str, head: bytes, message: bytes) -> Send:
     return Send(topic, index if b"/" in target else None, values.get(b"key"), headers, message)
 
 
-def cut_text(rest: bytes) -> tuple[bytes, bytes | None]:
+def _cut_text(rest: bytes) -> tuple[bytes, bytes | None]:
     """The line before the word `--`, and everything after it; None if there is no such word."""
     head, separator, text = rest.partition(b" -- ")
     if separator:

@@ -8,17 +8,19 @@ objects ten times as large. Memory is bounded by the chunk, and by the longest l
 unfinished. One that is too long is refused as soon as that is known, and its rest is skipped without being stored.
 
     LINES --"WRITE t 5"--> BODY --5 bytes and a newline--> LINES
-      |                      `--no newline---.
-      `--line too long-----------------> SKIP_LINE --newline--> LINES
-      `--WRITE refused--> SKIP_BODY --its bytes and a newline--> LINES
-      |                      `--no newline---.
-      `--WRITE of unknown length refused--> LOST
+      |                      `--no newline--> LOST
+      `--message too large--> SKIP_BODY --its bytes and a newline--> LINES
+      |                      `--no newline--> LOST
+      `--malformed WRITE or SEND--> LOST
+      `--other line too long--> SKIP_LINE --newline--> LINES
 
-In LOST the parser cannot tell commands from the text of a message, so it drops all further input.
+A client sends a message without waiting for the answer to its line. In LOST the parser cannot tell the text of that
+message from commands, so it drops all further input, and the connection is closed.
 """
 
 from __future__ import annotations
 
+from codecs import BOM_UTF8
 from collections.abc import Callable
 from enum import Enum
 
@@ -30,7 +32,6 @@ from logmq.model import TopicPartition
 from logmq.protocols.text.arguments import parse_partition
 from logmq.protocols.text.commands import parse_line
 from logmq.protocols.text.errors import LineTooLong, MessageLineTooLong, MissingNewline, UnfinishedLine
-from logmq.protocols.text.refused_lines import Body, body_after, body_after_long
 from logmq.protocols.text.requests import AnnouncedWrite, Blank, Invalid, ProduceMessages, Request, Send
 from logmq.protocols.text.runs import REACH_MIN, take_consumes, take_produces
 
@@ -184,14 +185,15 @@ class Parser:
             beginning = self._data[start : start + COMMAND_LINE_SIZE_MAX]
             error = self._too_long(beginning, newline - start)
             if error is not None:
-                return self._refuse(error, body_after_long(beginning))
+                return self._refuse_long(error, beginning)
         line = self._data[start:newline].removesuffix(b"\r")
         if not line or line.isspace():
             return _BLANK
         try:
             parsed = parse_line(line)
         except LogMQError as error:
-            return self._refuse(error.with_traceback(None), body_after(line))  # a traceback would keep the chunk alive
+            error.with_traceback(None)  # a traceback would keep the chunk alive
+            return self._give_up(error) if _may_announce_body(line) else Invalid(error)
         if isinstance(parsed, AnnouncedWrite):
             return self._begin_body(parsed)
         return parsed
@@ -207,7 +209,7 @@ class Parser:
     def _is_finished_by(self, chunk: bytes) -> bool:
         if self._mode is _Mode.BODY:
             return self.pending_size + len(chunk) > self._left
-        return b"\n" in chunk
+        return self._mode is _Mode.SKIP_BODY or b"\n" in chunk
 
     def _refuse_pending(self, size: int) -> Request | None:
         assert self._pending is not None
@@ -217,16 +219,18 @@ class Parser:
             return None
         self._pending = None
         self._mode = _Mode.SKIP_LINE
-        return self._refuse(error, body_after_long(beginning))
+        return self._refuse_long(error, beginning)
 
-    def _refuse(self, error: LogMQError, body: int | Body) -> Invalid:
-        """Refuse a line, and make sure that the message which may follow the line is not taken for commands."""
-        if body is Body.UNKNOWN:
-            self._mode = _Mode.LOST
-        elif body is not Body.NONE:
-            self._mode = _Mode.SKIP_BODY
-            self._left = self._skipped_size = body
-        return Invalid(error, ends_connection=body is Body.UNKNOWN)
+    def _refuse_long(self, error: LogMQError, beginning: bytes) -> Invalid:
+        """Refuse a line that is too long, of which only the beginning is looked at."""
+        if _may_announce_body(beginning) and not _has_message_in_line(beginning):
+            return self._give_up(error)
+        return Invalid(error)
+
+    def _give_up(self, error: LogMQError) -> Invalid:
+        """Refuse a request whose end is unknown, and drop all further input."""
+        self._mode = _Mode.LOST
+        return Invalid(error, ends_connection=True)
 
     def _too_long(self, head: bytes, size: int) -> LogMQError | None:
         """The error of a line of more than COMMAND_LINE_SIZE_MAX bytes, if any, by its beginning and size so far."""
@@ -250,7 +254,9 @@ class Parser:
     def _begin_body(self, announced: AnnouncedWrite) -> Request | None:
         limit = self._message_size_max(announced.target.topic)
         if announced.length > limit:
-            return self._refuse(MessageTooLarge(announced.length, limit), announced.length)
+            self._mode = _Mode.SKIP_BODY
+            self._left = self._skipped_size = announced.length
+            return Invalid(MessageTooLarge(announced.length, limit))
         self._target = announced.target
         self._left = announced.length
         self._mode = _Mode.BODY
@@ -276,12 +282,13 @@ class Parser:
             self._position += skipped
             return None
 
-        after = self._data[self._position]
-        self._position += 1
-        if after not in b"\r\n":
-            return self._refuse(MissingNewline(self._skipped_size), Body.UNKNOWN)
-        if after in b"\n":
-            self._mode = _LINES
+        after = self._data[self._position : self._position + 2]
+        if after == b"\r":
+            self._set_aside()
+            return None
+        if after[:1] != b"\n" and after != b"\r\n":
+            return self._give_up(MissingNewline(self._skipped_size))
+        self._skip_line()
         return None
 
     def _skip_line(self) -> None:
@@ -300,12 +307,26 @@ class Parser:
             self._set_aside()
             return None
         if after[:1] != b"\n" and after != b"\r\n":
-            self._position = end
-            self._mode = _Mode.SKIP_LINE
-            return Invalid(MissingNewline(self._left))
+            return self._give_up(MissingNewline(self._left))
         assert self._target is not None
         self._position = self._data.index(b"\n", end) + 1
         self._mode = _LINES
         if isinstance(self._target, Send):
             return replace(self._target, message=self._data[start:end])
         return ProduceMessages([self._target], [[self._data[start:end]]], None, self._position - start)
+
+
+def _may_announce_body(line: bytes) -> bool:
+    """Whether a line is meant as a WRITE or SEND, even if it is indented or has tabs or a byte order mark."""
+    if line == b"SEND":  # clients of 0.14 ask in this way whether the command exists, and wait for the answer
+        return False
+    words = line.removeprefix(BOM_UTF8).split(maxsplit=1)
+    return bool(words) and words[0].upper() in {b"WRITE", b"SEND"}
+
+
+def _has_message_in_line(beginning: bytes) -> bool:
+    """Whether a line begins as a well-formed SEND whose message is the rest of that line."""
+    try:
+        return b" -- " in beginning and isinstance(parse_line(beginning), Send)
+    except LogMQError:
+        return False

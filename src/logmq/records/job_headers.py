@@ -288,6 +288,46 @@ def with_due_time(headers: Headers, now_ms: int) -> Headers:
     return tuple([(DUE, b"%d" % due_ms) if name == DELAY else (name, value) for name, value in headers])
 
 
+def with_expiry_time(headers: Headers, now_ms: int) -> Headers:
+    """Replace a duration for the expiry with its time, for a record that counts as sent at `now_ms`.
+
+    Raises: InvalidJobHeader.
+    """
+    if not _is_duration(dict(headers).get(EXPIRES) or b""):
+        return headers
+    due_ms, _, _ = read_job_headers(headers, now_ms)
+    expires_ms = read_conditions(headers, due_ms or now_ms).expires_ms
+    return tuple([(name, b"%d" % expires_ms if name == EXPIRES and expires_ms else value) for name, value in headers])
+
+
+def with_remaining_durations(headers: Headers, age_ms: int) -> Headers:
+    """Shorten the delay and the expiry of a record that has waited for `age_ms` before it is sent.
+
+    A job whose time is up gets an expiry of 0, so that its queue drops the job, and keeps a record of that. A due time
+    needs no change, and neither does an expiry that counts from a due time. Raises: InvalidJobHeader.
+    """
+    values = dict(headers)
+    if DUE in values:
+        return headers
+
+    delay_ms, _, _ = read_job_headers(headers, 0)
+    remaining_ms = {}
+    if delay_ms is not None:
+        remaining_ms[DELAY] = max(0, delay_ms - age_ms)
+    if _is_duration(expiry := values.get(EXPIRES) or b""):
+        overdue_ms = max(0, age_ms - (delay_ms or 0))
+        remaining_ms[EXPIRES] = max(0, _parse_duration(EXPIRES, expiry) - overdue_ms)
+
+    others = [header for header in headers if header[0] not in remaining_ms]
+    return (*others, *[(name, b"%dms" % duration_ms) for name, duration_ms in remaining_ms.items()])
+
+
+def has_delay_or_expiry(headers: Iterable[tuple[str, bytes | None]]) -> bool:
+    """Whether a record has a delay, or expires after a duration."""
+    values = dict(headers)
+    return DELAY in values or _is_duration(values.get(EXPIRES) or b"")
+
+
 def misleads_deduplication(headers: Headers, arrived_ms: int, timestamp_ms: int) -> bool:
     """Whether a record has a deduplication id, and a timestamp that does not say when it has arrived."""
     return abs(arrived_ms - timestamp_ms) > _CLOCK_TOLERANCE_MS and read_job_headers(headers, 0)[1] is not None

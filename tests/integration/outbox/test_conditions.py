@@ -1,6 +1,16 @@
-"""Dependencies and unique keys hold for jobs that go through the outbox."""
+"""Dependencies, unique keys, delays and expiry times hold for jobs that go through the outbox."""
 
 from __future__ import annotations
+
+import msgspec
+import pytest
+from tests.integration.outbox.shop import new_shop, relay_batch
+
+import logmq
+from logmq.api.outbox.messages import ENQUEUED, decode_message
+
+HOUR = 3600
+on_sqlite = pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
 
 
 def test_a_child_waits_for_a_parent_of_the_same_transaction_in_another_queue(shop):
@@ -30,3 +40,70 @@ def test_unique_jobs_of_several_transactions_become_one(shop):
     shop.log.move_time(3601)
     assert sorted(shop.work()) == [7, 8]
     assert [job.status().state for job in jobs] == ["done"] * 3
+
+
+@pytest.mark.parametrize(
+    ("options", "state"),
+    [
+        ({"expires": HOUR}, "expired"),
+        ({"expires": 3 * HOUR}, "done"),
+        ({"delay": HOUR}, "done"),
+        ({"delay": 3 * HOUR}, "delayed"),
+        ({"delay": HOUR, "expires": HOUR / 2}, "expired"),
+        ({"delay": HOUR, "expires": 1.5 * HOUR}, "done"),
+        ({"debounce": HOUR, "expires": HOUR / 2}, "expired"),
+        ({"debounce": HOUR}, "delayed"),
+    ],
+    ids=str,
+)
+@on_sqlite
+def test_durations_count_from_the_enqueue_of_a_job_that_is_relayed_two_hours_later(shop, options, state):
+    with shop.engine.begin() as connection:
+        job = shop.outbox.enqueue(connection, shop.ship.using(**options), 7)
+    shop.log.move_time(2 * HOUR)
+    assert shop.work() == ([7] if state == "done" else [])
+    assert job.status().state == state
+
+
+def test_a_relayed_job_or_event_has_only_the_rest_of_its_time(shop):
+    events = shop.log.topic("events", type=int)
+    with shop.engine.begin() as connection:
+        shop.outbox.enqueue(connection, shop.ship.using(delay=3 * HOUR), 7)
+        stale = shop.outbox.enqueue(connection, shop.ship.using(expires=3 * HOUR), 8)
+        shop.outbox.send(connection, events, 9, delay=3 * HOUR)
+    shop.log.move_time(2 * HOUR)
+    assert relay_batch(shop)
+    assert stale.status().state == "ready"
+
+    shop.log.move_time(HOUR + 1)
+    assert (shop.work(), stale.status().state) == ([7], "expired")
+    with shop.log.worker("readers") as worker:
+        (event,) = worker.take(topics=[events])
+        event.done()
+    assert ENQUEUED not in event.headers
+
+
+@on_sqlite
+def test_the_durations_in_a_row_without_its_time_count_from_the_relay(shop):
+    """Releases up to 0.14 have stored such rows."""
+    with shop.engine.begin() as connection:
+        shop.outbox.enqueue(connection, shop.ship.using(delay=HOUR, expires=HOUR), 7)
+        message = decode_message(connection.exec_driver_sql("SELECT message FROM logmq_outbox").scalar())
+        message.headers[:] = [header for header in message.headers if header[0] != ENQUEUED]
+        connection.exec_driver_sql("UPDATE logmq_outbox SET message = ?", (msgspec.msgpack.encode(message),))
+    shop.log.move_time(5 * HOUR)
+    assert shop.work() == []
+
+    shop.log.move_time(1.5 * HOUR)
+    assert shop.work() == [7]
+
+
+@on_sqlite
+def test_the_durations_of_a_job_in_an_outbox_do_not_depend_on_the_clock_of_the_broker(logmq_own_broker, engine):
+    logmq_own_broker.move_time(5 * HOUR)
+    with logmq.Client(logmq_own_broker.address) as mq:
+        shop = new_shop(mq, engine)
+        with engine.begin() as connection:
+            shop.outbox.enqueue(connection, shop.ship.using(expires=HOUR), 7)
+            shop.outbox.enqueue(connection, shop.ship.using(delay=HOUR), 8)
+        assert shop.work() == [7]

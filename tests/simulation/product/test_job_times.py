@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
 from tests.simulation.parties import current_party
 from tests.simulation.product.simulation import Simulation, on_one_broker
 
 import logmq
 
+DAY_S = 86_400
 ANSWER_S = 0.25
 """Enough for the simulated latencies of a few requests."""
 
@@ -98,3 +100,20 @@ async def test_a_job_from_a_producer_whose_clock_is_behind_gets_its_whole_time(s
     await asyncio.sleep(2 * ANSWER_S)
     await simulation.work(app.mq, timeout=0)
     assert await states(*jobs) == ["expired", "expired"]
+
+
+@pytest.mark.parametrize(("late_s", "runs"), [(500, True), (700, False), (19 * 3600, False)])
+@pytest.mark.parametrize("unique", [False, True])
+@on_one_broker
+async def test_a_late_tick_expires_by_its_own_time(simulation: Simulation, unique: bool, late_s: int, runs: bool):
+    app = Application(simulation, expires=600, unique=unique)
+    await app.mq.schedule("daily", app.index.bind("a"), every=DAY_S)
+
+    restart = asyncio.create_task(simulation.hosts[0].restart(down_s=10))
+    await asyncio.sleep(5)
+    simulation.skip(DAY_S + late_s)
+    await restart
+    await simulation.work(app.mq, timeout=5)
+
+    assert app.ran == (["a"] if runs else [])
+    assert len(await app.mq.search_jobs(task="index", state="done" if runs else "expired")) == 1

@@ -11,13 +11,16 @@ import msgspec
 from logmq.api import hooks
 from logmq.api.arguments.values import header_bytes
 from logmq.api.session.handles import TopicHandle
-from logmq.records.job_headers import DEDUP_ID
+from logmq.errors import InvalidJobHeader
+from logmq.records.job_headers import DEDUP_ID, Headers, has_delay_or_expiry, with_remaining_durations
 from logmq.wire.job_records import as_uuid
 
 OUTBOX_ID = "logmq-outbox-id"
 """The header by which a relay recognises a job. The deduplication id may be the user's, and shared with other jobs."""
 OWNER = "logmq-outbox-owner"
 """A last header, which names the row's application if the table has no column for that. It is not sent."""
+ENQUEUED = "logmq-outbox-time"
+"""When a row with a delay or an expiry was made, in milliseconds since the epoch. This header is not sent either."""
 _UUID_POSITION = 6
 MESSAGE_HEAD_SIZE = _UUID_POSITION + 36
 
@@ -63,6 +66,8 @@ def encode_message(
     pairs.append((OUTBOX_ID, id.encode()))
     if all(name != DEDUP_ID for name, _ in pairs):
         pairs.append((DEDUP_ID, id.encode()))
+    if has_delay_or_expiry(pairs):
+        pairs.append((ENQUEUED, b"%d" % topic._codec.now_ms()))
     if owner is not None:
         pairs.append((OWNER, owner))
     return msgspec.msgpack.encode(kind(id, value, key, pairs))
@@ -74,6 +79,22 @@ def decode_message(data: bytes) -> Message | Event:
     if message.headers and message.headers[-1][0] == OWNER:
         message.headers.pop()
     return message
+
+
+def headers_to_send(message: Message | Event, now_ms: int) -> Headers:
+    """The headers with which a relay sends a message now. Its time in the outbox counts towards its delay and expiry.
+
+    The broker gets durations, not times, so its clock need not agree with that of the application.
+    """
+    headers = tuple([header for header in message.headers if header[0] != ENQUEUED])
+    enqueued = dict(message.headers).get(ENQUEUED) or b""
+    if not enqueued.isdigit():
+        return headers
+
+    try:
+        return with_remaining_durations(headers, age_ms=max(0, now_ms - int(enqueued)))
+    except InvalidJobHeader:  # the broker refuses the message, and the relay reports that
+        return headers
 
 
 def _decode(data: bytes) -> Message | Event:

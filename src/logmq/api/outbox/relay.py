@@ -31,7 +31,7 @@ import msgspec
 from logmq.api import job_features
 from logmq.api.outbox.databases import is_conflict
 from logmq.api.outbox.liveness import Statement, StatementWatch
-from logmq.api.outbox.messages import OUTBOX_ID, Event, Message, decode_message
+from logmq.api.outbox.messages import OUTBOX_ID, Event, Message, decode_message, headers_to_send
 from logmq.api.outbox.reports import Reporter
 from logmq.api.outbox.table import Row, Table
 from logmq.api.record import Record
@@ -572,7 +572,8 @@ def _send_within_limit(
             if buffered_size + size > request_limit:
                 buffer.flush()
                 buffered_size = 0
-            buffer.send(message.value, key=message.key, headers=message.headers, timestamp=time)
+            headers = headers_to_send(message, topic._codec.now_ms())
+            buffer.send(message.value, key=message.key, headers=headers, timestamp=time)
             buffered_size += size
 
 

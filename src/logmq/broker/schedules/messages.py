@@ -18,7 +18,7 @@ from logmq.errors import InvalidSchedule, MessageTooLarge
 from logmq.limits import SCHEDULE_MESSAGE_SIZE_MAX
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records.batches import LOG_APPEND_TIME, NO_PRODUCER, header_at
-from logmq.records.job_headers import DEDUP_ID, with_due_time
+from logmq.records.job_headers import DEDUP_ID, with_due_time, with_expiry_time
 from logmq.records.records import batch_of, encode_fields
 from logmq.runtime.sources import random_bytes
 from logmq.storage.engine import Append, ProducerBatch
@@ -55,8 +55,8 @@ def checked_size(topic: TopicMetadata, message: Content) -> int:
 
 
 def message_of(definition: Definition, tick_ms: int) -> Content:
-    """The message of a tick. A delay among its headers counts from the tick. Raises: InvalidJobHeader."""
-    headers = definition.headers and with_due_time(definition.headers, tick_ms)
+    """The message of a tick. Its delay and expiry count from the tick, however late. Raises: InvalidJobHeader."""
+    headers = definition.headers and with_expiry_time(with_due_time(definition.headers, tick_ms), tick_ms)
     added = (NAME_HEADER, definition.name.encode()), (TIME_HEADER, b"%d" % tick_ms)
     value = definition.value
     if value is not None and definition.uuid_key is not None:

@@ -17,6 +17,7 @@ from library.models import Book
 from library.tasks import add_book, async_title_of, cache_identity, echo, leave_open, title_of
 
 import logmq.testing
+from logmq.api.outbox.messages import ENQUEUED, decode_message
 from logmq.django import mq, outbox
 from logmq.django.client import ProjectClient
 
@@ -148,6 +149,19 @@ class OutboxTests(WithBroker, TestCase):
         with self.assertLogs("logmq.jobs"):
             mq.work(timeout=0)
         self.assertEqual((titles(), mq.search_jobs(task=title_of.name)), ([], []))
+
+    def test_delay_and_expiry_count_from_the_enqueue(self):
+        from logmq.django.outbox.models import OutboxJob  # noqa: PLC0415 - only a project with an outbox has the app
+
+        with transaction.atomic():
+            jobs = [echo.using(expires=3600).enqueue("stale"), echo.using(delay=3600).enqueue("due")]
+        for row in OutboxJob.objects.all():  # `move_time` would relay the rows first
+            enqueued = dict(decode_message(row.message).headers)[ENQUEUED]
+            row.message = bytes(row.message).replace(enqueued, b"%d" % (int(enqueued) - 7_200_000))
+            row.save()
+
+        mq.work(timeout=0, raise_errors=True)
+        self.assertEqual([job.status().state for job in jobs], ["expired", "done"])
 
     def test_the_options_of_a_job_pass_through(self):
         first = echo.using(unique="key", delay=60, priority=5).enqueue("first")

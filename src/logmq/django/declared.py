@@ -94,8 +94,8 @@ class Declarations(declared.Declarations):
 
     def _claim_queues(self) -> None:
         queues = json.dumps(sorted(self._backend.queues)).encode()
-        for name in {*self._schedules, *self._backend._options.limits}:
-            self._set(_DECLARED_WITH % self._topic_of(name).encode(), queues)
+        for topic in self.topics:
+            self._set(_DECLARED_WITH % topic.encode(), queues)
 
     def _is_foreign(self, topic: str) -> bool:
         """Whether a queue has its entries from a project with none of our queues. An empty `QUEUES` stands for all."""
@@ -106,6 +106,11 @@ class Declarations(declared.Declarations):
 
     def _topic_of(self, queue_name: str) -> str:
         return self._store.namespace.topic("queue", queue_name).name
+
+    @property
+    def topics(self) -> list[str]:
+        """The topics of the queues that have periodic tasks or limits."""
+        return sorted(map(self._topic_of, {*self._schedules, *self._backend._options.limits}))
 
     @property
     def table(self) -> logmq.Topic[bytes]:

@@ -8,6 +8,9 @@ clocks, and no writes while all workers agree. A compacted topic has these keys:
     anybody with HASH   the question, which a worker with these declarations answers by deleting it
 
 A worker reads the keys again only if that topic has changed, which takes one request for all its queues.
+
+The broker deletes schedules and limits with their topic, and the next job may create that topic again before any worker
+has missed it. So a worker also compares the ids of its topics, whenever the broker says that its set-up has changed.
 """
 
 from __future__ import annotations
@@ -58,13 +61,20 @@ class Declarations(ABC):
         self._unanswered_count = 0
         self._settled_at: TopicVersion | None = None
         """The version of `table` at which the last check has found nothing to do."""
-        self._are_lost = False
-        """Whether the broker has deleted them with their topic. Another thread may set it."""
+        self._topic_ids: dict[str, int | None] = {}
+        """By name, the ids that the `topics` had when the declarations were applied last."""
+        self._compared_at: TopicVersion | None = None
+        """The version of the broker's set-up at which the `topics` still had those ids."""
 
     @property
     @abstractmethod
     def table(self) -> Topic[bytes]:
         """The topic with the keys, which may not exist."""
+
+    @property
+    def topics(self) -> Collection[str]:
+        """The topics for which something is declared that the broker would delete with the topic."""
+        return ()
 
     @abstractmethod
     def _apply_entries(self) -> None:
@@ -82,10 +92,6 @@ class Declarations(ABC):
         """Do what is due when the worker starts. Raises: LogMQError."""
         self.apply()
 
-    def note_recreated(self, topic: str) -> None:
-        """Have the next check apply the declarations again, since a topic was deleted and is back. For any thread."""
-        self._are_lost = True
-
     def were_applied(self) -> bool:
         """Whether any worker has applied its declarations. Raises: LogMQError."""
         return self._in_force() is not None
@@ -96,7 +102,9 @@ class Declarations(ABC):
         if self._has_entries or self._in_force() is not None:
             self._set(_IN_FORCE, begun)
         known, self._refusals = self._refusals, []
+        topic_ids = {topic: self._id_of(topic) for topic in self.topics}  # first, in case a topic is replaced meanwhile
         self._apply_entries()
+        self._topic_ids = {topic: self._id_of(topic) if id is None else id for topic, id in topic_ids.items()}
         for refusal in self._refusals:
             if refusal not in known:
                 self._logger.error("%s; the worker goes on, and tries again every %g s", refusal, CHECK_S)
@@ -111,18 +119,45 @@ class Declarations(ABC):
         """Note that no worker's declarations are in force, so that any running one applies its own again."""
         self._set(_IN_FORCE, _UNKNOWN)
 
+    def _id_of(self, topic: str) -> int | None:
+        """The id of a topic; None if the topic is missing, or the broker cannot tell. Raises: as `check_all`."""
+        version = _version_of(self.table, topic)
+        return None if version is None or version.is_missing else version.numbers[0]
+
+    def check_topics(self, set_up: TopicVersion | None) -> None:
+        """Apply the declarations again if one of the `topics` was deleted and is back. It logs errors.
+
+        `set_up` is the current version of all that clients set up in the broker.
+        """
+        if set_up is not None and set_up == self._compared_at:
+            return
+
+        with self._logging_errors():
+            ids = {topic: self._id_of(topic) for topic in self._topic_ids}
+            replaced = [topic for topic, id in ids.items() if id not in {None, self._topic_ids[topic]}]
+            if replaced:
+                self._logger.warning(
+                    "topic %s has been replaced, so the worker applies %s again", replaced[0], self._name
+                )
+                self.apply()
+            elif None not in ids.values():
+                self._compared_at = set_up
+
     def check_if_changed(self, version: TopicVersion | None) -> None:
         """Call `check`, unless this current version of `table` shows that it would do nothing. It logs errors."""
-        is_settled = version is not None and version == self._settled_at and not self._are_lost
+        is_settled = version is not None and version == self._settled_at
         if is_settled or (version is not None and version.is_missing and not self._has_entries):
             return
         self._settled_at = None
-        try:
-            if self._are_lost:
-                self.apply()
-                self._are_lost = False
+        with self._logging_errors():
             if self.check():
                 self._settled_at = version
+
+    @contextmanager
+    def _logging_errors(self) -> Iterator[None]:
+        """A block whose failure does not end the worker, since the next check tries again."""
+        try:
+            yield
         except (TimedOut, ClientClosed):  # the client has logged the outage
             pass
         except LogMQError as error:
@@ -195,19 +230,23 @@ def watching(declarations: Sequence[Declarations]) -> Iterator[None]:
 
 def check_all(declarations: Sequence[Declarations], ended: threading.Event) -> None:
     """Check one worker's declarations, which share their `table`, unless it ends. Raises: TimedOut, ClientClosed."""
-    version = _version_of(declarations[0].table)
+    table = declarations[0].table
+    set_up = _version_of(table, None) if any(one.topics for one in declarations) else None
+    version = _version_of(table, table.name, covers_messages=True)
     for one in declarations:
         if not ended.is_set():
+            one.check_topics(set_up)
             one.check_if_changed(version)
 
 
-def _version_of(table: Topic[bytes]) -> TopicVersion | None:
+def _version_of(table: Topic[bytes], topic: str | None, *, covers_messages: bool = False) -> TopicVersion | None:
+    """Ask the broker of `table` for the version of a topic, or with None for the version of its set-up."""
     runner = table._runner()
     cluster = runner.session.cluster
 
     async def ask() -> TopicVersion | None:
-        retry = cluster.retry(f"look up topic {table.name}")
-        return await retry.run(partial(cluster.version, table.name, covers_messages=True))
+        retry = cluster.retry("look for changed topics" if topic is None else f"look up topic {topic}")
+        return await retry.run(partial(cluster.version, topic, covers_messages=covers_messages))
 
     try:
         return runner.call(ask())

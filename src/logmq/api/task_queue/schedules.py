@@ -109,11 +109,6 @@ class QueueDeclarations(Declarations):
         """The topic with the keys that record the declared schedules. It may not exist yet."""
         return self._keys.table
 
-    def note_recreated(self, topic: str) -> None:
-        """Have the next check apply the declarations again, if the topic that is back is that of their queue."""
-        if topic == self._topic.name:
-            super().note_recreated(topic)
-
     def _read(self, key: bytes) -> Record[bytes] | None:
         return self._keys.read(key)
 
@@ -131,6 +126,11 @@ class QueueSchedules(QueueDeclarations):
         self._schedules = sorted(_schedule_of(task, timing) for task in own if (timing := task.options.timing))
         super().__init__(client, topic, f"the schedules of {topic}", self._schedules, has_entries=bool(self._schedules))
         self._has_started = False
+
+    @property
+    def topics(self) -> Collection[str]:
+        """The topic of the queue, if its tasks have schedules."""
+        return [self._topic.name] if self._schedules else []
 
     def _apply_entries(self) -> None:
         topic = self._topic.name

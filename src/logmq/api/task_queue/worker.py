@@ -322,15 +322,13 @@ def _set_up(client: WorkerClient, work: Work) -> Sequence[declared.Declarations]
     return declarations
 
 
-def _set_up_again(client: WorkerClient, work: Work, declarations: Sequence[declared.Declarations], topic: str) -> None:
-    """Create the queues of a topic that was deleted and is back, and have its schedules and limits applied again."""
+def _set_up_again(client: WorkerClient, work: Work, topic: str) -> None:
+    """Create the queues of a topic that was deleted and is back. declared.py looks after its schedules and limits."""
     for handler in work.event_handlers:
         if handler.topic == topic:
             _prepare_handler(client, handler)
     if work.application is not None and topic in work.task_topics:
         work.application.prepare(client, topic, is_recreated=True)
-        for one in declarations:
-            one.note_recreated(topic)
 
 
 def _prepare_handler(client: WorkerClient, handler: EventHandler) -> None:
@@ -353,7 +351,6 @@ def _with_upkeep(
 ) -> WorkOptions:
     """The options of a worker whose threads keep the declarations in force, relay the outboxes and write the log."""
     relays: list[Relay] = []
-    declarations: list[declared.Declarations] = []
     attempt_log = None if work.application is None else AttemptLog(client)
     lost = work.lost_attempts
 
@@ -364,8 +361,7 @@ def _with_upkeep(
                 stack.enter_context(attempt_log.writing())
             if lost is not None:
                 stack.callback(lost.wait)
-            declarations.extend(applied())
-            stack.enter_context(declared.watching(declarations))
+            stack.enter_context(declared.watching(applied()))
             if work.application is not None:
                 relays.extend(work.application.relays(client))
             for relay in relays:
@@ -377,7 +373,7 @@ def _with_upkeep(
             await relay.flush()
 
     async def on_recreated(topic: str) -> None:
-        await asyncio.to_thread(_set_up_again, client, work, declarations, topic)
+        await asyncio.to_thread(_set_up_again, client, work, topic)
 
     def on_ended(attempt: Attempt, duration_s: float) -> None:
         """Pass an attempt that has its outcome on to the log of attempts, and to the reports of lost attempts."""

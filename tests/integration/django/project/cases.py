@@ -498,6 +498,19 @@ class Deployments(WithBroker, SimpleTestCase):
             seen.append(self.queue.settings().rate_limit)
         return [limit for limit, _ in itertools.groupby(seen)]
 
+    def test_periodic_tasks_and_limits_come_back_with_a_deleted_topic(self):
+        self.configure(PERIODIC={"jobs.echo": {"every": DAY}}, LIMITS={"default": {"rate_limit": 5}})
+        worker = Declarations(task_backends["default"])
+        worker.start()
+        check_all([worker], threading.Event())
+
+        self.broker.delete_topic(self.queue.topic)
+        jobs.echo.enqueue()
+        with self.assertLogs("logmq.django", "WARNING"):
+            check_all([worker], threading.Event())
+        self.assertEqual(len(self.broker.topic(self.queue.topic).schedules()), 1)
+        self.assertEqual(self.queue.settings().rate_limit, 5)
+
     def test_the_settings_of_the_last_start_hold_while_a_worker_has_them(self):
         first, second, twin = map(self.declarations, (1, 2, 2))
         for worker in (twin, first, second):

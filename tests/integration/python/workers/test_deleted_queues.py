@@ -76,6 +76,32 @@ def test_the_other_queues_go_on_and_the_queue_is_served_again(mq, caplog):
     assert "deleted" in error
 
 
+@pytest.mark.parametrize("has_other_queue", [False, True])
+def test_a_periodic_task_goes_on_if_its_topic_is_back_before_the_worker_has_missed_it(mq, caplog, has_other_queue):
+    started, may_end = threading.Semaphore(0), threading.Event()
+    sync = mq.task(name="sync", queue="crm", every=3600)(lambda: "synced")
+    if has_other_queue:
+        mq.task(name="ping")(lambda: "pong")
+
+    @mq.task(name="export", queue="crm")
+    def export() -> None:
+        started.release()
+        may_end.wait()
+
+    with working(mq):
+        try:
+            for _ in range(2):  # a worker without a free slot asks for no jobs
+                export.enqueue()
+                assert started.acquire(timeout=30)
+            mq.delete_topic(CRM)
+            job = sync.enqueue()
+            until(lambda: mq.topic(CRM).schedules())
+        finally:
+            may_end.set()
+        assert job.result(timeout=30) == "synced"
+    assert f"topic {CRM} has been replaced" in caplog.text
+
+
 def test_a_handler_whose_topic_is_back_gets_its_events_in_key_order(mq, caplog):
     """The handler's group has no other topic, but the worker has other groups."""
     seen = []

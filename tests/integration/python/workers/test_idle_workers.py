@@ -34,14 +34,14 @@ def counts(broker):
 
 
 @pytest.mark.parametrize("timing", [{}, {"cron": "@yearly"}], ids=["no schedules", "schedules"])
-def test_a_check_is_one_request_without_an_error_for_any_number_of_queues(logmq_own_broker, timing):
+def test_a_check_is_at_most_two_requests_without_an_error_for_any_number_of_queues(logmq_own_broker, timing):
     with logmq.Client(logmq_own_broker.address) as mq:
         check = started(mq, 5, **timing)
         check()
         before = counts(logmq_own_broker)
         check()
         added = counts(logmq_own_broker) - before
-    assert added["GetTopicVersion"] == 1
+    assert added["GetTopicVersion"] == (2 if timing else 1)  # the second shows whether a topic has been replaced
     assert not [kind for kind in added if "key" in kind.lower() or kind == "errors"]
 
 

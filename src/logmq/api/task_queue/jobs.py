@@ -529,12 +529,21 @@ class _JobOfTask(Generic[R_co]):
         if client.registry.outbox is not None and django.is_testing():
             await asyncio.to_thread(client.registry.relay_for_test, cast("WorkerClient", client.public))
         job = await self._find_in_queue(admin, _RELAY_WAIT_S, cancels_refused=True)
-        if job is None:
-            return True
+        return job is None or await self._cancel_work(admin, job)
+
+    async def _cancel_work(self, admin: Admin, job: JobInfo[bytes]) -> bool:
+        """Cancel a job that was found in its queue; for a duplicate, its original. Returns False if that has ended."""
+        if job.state not in {"finished", "dead"}:
+            try:
+                return await self._queue(admin).change_jobs("cancel", [job.id], running=True) > 0
+            except JobFinished:  # it may have been merged since it was found
+                job = await self._find(admin)
+
         try:
-            return job.state != "dead" and await self._queue(admin).change_jobs("cancel", [job.id], running=True) > 0
-        except JobFinished:
+            original = await self._merged_into(admin, job)
+        except UnknownJob:  # the original has ended long ago
             return False
+        return original is not None and await self._handle_of(original)._cancel_work(admin, original.job)
 
     async def _retry(self, admin: Admin, fresh: bool) -> bool:
         """Make the job ready if it has failed; for a duplicate, its original. Returns whether the job is now ready."""
@@ -703,6 +712,8 @@ class TaskJob(_JobOfTask[R_co]):
     def cancel(self) -> bool:
         """Cancel the job, even if it is running. Returns whether it did, which it does not if the job has ended.
 
+        If a unique or debounced call was merged into another job, that job is cancelled, for all of its calls.
+
         A job in an outbox is cancelled once a worker has moved it to its queue, or else this raises `TimedOut`. If
         the broker has refused it, its row is deleted at once.
         """
@@ -752,6 +763,8 @@ class AsyncTaskJob(_JobOfTask[R_co]):
     @must_be_awaited(lambda job: f"job {job.id} was not cancelled, since the call was never awaited")
     async def cancel(self) -> bool:
         """Cancel the job, even if it is running. Returns whether it did, which it does not if the job has ended.
+
+        If a unique or debounced call was merged into another job, that job is cancelled, for all of its calls.
 
         A job in an outbox is cancelled once a worker has moved it to its queue, or else this raises `TimedOut`. If
         the broker has refused it, its row is deleted at once.

@@ -144,6 +144,22 @@ def test_the_expiry_moves_with_the_due_time(index, after):
     assert after(1.5) == ["a"]
 
 
+def test_cancelling_the_latest_call_cancels_the_burst(index, after):
+    jobs = [index.enqueue("a") for _ in range(3)]
+    assert jobs[-1].cancel()
+    assert after(4) == []
+    assert {job.status().state for job in jobs} == {"cancelled"}
+
+
+async def test_an_async_job_cancels_the_burst_too(broker):
+    @broker.aio.task(name="index", debounce=HOUR)
+    async def index() -> None: ...
+
+    first, latest = await index.enqueue(), await index.enqueue()
+    assert await latest.cancel()
+    assert (await first.status()).state == "cancelled"
+
+
 def test_a_call_after_a_cancellation_begins_a_new_wait(index, after):
     assert index.enqueue("a").cancel()
     after(2)

@@ -44,11 +44,34 @@ def test_calls_with_the_same_arguments_become_one_job_and_share_its_result(broke
     jobs = [index.enqueue("a"), index.enqueue(shelf="a", full=False), index.using(queue="other").enqueue("a")]
     others = [index.enqueue("b"), index.enqueue("a", full=True), define("second", unique=True).enqueue("a")]
     assert {job.status().uuid for job in jobs} == {jobs[0].uuid}
-    assert not jobs[1].cancel()
 
     broker.work(timeout=0)
     assert ran == ["a", "b", "a", "a"]
     assert [job.result(0) for job in jobs + others] == [1, 1, 1, 2, 3, 4]
+    assert not jobs[1].cancel()
+
+
+@pytest.mark.parametrize("queue", ["default", "other"])
+@pytest.mark.parametrize("by_uuid", [False, True])
+def test_cancelling_a_merged_call_cancels_the_job_that_does_the_work(broker, define, ran, queue, by_uuid):
+    index = define(unique=True)
+    first = index.enqueue("a")
+    assert first.status().state == "ready"
+    merged = index.using(queue=queue).enqueue("a")
+    assert (index.job(merged.uuid) if by_uuid else merged).cancel()
+
+    assert [first.status().state, merged.status().state] == ["cancelled", "cancelled"]
+    assert not merged.cancel()
+    broker.work(timeout=0)
+    assert ran == []
+
+
+def test_cancelling_a_job_that_was_skipped_for_its_dedup_id_leaves_the_first_job_alone(broker, define, ran):
+    index = define().using(dedup_id="once")
+    _, skipped = index.enqueue("a"), index.enqueue("b")
+    assert not skipped.cancel()
+    broker.work(timeout=0)
+    assert ran == ["a"]
 
 
 def test_a_bound_call_has_the_key_of_its_arguments_as_they_were_when_it_was_bound(broker):

@@ -58,9 +58,13 @@ class Operator:
         named = next((one for one in alike if any(answer.original is job for answer in one.answers)), job)
         began_s = history.now_s()
         await self._change(kind, job, self._queue(named.call.queue).retry(named.uuid))
+        await self._note_on_original(kind, job, began_s)
 
+    async def _note_on_original(self, kind: str, job: Job, began_s: float) -> None:
+        """If a job may have been merged, the request that has just ended may have reached its original."""
+        history = self._history
         operation = Operation(kind, began_s, history.now_s(), is_certain=False)
-        if job.call.unique and await self._may_be_merged(job):  # then the request may have reached its original
+        if job.call.unique and await self._may_be_merged(job):
             for other in _having(history.jobs, {"task": job.call.task, "unique": job.call.unique}):
                 other.operations.append(operation)
 
@@ -76,7 +80,10 @@ class Operator:
             job = self._random.choice(jobs[-6:])
             by_task = self._random.random() < 0.5
             queue, task = self._queue(job.call.queue), self._tasks[job.call.task]
+            began_s = self._history.now_s()
             await self._change("cancel", job, task.job(job.uuid).cancel() if by_task else queue.cancel(job.uuid))
+            if by_task:
+                await self._note_on_original("cancel", job, began_s)
 
     async def _cancel_last(self, _seconds: float) -> None:
         """For scenarios. It goes through the queue, which also cancels a job that has failed."""

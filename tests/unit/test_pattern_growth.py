@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import count
+
 from tests.support.growth import assert_time_grows_little
 from tests.unit.schemas.verdicts import forms, source
 
@@ -25,8 +27,10 @@ def test_empty_lines_in_the_reason_of_a_failure() -> None:
 
 
 def test_digits_in_an_option_of_a_protobuf_schema() -> None:
+    exponents = count(100)  # so that no cache knows the schema
+
     def normalize(size: int) -> None:
-        number = "1" * size + "e100"
+        number = "1" * size + f"e{next(exponents)}"
         schema = source("PROTOBUF", f'syntax = "proto3"; message A {{ int32 a = 1 [(x).b = {number}]; }}')
         assert number in forms(schema).normalized
 

@@ -47,6 +47,10 @@ class TopicLogs:
         """Whether records are acknowledged before readers can see them."""
         self.sync_acknowledged = store.sync_acknowledged
         """Call it before judging a position that a client may have from a receipt, or acting on all records."""
+        self.acknowledged_end = store.acknowledged_end
+        """A read that does not wait, and has found no more records before this offset, has to sync and read again."""
+        self.may_have_unsynced = store.may_have_unsynced
+        """Whether a lookup of a key in a partition has to sync first."""
         self.key_storage = store.key_storage
         """For the indexes of the partitions that this broker leads."""
         self.epochs = store.epochs
@@ -102,6 +106,10 @@ class TopicLogs:
         return self._routed is None or self._routed.has_one_leader(partitions)
 
     # -- records -----------------------------------------------------------------------------------------------------
+
+    def awaits_sync(self, partition: TopicPartition, offset: int) -> bool:
+        """Whether the record at an offset is acknowledged, but readers may need a sync to see it."""
+        return offset < self.acknowledged_end(partition) and offset >= self.led.bounds(partition).last_stable_offset
 
     def check_producible(self, partition: TopicPartition, *, keyed: bool = False) -> TopicMetadata:
         """The topic of a partition that clients may write to; `keyed` means that the caller checks the records' keys.

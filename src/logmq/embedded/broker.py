@@ -342,10 +342,11 @@ class Broker(Log):
     ) -> Iterator[Message]:
         running = self._thread()
         position = running.call(running.direct.start(partition, offset))
-        read = running.direct.read_earliest if offset == "earliest" else running.direct.read
+        read_on = running.direct.read if follows else running.direct.read_acknowledged
+        read = running.direct.read_earliest if offset == "earliest" else read_on
         while count is None or count > 0:
             messages, following = running.call(read(partition, position, count))
-            read = running.direct.read
+            read = read_on
             yield from messages
             count = None if count is None else count - len(messages)
             if self._closed or (following == position and not follows):

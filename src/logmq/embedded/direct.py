@@ -78,6 +78,8 @@ class Direct:
         """The number of an offset that may be `earliest` or `latest`. Raises: UnknownTopic, UnknownPartition."""
         if not isinstance(offset, str):
             return int(offset)
+        if offset == "latest":
+            await self._broker.sync_acknowledged([partition])
         bounds = self._broker.records.bounds(partition)
         return bounds.log_start_offset if offset == "earliest" else bounds.last_stable_offset
 
@@ -97,7 +99,15 @@ class Direct:
 
         `offset` was the start of the log. If retention moves the start meanwhile, the read follows it.
         """
-        return await from_earliest(offset, partial(self.read, partition, count=count))
+        return await from_earliest(offset, partial(self.read_acknowledged, partition, count=count))
+
+    async def read_acknowledged(
+        self, partition: TopicPartition, offset: int, count: int | None
+    ) -> tuple[list[Message], int]:
+        """Read messages for a reader that does not wait, with an early sync if they are not visible yet."""
+        if self._broker.awaits_sync(partition, offset):
+            await self._broker.sync_acknowledged([partition])
+        return await self.read(partition, offset, count)
 
     async def wait(self, partition: TopicPartition, offset: int, timeout_s: float) -> None:
         """Wait until there may be something at or after `offset`, or the time is over."""

@@ -122,6 +122,16 @@ async def take_for(
     return taken
 
 
+async def sync_for_take(broker: BrokerCore, topics: Iterable[str]) -> bool:
+    """After a take that does not wait has found nothing, make all acknowledged jobs visible.
+
+    Returns whether to take again. Raises: UnknownTopic, Unavailable.
+    """
+    if broker.has_sync_interval:
+        await broker.sync_acknowledged(one for topic in topics for one in broker.topics.get(topic).partitions())
+    return broker.has_sync_interval
+
+
 def with_payer(request: TakeRequest, session: Session) -> TakeRequest:
     """The request with the user who pays for the dead letters of its jobs, if that user has a quota."""
     if session.rates.produce is None:

@@ -487,6 +487,17 @@ class LogStore(LedRecords, Inspectable, Protocol):
         """
         ...
 
+    def acknowledged_end(self, partition: TopicPartition) -> int:
+        """With a sync interval, the offset after the last acknowledged record, which readers may not see yet.
+
+        Without an interval, and for an unknown partition, it is 0.
+        """
+        ...
+
+    def may_have_unsynced(self, partition: TopicPartition, key: bytes) -> bool:
+        """Whether `sync_acknowledged` may change what readers find for this key in a partition."""
+        ...
+
     def linger_left_s(self) -> float:
         """For how long an append that is made now would wait for others, before its commit begins."""
         ...

@@ -42,6 +42,8 @@ _log = logger("logmq.client")
 _FETCH_SIZE = MIB
 _FETCH_WAIT_S = 0.5
 """As in Kafka's clients. A broker that stops waits for the fetches under way."""
+_SHORT_WAIT_S = 0.001
+"""For a reader that will wait anyway. A fetch that does not wait at all makes a broker with a sync interval sync."""
 _TAKEN_COUNT = 2_000
 _TAKEN_SIZE = 8 * MIB
 """Batches are decoded until there are so many records or bytes of values, which the reader gets at once."""
@@ -483,7 +485,9 @@ class RecordFeed:
         layout = self._layout
         assert layout is not None
         must_know = self.plan.until is not None or self.plan.idle_s is not None
-        wait_s = 0 if must_know and leader.active else _FETCH_WAIT_S
+        wait_s = _FETCH_WAIT_S
+        if must_know and leader.active:
+            wait_s = _SHORT_WAIT_S if self.plan.idle_s else 0
         results = await leader.fetcher.fetch(layout, wait_s, timeout_s)
         if self._layout is None or self._layout.epoch != layout.epoch:
             return  # a late answer, whose records the broker may have lost since

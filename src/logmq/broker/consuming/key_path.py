@@ -76,7 +76,9 @@ class KeyPath:
 
         Raises: Conflict, if that record was lost or overtaken; and as `page`.
         """
-        await self._logs.sync_acknowledged([TopicPartition(self._topic.name, last.partition)])
+        partition = TopicPartition(self._topic.name, last.partition)
+        if self._logs.awaits_sync(partition, last.offset):
+            await self._logs.sync_acknowledged([partition])
         # Begin at that record itself: the next offset may belong to a much later part of the history.
         page = await self.page(None, Place(last.partition, last.offset), count + 1, size)
         await self.check_seen(last)

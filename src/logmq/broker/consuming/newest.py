@@ -40,6 +40,13 @@ async def check_keyed(logs: TopicLogs, topic: TopicMetadata) -> None:
     raise ValuesOnly(topic.name, "keys", "key")
 
 
+def unsynced_partitions(logs: TopicLogs, topic: TopicMetadata, key: bytes) -> list[TopicPartition]:
+    """The partitions that need `sync_acknowledged` before a read by key can find all that was acknowledged."""
+    if not logs.has_sync_interval:
+        return []
+    return [partition for partition in topic.partitions() if logs.may_have_unsynced(partition, key)]
+
+
 def is_surely_absent(logs: TopicLogs, indexes: KeyIndexes, topic: TopicMetadata, key: bytes) -> bool:
     """Whether the index of a topic with one partition shows, without any waiting, that a key has no record.
 

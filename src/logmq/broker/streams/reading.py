@@ -39,7 +39,7 @@ async def read(streams: Streams, stream: DurableStream, offset: int, size_max: i
     topic, partition, records = streams.topic(stream), TopicPartition(stream.name, 0), streams.logs.records
     is_closed = stream.row.closed
     if is_closed:  # the reader is about to be told that nothing follows
-        await streams.logs.sync_acknowledged([partition])
+        await streams.sync(stream)
     await streams.logs.refresh_bounds([partition])
     values: list[bytes | None] = []
     size, at = 0, offset - stream.row.base

@@ -153,6 +153,14 @@ class Streams:
         self.topic(stream)
         return self.logs.records.bounds(TopicPartition(stream.name, 0)).last_stable_offset + stream.row.base
 
+    def acknowledged_end(self, stream: DurableStream) -> int:
+        """With a sync interval, the offset after its last acknowledged record, as clients count."""
+        return self.logs.acknowledged_end(TopicPartition(stream.name, 0)) + stream.row.base
+
+    async def sync(self, stream: DurableStream) -> None:
+        """Let readers see all that was acknowledged in a stream. Raises: Unavailable."""
+        await self.logs.sync_acknowledged([TopicPartition(stream.name, 0)])
+
     def epoch_at(self, stream: DurableStream, offset: int) -> int:
         """The epoch in which the stream reached an offset; 0 if it has just been deleted."""
         topic = self._topic_or_none(stream)

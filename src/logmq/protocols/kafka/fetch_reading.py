@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from math import inf
 
@@ -113,6 +114,20 @@ async def requested_partitions(request: FetchRequest, context: ClientContext) ->
             await turns.next()
             requested.append(Requested(TopicPartition(name, one.index), one.offset, one.size_max, one.epoch, topic_id))
     return requested
+
+
+async def sync_if_at_end(request: FetchRequest, context: ClientContext) -> None:
+    """Make the acknowledged records of a request's partitions visible, unless it has other records to read."""
+    broker = context.broker
+    partitions = []
+    with suppress(LogMQError):  # the read reports it
+        async for one in Turns(TURN_PARTITION_COUNT).over(filter(None, await requested_partitions(request, context))):
+            if not context.access.may(Operation.READ, ResourceType.TOPIC, one.partition.topic):
+                continue
+            if one.offset < broker.led.bounds(one.partition).last_stable_offset:
+                return
+            partitions.append(one.partition)
+        await broker.sync_acknowledged(partitions)
 
 
 async def read_all(

@@ -1,7 +1,7 @@
 """Asks other brokers for what a request needs before it can be answered from local knowledge.
 
 An unknown topic may have been created by another broker a moment ago, and only a partition's leader knows where it
-begins and ends. A broker without a cluster has nobody to ask.
+begins and ends. A broker without a cluster has nobody to ask, but may have to sync before it knows the end.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ ADMINISTRATIVE = frozenset(
 def is_prepared(broker: BrokerCore, request: Request) -> bool:
     """Whether the request can be answered without asking other brokers."""
     if broker.alone:
-        return True
+        return not (broker.has_sync_interval and _consumes_latest(request))
     if isinstance(request, ListTopics) or request.command in ADMINISTRATIVE:
         return False
     edge = _edge(request)
@@ -51,7 +51,15 @@ async def prepare(context: TextContext, request: Request) -> None:
     if isinstance(request, ListTopics) or not _is_known(broker, request):
         await broker.topics.refresh()
     if edge is not None and _is_known(broker, request):
+        await broker.sync_acknowledged([edge])
         await broker.refresh_bounds([edge])
+
+
+def _consumes_latest(request: Request) -> bool:
+    """Whether the request is a CONSUME at `latest`, which lies after all acknowledged messages."""
+    if isinstance(request, ConsumeEdge):
+        return request.edge is Edge.LATEST
+    return isinstance(request, ConsumeMany) and request.start is Edge.LATEST
 
 
 def _edge(request: Request) -> TopicPartition | None:

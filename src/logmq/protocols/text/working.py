@@ -14,7 +14,7 @@ from typing import Any
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
 from logmq.limits import KIB
-from logmq.protocols.jobs import ack_of, give_back, opening, require_work, returns_of, take_for
+from logmq.protocols.jobs import ack_of, give_back, opening, require_work, returns_of, sync_for_take, take_for
 from logmq.protocols.text.answers import NONE, OK, UNEXPECTED, end, error_line, job_lines
 from logmq.protocols.text.context import TextContext
 from logmq.protocols.text.output import TextOutput
@@ -111,7 +111,7 @@ class Worker:
 
     async def _wait(self, request: Take) -> list[Taken]:
         if not self._may_wait:
-            return []
+            return await self._take(request, 0) if await sync_for_take(self._context.broker, [request.topic]) else []
         self._output.flush()
         try:
             async with asyncio.timeout(None) as self._waiting:

@@ -416,6 +416,14 @@ class ClusterStore:
     async def sync_acknowledged(self, partitions: Iterable[TopicPartition]) -> None:
         """Do nothing: in a cluster, readers see a record as soon as it is acknowledged."""
 
+    def acknowledged_end(self, partition: TopicPartition) -> int:
+        """Always 0: a cluster has no sync interval."""
+        return 0
+
+    def may_have_unsynced(self, partition: TopicPartition, key: bytes) -> bool:
+        """Always False: a cluster has no sync interval."""
+        return False
+
     def linger_left_s(self) -> float:
         """For how long an append that is made now would wait for others, before its commit begins."""
         return self.pipeline.linger_left_s()

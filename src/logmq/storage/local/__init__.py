@@ -4,6 +4,7 @@ files.py, names.py                the file layer, which tests replace with a sim
 index.py, tail.py                 record boundaries and checksums every 16 KiB; the growing end of a log
 segment.py, log.py                one file of records; the log of a partition, with one writer and lock-free readers
 recent.py                         the newest commits, in memory for readers that keep up
+unsynced_keys.py                  the keys that wait for the sync interval, so that other keys cause no early sync
 catch_up.py                       readers that are far behind give way to commits (decision 3)
 journal.py                        one record and one sync per commit, for all logs together
 commit.py, committer.py           group commit: journal, sync, write, publish; which thread carries it out

@@ -284,6 +284,7 @@ class Commits:
         for group, place in placed:
             log = group.log
             log.keep_recent(place)
+            log.written_offset = place.after.offset
             self._ends[log] = place.after
             if group.producers_before and log.producers.transactions is not None:
                 self._transactions[log] = log.producers.transactions

@@ -88,6 +88,7 @@ class PartitionLog:
         "tail",
         "transactions",
         "was_compacted",
+        "written_offset",
     )  # fmt: skip
 
     def __init__(self, files: Files, opened: OpenFiles, spec: LogSpec, state: LogState) -> None:
@@ -115,7 +116,9 @@ class PartitionLog:
         self.cold_offset = -1
         """How far readers that catch up from the disk have got. Only the event loop uses it."""
         self.recent: RecentCommits | None = None
-        """Where its newest commits are kept, once a reader has waited at its end."""
+        """Where its newest commits are kept, once a reader has waited at its end or asked for its unsynced keys."""
+        self.written_offset = 0
+        """The end of its last commit since the start. Readers see that commit only once it is synced."""
         self.index_changes = 0
         """Counted up before existing entries of an index are changed, so that a backup copies them again."""
 

@@ -47,6 +47,11 @@ class RecentCommits:
             oldest = self._commits.pop(self._oldest_first.popleft())
             self._size -= len(oldest.chunk.data) + _OVERHEAD_SIZE
 
+    def commit_at(self, segment: Segment, offset: int) -> Chunk | None:
+        """The records of the commit that begins at an offset, if it is here. That commit may not be durable yet."""
+        commit = self._commits.get((segment, offset))
+        return None if commit is None else commit.chunk
+
     def read(self, segment: Segment, start: int, end: int, size_max: int) -> Chunk | None:
         """The records in `[start, end)`, if they are whole commits that are all here and fit into `size_max` bytes."""
         pieces: list[bytes] = []

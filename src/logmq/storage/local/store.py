@@ -59,6 +59,7 @@ from logmq.storage.local.recovery.inventory import RecoveryReport
 from logmq.storage.local.recovery.recovery import Recovered, recover
 from logmq.storage.local.refusal import refusal_of
 from logmq.storage.local.reserve import Reserve
+from logmq.storage.local.unsynced_keys import UnsyncedKeys
 from logmq.storage.moved_keys import FindMovedKeys
 from logmq.storage.read_checks import wrong_read
 from logmq.storage.statistics import LogStatistics, RecoveryStatistics, StoreStatistics
@@ -114,6 +115,7 @@ class LocalStore:
         self._waiters = Waiters()
         self.unwatch = self._waiters.unwatch
         self._recent = RecentCommits()
+        self._unsynced_keys: dict[PartitionLog, UnsyncedKeys] = {}
         self._adjust_dates: Callable[[Sequence[Append]], None] | None = None
         self._refusal_size = config.append_refusal_size
         self._gate = Gate(self.append, self._refusal_size // 2)
@@ -212,8 +214,25 @@ class LocalStore:
         if self._config.sync.interval_ms is None:
             return
         logs = filter(None, map(self._logs.get, partitions))
-        if any(log.committed.offset < log.tail.offset for log in logs):
+        if any(log.committed.offset < log.written_offset for log in logs):
             await self._job(self._commits.sync)
+
+    def acknowledged_end(self, partition: TopicPartition) -> int:
+        """With a sync interval, the offset after the last acknowledged record of a partition. Otherwise it is 0."""
+        if self._config.sync.interval_ms is None or (log := self._logs.get(partition)) is None:
+            return 0
+        return max(log.written_offset, log.committed.offset)
+
+    def may_have_unsynced(self, partition: TopicPartition, key: bytes) -> bool:
+        """Whether the records that wait for the sync interval may include a key. Their commits now stay in memory."""
+        if self._config.sync.interval_ms is None or (log := self._logs.get(partition)) is None:
+            return False
+        log.recent = self._recent
+        if log.committed.offset >= log.written_offset:
+            return False
+        if log not in self._unsynced_keys:
+            self._unsynced_keys[log] = UnsyncedKeys(log, self._recent)
+        return self._unsynced_keys[log].may_include(key)
 
     def linger_left_s(self) -> float:
         """Always 0: a single broker does not wait for more appends before it commits."""
@@ -255,6 +274,7 @@ class LocalStore:
 
     def synced(self) -> None:
         """Wake all waiting readers, since a sync may have made more records visible."""
+        self._unsynced_keys.clear()
         for partition in self._waiters:
             self._wake(partition)
 

@@ -1,11 +1,11 @@
-"""With a sync interval, a look at many busy queues costs only one early sync."""
+"""With a sync interval, a request syncs early only if it has to, and then only once."""
 
 from __future__ import annotations
 
 import asyncio
 from pathlib import Path
 
-from tests.unit.protocols.kafka.kafka_session import batch, produce_fields, stage
+from tests.unit.protocols.kafka.kafka_session import batch, fetch_fields, produce_fields, stage
 
 from logmq.config import Config, SyncMode
 from logmq.model import Format
@@ -33,3 +33,19 @@ async def test_the_report_of_a_group_syncs_once_for_all_its_queues(tmp_path: Pat
 
         assert syncs.count - count_before == 1
         assert [report.ready > 0 for report in reporting.result()] == [True] * 20
+
+
+async def test_only_a_fetch_that_does_not_wait_syncs_at_the_end(tmp_path: Path) -> None:
+    config = Config(data_dir=tmp_path / "d", sync=SyncMode.every(3_600_000))
+    async with stage(tmp_path / "d", config) as staged:
+        await staged.broker.topics.create("t", format=Format.BATCH)
+        client = staged.session()
+
+        async def fetch(offset: int, wait_ms: int) -> bytes:
+            response = await client.ask("fetch", 12, **fetch_fields("t", {0: offset}, wait_ms=wait_ms))
+            return response.responses[0].partitions[0].records
+
+        for offset in range(3):
+            await client.ask("produce", 9, **produce_fields("t", batch(b"value")))
+            assert not await fetch(offset, wait_ms=1)
+            assert b"value" in await fetch(offset, wait_ms=0)

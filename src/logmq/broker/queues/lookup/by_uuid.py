@@ -84,7 +84,8 @@ class UuidLookup:
         found: dict[str, Trace] = {}
         lacking = set(uuids)
         steps = [(step, served) for served in self._queues for step in (self._by_record, self._by_message)]
-        steps += [(step, served) for step in (self._by_letter, self._by_new_record) for served in self._queues]
+        last_steps = (self._by_letter, self._by_unsynced_message, self._by_new_record)
+        steps += [(step, served) for step in last_steps for served in self._queues]
         for step, served in steps:
             if not lacking:
                 break
@@ -147,6 +148,14 @@ class UuidLookup:
             if end.record is not None and (uuid := end.record.uuid) is not None and uuid in uuids:
                 found.setdefault(uuid, Trace(served, id, uuid))
         return found
+
+    async def _by_unsynced_message(self, served: ServedQueue, uuids: set[str]) -> dict[str, Trace]:
+        """With a sync interval, a job that was just acknowledged is not visible yet. Only such a job costs a sync."""
+        logs = served.queue.context.logs
+        if not logs.has_sync_interval:
+            return {}
+        await logs.sync_acknowledged(served.queue.topic().partitions())
+        return await self._by_message(served, uuids)
 
     async def _by_new_record(self, served: ServedQueue, uuids: set[str]) -> dict[str, Trace]:
         """A job that has ended during the lookup may have been missed by all other steps."""

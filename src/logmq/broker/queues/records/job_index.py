@@ -25,7 +25,7 @@ from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.records.key_ranges import KeyRanges, rank_of
 from logmq.broker.queues.state.changes import Indexed
 from logmq.broker.queues.state.job_list import NEVER
-from logmq.broker.queues.state.values import Block, JobKeys, Range
+from logmq.broker.queues.state.values import RESULTS_LOG, Block, JobKeys, Range
 from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, UnreadableBatch
 from logmq.limits import JOB_INDEX_BLOCK_COUNT, READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
@@ -160,12 +160,17 @@ class JobIndex:
         return self._logs.records.bounds(self._partition).last_stable_offset - max(start, self._open.start)
 
     async def catch_up(self, start: int = 0) -> None:
-        """Index the log up to its end. Nobody will look for messages before `start`. Raises: LogMQError."""
-        async with self._following:
+        """Index the log up to its end. Nobody will look for messages before `start`.
+
+        With a sync interval, the index of a queue's own topic ends at the last visible message. Raises: LogMQError.
+        """
+        if self._needs_sync():
             await self._logs.sync_acknowledged([self._partition])
+        async with self._following:
             await self._logs.refresh_bounds([self._partition])
             bounds = self._logs.records.bounds(self._partition)
-            self._fit_to(bounds.log_start_offset, bounds.high_watermark)
+            end = max(bounds.high_watermark, self._logs.acknowledged_end(self._partition))
+            self._fit_to(bounds.log_start_offset, end)
             if (start := max(start, bounds.log_start_offset)) > self._cursor:
                 self._cursor = start
                 self._open = _OpenBlock(start)
@@ -175,6 +180,12 @@ class JobIndex:
                     await self._close_block()
                 if self._cursor >= bounds.last_stable_offset or not await self._follow():
                     return
+
+    def _needs_sync(self) -> bool:
+        """Whether the results topic has unsynced records that `add` has missed, or that a closed block would name."""
+        if self.log.number != RESULTS_LOG:
+            return False
+        return self._open.count >= JOB_INDEX_BLOCK_COUNT or self._cursor < self._logs.acknowledged_end(self._partition)
 
     def _fit_to(self, log_start: int, log_end: int) -> None:
         """Forget the blocks that retention has deleted, and those that the log has lost."""
@@ -326,6 +337,8 @@ class JobIndex:
 
     async def _message_at(self, offset: int) -> BatchRecord | None:
         """None if it has been deleted. Raises: Damaged, Unavailable."""
+        if self._logs.awaits_sync(self._partition, offset):
+            await self._logs.sync_acknowledged([self._partition])
         try:
             chunk = await read(self._logs, self._partition, offset, 1)
             page = await page_of(self.log.topic, chunk, offset, count_max=1, size_max=READ_SIZE)

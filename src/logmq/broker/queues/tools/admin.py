@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 from logmq.broker.queues.intake.unstable import UnstableJobs
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.partition_state import Jobs
 from logmq.limits import JOB_SEARCH_TIME_S
-from logmq.wire.jobs import JobState
+from logmq.model import TopicPartition
+from logmq.wire.jobs import JobId, JobState
 
 
 async def sync_topics(queues: Sequence[ServedQueue]) -> None:
@@ -20,10 +21,18 @@ async def sync_topics(queues: Sequence[ServedQueue]) -> None:
     await logs.sync_acknowledged(partition for topic in topics for partition in topic.partitions())
 
 
+def awaits_sync(served: ServedQueue, ids: Iterable[JobId]) -> bool:
+    """Whether any of these jobs is acknowledged, but not visible to its queue before the next sync."""
+    logs = served.queue.context.logs
+    topic = served.queue.state.topic
+    return any(logs.awaits_sync(TopicPartition(topic, id.partition), id.offset) for id in ids)
+
+
 async def bring_up_to_date(served: ServedQueue, *, reads_ahead: bool = True, syncs: bool = True) -> None:
     """Do the background work that is due, so that counts are exact. Raises: UnknownTopic, Unavailable.
 
-    A caller that has called `sync_topics` passes `syncs=False`, or each busy queue would sync again.
+    A caller that has called `sync_topics` passes `syncs=False`, or each busy queue would sync again. So does a
+    caller that asks only about jobs which are visible.
     """
     if served.queue.awaits_topic:
         return

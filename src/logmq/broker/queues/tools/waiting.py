@@ -8,7 +8,7 @@ from logmq.broker.queues.lookup.by_id import find_done_job, find_job
 from logmq.broker.queues.lookup.ends import message_of
 from logmq.broker.queues.lookup.states import has_ended, has_unmoved_result, is_finished, is_running
 from logmq.broker.queues.serving.served import ServedQueue
-from logmq.broker.queues.tools.admin import bring_up_to_date
+from logmq.broker.queues.tools.admin import awaits_sync, bring_up_to_date
 from logmq.limits import JOB_RESULT_SIZE_MAX, TRANSIT_SMALL_SIZE
 from logmq.records.records import BatchRecord
 from logmq.runtime.transit import Share
@@ -49,7 +49,8 @@ async def _current_report(
     """
     if with_history or not has_unmoved_result(served, id):  # no background work changes a job that is done
         if not (served.queue.context.logs.alone and is_finished(served, id)):  # in a cluster, bounds may be stale
-            await bring_up_to_date(served)  # first, since this may take so long that the share would be overdue
+            # First, since this may take so long that the share would be overdue.
+            await bring_up_to_date(served, syncs=awaits_sync(served, [id]))
     elif message is not None and not share.line.is_full:  # nothing has to be read
         job = await find_done_job(served, id, message)
         share.hold(_size_of(job))
@@ -84,7 +85,8 @@ async def ended_jobs(served: ServedQueue, ids: list[JobId], wait_ms: int) -> lis
         await asyncio.wait([woken], timeout=wait_ms / 1000)
     if not woken.done():
         queue.topic()
-        await bring_up_to_date(served)  # without a worker, nothing else may find out that a job is a duplicate
+        # Without a worker, nothing else may find out that a job is a duplicate.
+        await bring_up_to_date(served, syncs=awaits_sync(served, ids))
     return _ended(served, ids)
 
 

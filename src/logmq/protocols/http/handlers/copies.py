@@ -67,6 +67,7 @@ def _check_rights(session: Session, source: TopicMetadata, body: NewCopy) -> Non
 
 async def _spans(context: HttpContext, source: TopicMetadata, body: NewCopy) -> list[CopyRange]:
     """The offsets to copy of each partition. Raises: InvalidInput, Throttled."""
+    await context.broker.sync_acknowledged(source.partitions())
     await context.broker.refresh_bounds(source.partitions())  # first, since a transaction may end meanwhile
     stable_ends = {one.index: context.broker.records.bounds(one).last_stable_offset for one in source.partitions()}
 

@@ -152,7 +152,9 @@ async def read_stream(request: Request) -> Response:
     """Read a stream from an offset. With `live`, also wait for new data."""
     streams = streams_of(request)
     if request.method == "HEAD":
-        return _describe(streams, await streams.find(request.path_params["topic"], touch=False))
+        stream = await streams.find(request.path_params["topic"], touch=False)
+        await streams.sync(stream)
+        return _describe(streams, stream)
     query = query_of(request, DurableStreamQuery)
     if query.live is not None and query.offset is None:
         raise InvalidInput("following a stream needs a start: an offset, -1, or now", "offset")
@@ -193,6 +195,9 @@ def _describe(streams: Streams, stream: DurableStream) -> Response:
 
 async def _catch_up(request: Request, reader: DurableReader, query: DurableStreamQuery, offset: int) -> Response:
     part = await reader.read(offset)
+    if part.up_to_date and part.next_offset < reader.streams.acknowledged_end(reader.stream):
+        await reader.streams.sync(reader.stream)
+        part = await reader.read(reader.streams.end(reader.stream) if query.offset == NOW else offset)
     if query.offset == NOW:
         return _answer(reader.stream, part._replace(values=[]), _NEVER_CACHED)
     headers = _tag(reader.stream, part, offset) | _caching(request)

@@ -13,7 +13,7 @@ from starlette.responses import Response
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.key_path import KeyPath, OrderedPage, UnseenPage, size_of_page
-from logmq.broker.consuming.newest import check_keyed, look_up_for_client
+from logmq.broker.consuming.newest import check_keyed, look_up_for_client, unsynced_partitions
 from logmq.broker.generations import Generations, Place
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.protocols.http.access.sessions import access_of
@@ -103,6 +103,7 @@ async def newest_record(request: Request) -> Response:
     missing = NoRecord(f"there is no record with this key in {name}", "key")
     if topic.format is Format.PLAIN:
         raise missing
+    await broker.sync_acknowledged(unsynced_partitions(broker, topic, key))
     async with cancel_on_disconnect(context, request.receive):
         with Share(broker.transit.answers) as share:
             lookup = await look_up_for_client(broker, broker.key_indexes, share, topic, key, query.partition)
@@ -125,6 +126,8 @@ async def key_history(request: Request) -> Response:
     await check_keyed(broker, topic)
     key = key_of(request.path_params["key"], is_base64=query.base64)
 
+    if not query.timeout_ms:
+        await broker.sync_acknowledged(unsynced_partitions(broker, topic, key))
     if query.position is not None:
         return await _follow(request, topic, key, query)
     if query.timeout_ms:

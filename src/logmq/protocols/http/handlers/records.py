@@ -32,7 +32,7 @@ from logmq.protocols.http.records.new_records import (
     nth_record,
     only_record,
 )
-from logmq.protocols.http.records.offsets import EARLIEST, resolve_offset
+from logmq.protocols.http.records.offsets import EARLIEST, LATEST, resolve_offset
 from logmq.protocols.http.records.producing import RecordWriter, check_record_count, produce_contents, topic_for
 from logmq.protocols.http.records.stored_records import answers_of, view_of
 from logmq.protocols.http.requests.bodies import (
@@ -197,6 +197,8 @@ async def _read_records(request: Request, share: Share) -> Response:
     kind, view = negotiate_type(request, (JSON, NDJSON, BYTES)), view_of(query, query.values)
     partition = TopicPartition(request.path_params["topic"], query.partition)
     topic = context.broker.topics.check_partition(partition)
+    if query.offset == LATEST and not query.timeout_ms:
+        await context.broker.sync_acknowledged([partition])
     offset = await resolve_offset(context, partition, query.offset)
     count = 1 if kind == BYTES else query.count
 
@@ -204,7 +206,19 @@ async def _read_records(request: Request, share: Share) -> Response:
         size_max = await wait_to_read(context.broker, share, partition, start, query.bytes_max)
         return await find_records(context.broker, partition, start, count, size_max)
 
-    found = await (from_earliest(offset, find) if query.offset == EARLIEST else find(offset))
+    async def find_acknowledged(start: int) -> RecordPage:
+        """If the page ends only because the next records wait for the sync interval, sync and read it again."""
+        end = context.broker.acknowledged_end(partition)
+        visible_end = context.broker.records.bounds(partition).last_stable_offset
+        page = await find(start)
+        if len(page.records) == count or not visible_end <= page.next_offset < end:
+            return page
+        share.release()
+        await context.broker.sync_acknowledged([partition])
+        return await find(start)
+
+    find_first = find_acknowledged if context.broker.has_sync_interval and not query.timeout_ms else find
+    found = await (from_earliest(offset, find_first) if query.offset == EARLIEST else find_first(offset))
     deadline = asyncio.get_running_loop().time() + query.timeout_ms / 1000
     while not found.records and (left_s := deadline - asyncio.get_running_loop().time()) > 0:
         share.release()
@@ -259,7 +273,8 @@ async def download_record(request: Request) -> Response:
     partition = TopicPartition(request.path_params["topic"], query.partition)
     context.broker.topics.check_partition(partition)
     offset = _offset_in(request.path_params["offset"])
-    await context.broker.sync_acknowledged([partition])
+    if context.broker.awaits_sync(partition, offset):
+        await context.broker.sync_acknowledged([partition])
     try:
         with Share(context.broker.transit.answers) as share:
             await wait_to_read(context.broker, share, partition, offset, 1)

@@ -45,6 +45,7 @@ async def search_records(request: Request) -> Response:
         raise InvalidInput(f"use one or more of {', '.join(FIELDS)} with commas between", "in")
     topic = context.broker.topics.get(request.path_params["topic"])
     partitions = topic.partitions() if query.partition is None else [TopicPartition(topic.name, query.partition)]
+    await context.broker.sync_acknowledged(partitions)
     starts = [await resolve_offset(context, partition, query.offset) for partition in partitions]
     if context.searches.locked():
         raise Throttled(f"{HTTP_SEARCHES_MAX} searches are running, which is the limit; retry later", _RETRY_AFTER_MS)

@@ -31,7 +31,7 @@ from logmq.protocols.http.requests.bodies import (
 from logmq.protocols.http.requests.body_memory import mark_as_outcome
 from logmq.protocols.http.requests.long_poll import input_ended, wait_for_client
 from logmq.protocols.http.requests.negotiation import negotiate_type
-from logmq.protocols.jobs import ack_of, give_back, returns_of, take_for
+from logmq.protocols.jobs import ack_of, give_back, returns_of, sync_for_take, take_for
 from logmq.storage.member_features import MemberFeature
 from logmq.wire.http.workers import (
     Completion,
@@ -68,6 +68,8 @@ async def take_jobs(request: Request) -> Response:
         await take(0)
         if not taken and query.timeout_ms:  # a client that closes its side has probably gone, so it waits no longer
             await wait_for_client(request, take(query.timeout_ms), input_ended(request))
+        elif not taken and await sync_for_take(context.broker, [topic]):
+            await take(0)
         response = _answer_value(taken) if kind == BYTES else await _answer_jobs(context, taken, view)
         if not await request.is_disconnected():
             taken.clear()

@@ -33,12 +33,18 @@ async def resolve_offset(context: HttpContext, partition: TopicPartition, text: 
     if text == LATEST:
         return bounds.last_stable_offset
     if re.fullmatch(r"-[0-9]{1,19}", text):
+        await context.broker.sync_acknowledged([partition])
         return await offset_of_last(context.broker, partition, int(text[1:]))
     if re.fullmatch(r"[0-9]{1,19}", text):
         if int(text) > bounds.high_watermark:  # a reader that merely follows the end causes no sync
             await context.broker.sync_acknowledged([partition])
         return min(int(text), _OFFSET_MAX)
-    offset, _ = await context.broker.find_timestamp(partition, _time_of(text, field))
+
+    time_ms = _time_of(text, field)
+    offset, _ = await context.broker.find_timestamp(partition, time_ms)
+    if offset < 0 and context.broker.has_sync_interval:
+        await context.broker.sync_acknowledged([partition])
+        offset, _ = await context.broker.find_timestamp(partition, time_ms)
     return context.broker.records.bounds(partition).high_watermark if offset < 0 else offset
 
 

@@ -38,6 +38,7 @@ from logmq.protocols.kafka.fetch_reading import (
     WouldWait,
     read_all,
     requested_partitions,
+    sync_if_at_end,
 )
 from logmq.protocols.kafka.fetch_request import FetchRequest, FetchShape, FetchTopic, read_fetch
 from logmq.protocols.kafka.fetch_response import NO_SESSION, NO_TAGS, Fetched, pack, with_session_id
@@ -184,11 +185,15 @@ class _Fetch(LongPoll):
 
     def _look(self) -> None:
         """Answer or watch, if possible without a task."""
-        if self._plan is not None:
+        if self._plan is not None and not self._may_need_sync(self._plan.request):
             with suppress(WouldWait, LogMQError):  # the task reads from the disk, or puts the error into the response
                 self._look_now(self._plan)
                 return
         self._reading = self._loop.create_task(self._look_in_task())
+
+    def _may_need_sync(self, request: FetchRequest) -> bool:
+        """Whether the request does not wait for records that are acknowledged, but not visible yet."""
+        return self._context.broker.has_sync_interval and (request.wait_ms <= 0 or request.size_min <= 0)
 
     def _look_now(self, plan: FetchPlan) -> None:
         """Answer the fetch without waiting for a read, or watch its partitions if it is at their ends.
@@ -279,6 +284,8 @@ class _Fetch(LongPoll):
                 self._session = await context.shared.fetch_sessions.begin(frame, request, context)
             except SessionRefused as refusal:
                 return _refusal(frame, refusal, context)
+        if self._may_need_sync(request):
+            await sync_if_at_end(request if self._session is None else self._session.as_full_request(request), context)
         if self._session is not None:
             self._plan = None  # from now on the session decides what is read
             request = replace(request, topics=self._session.due_topics(request))

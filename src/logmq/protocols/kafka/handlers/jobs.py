@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from logmq.errors import InvalidJobRequest, LogMQError, NotAuthorized, RetriableError
 from logmq.limits import JOBS_TAKEN_MAX, KIB, TRANSIT_SMALL_SIZE
-from logmq.protocols.jobs import require_work, take_for
+from logmq.protocols.jobs import require_work, sync_for_take, take_for
 from logmq.protocols.kafka.api import OWN_APIS
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.counting import requests_of
@@ -59,7 +59,7 @@ async def take_jobs_frame(frame: Frame, context: KafkaContext) -> bytes:
             await bucket.paid()
         if request.take is not None:
             response.coordinator = _coordinator(request.group, context)
-            take = _take if response.coordinator is None else _take_elsewhere
+            take = _take_acknowledged if response.coordinator is None else _take_elsewhere
             response.taken = await take(request.group, request.take, context)
             if not response.taken and request.take.profile.tasks is not None:
                 response.unknown_tasks = context.broker.queues.workers.unknown_tasks(request.group, request.take)
@@ -206,6 +206,14 @@ async def _take(group: str, request: TakeRequest, context: KafkaContext) -> list
     taken = await take_for(context.broker, context.security, context.session, group, request)
     if bucket is not None:
         bucket.spend(sum([len(one.data) for one in taken]))
+    return taken
+
+
+async def _take_acknowledged(group: str, request: TakeRequest, context: KafkaContext) -> list[Taken]:
+    """Take jobs. A request that does not wait also gets those that wait for the sync interval."""
+    taken = await _take(group, request, context)
+    if not taken and not request.wait_ms and await sync_for_take(context.broker, request.topics):
+        return await _take(group, request, context)
     return taken
 
 

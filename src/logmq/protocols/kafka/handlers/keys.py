@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from logmq.broker.consuming.key_watcher import KeyWatcher
-from logmq.broker.consuming.newest import is_surely_absent, look_up_for_client
+from logmq.broker.consuming.newest import is_surely_absent, look_up_for_client, unsynced_partitions
 from logmq.errors import LogMQError
 from logmq.model import Format, TopicMetadata
 from logmq.protocols.kafka.api import OWN_APIS
@@ -41,7 +41,11 @@ def look_up_key_frame(frame: Frame, context: KafkaContext) -> Answer:
     request = _request(frame, _KEY_DECODER)
     broker = context.broker
     topic = None if request.wait_ms else _indexed_topic(request, context)
-    if topic is not None and is_surely_absent(broker, broker.key_indexes, topic, request.key):
+    if (
+        topic is not None
+        and not unsynced_partitions(broker, topic, request.key)
+        and is_surely_absent(broker, broker.key_indexes, topic, request.key)
+    ):
         return respond(frame, _ABSENT)
     return _answer_lookup(frame, request, context)
 
@@ -65,6 +69,7 @@ def _indexed_topic(request: KeyRequest, context: KafkaContext) -> TopicMetadata 
 
 async def _look_up(topic: TopicMetadata, request: KeyRequest, context: KafkaContext) -> KeyResponse:
     try:
+        await context.broker.sync_acknowledged(unsynced_partitions(context.broker, topic, request.key))
         async with asyncio.timeout(_TIME_MAX_S):
             with Share(context.broker.transit.answers) as share:
                 lookup = await look_up_for_client(context.broker, context.broker.key_indexes, share, topic, request.key)

@@ -6,9 +6,10 @@ import asyncio
 
 import pytest
 from tests.simulation.product.brokers import PORT
-from tests.simulation.product.simulation import Simulation, on_both_engines
+from tests.simulation.product.simulation import Simulation, on_a_cluster, on_both_engines
 
 import logmq
+from logmq.protocols.text.reading import ChunkCursor
 
 SETTINGS = {"cluster_lease_ms": 600_000, "idle_timeout_ms": 86_400_000}
 QUEUE = "/groups/g/queues/t"
@@ -94,3 +95,25 @@ async def test_a_text_connection_that_has_read_a_message_does_not_get_it_after_i
     for _, writer in connections:
         writer.close()
     assert not any(is_served)
+
+
+@on_a_cluster
+async def test_a_text_connection_reads_a_batch_from_its_leader_only_once(simulation, monkeypatch):
+    """Asking whether the messages still exist must not cost a read for each of them."""
+    mq = simulation.client()
+    await mq.create_topic("t", partitions=1)
+    await mq.topic("t").send_many([b"%d" % number for number in range(50)])
+    await asyncio.sleep(1)
+    reads = []
+    hold = ChunkCursor.hold
+    monkeypatch.setattr(ChunkCursor, "hold", lambda *arguments: reads.append(1) or hold(*arguments))
+
+    for host in simulation.hosts:
+        reads.clear()
+        reader, writer = await asyncio.open_connection(host.name, PORT)
+        for offset in range(50):
+            writer.write(b"CONSUME t %d\n" % offset)
+            assert (await reader.readline()).split()[3] == b"%d" % offset
+            await asyncio.sleep(0.03)
+        writer.close()
+        assert len(reads) <= 2  # the first read may be the one that tells the broker the partition's bounds

@@ -1,10 +1,11 @@
-"""With a sync interval, readers see a message only later. A position that was acknowledged still works at once."""
+"""With a sync interval, readers see a message only later. A read that does not wait still finds all of them."""
 
 from __future__ import annotations
 
 import asyncio
 
 import pytest
+from tests.simulation.product.brokers import PORT
 from tests.simulation.product.simulation import Simulation, on_one_broker
 
 import logmq
@@ -152,3 +153,173 @@ async def test_a_closed_stream_does_not_end_before_its_last_message(simulation):
     await simulation.http("PUT", "/streams/s")
     await simulation.http("POST", "/streams/s", {"word": "last"}, headers)
     assert (await simulation.http("GET", "/streams/s?offset=-1")).json == [{"word": "last"}]
+
+
+async def say(simulation: Simulation, lines: bytes) -> list[bytes]:
+    """Send lines of the text protocol, and return their answers."""
+    reader, writer = await asyncio.open_connection(simulation.hosts[0].name, PORT)
+    writer.write(lines + b"QUIT\n")
+    answers = await reader.read()
+    writer.close()
+    return answers.splitlines()[:-1]
+
+
+def sync_count(simulation: Simulation) -> int:
+    return simulation.hosts[0].broker.metrics.storage.sync_seconds.count
+
+
+@pytest.mark.parametrize(
+    ("line", "answers"),
+    [
+        (b"CONSUME t 5", [b"MESSAGE 5 1 b"]),
+        (b"CONSUME t 1", [b"MESSAGE 5 1 b"]),
+        (b"CONSUME t 0 9", [b"MESSAGE 0 1 a", b"MESSAGE 5 1 b", b"END 10"]),
+        (b"FOLLOW t 0", [b"MESSAGE 0 1 a", b"MESSAGE 5 1 b", b"END 10"]),
+        (b"CONSUME t latest", [b"EOF"]),
+        (b"CONSUME t latest 9", [b"END 10"]),
+    ],
+)
+@with_a_long_interval
+async def test_a_text_read_that_does_not_wait_finds_what_was_acknowledged(simulation, line, answers):
+    assert await say(simulation, b"PRODUCE t a\nCONSUME t earliest\n") == [b"OK 0", b"MESSAGE 0 1 a"]
+    assert await say(simulation, b"PRODUCE t b\n%b\n" % line) == [b"OK 5", *answers]
+
+
+@pytest.mark.parametrize(
+    "target",
+    [
+        "/topics/t/records?offset={offset}",
+        "/topics/t/records?offset=earliest",
+        "/topics/t/records?offset=-1",
+        "/topics/t/records?offset=@{now_ms}",
+        "/topics/t/keys/k",
+        "/topics/t/keys/k/records",
+    ],
+)
+@with_a_long_interval
+async def test_an_http_read_that_does_not_wait_finds_what_was_acknowledged(simulation, target):
+    mq = simulation.client()
+    await mq.create_topic("t", partitions=1)
+    for number in range(3):
+        await asyncio.sleep(2)
+        now_ms = int(simulation.now_s * 1000) - 500
+        receipt = await mq.topic("t", type=str).send(f"value {number}", key="k")
+        response = await simulation.http("GET", target.format(offset=receipt.offset, now_ms=now_ms))
+        assert f"value {number}" in repr(response)
+
+
+@with_a_long_interval
+async def test_a_stream_that_is_read_without_waiting_has_its_last_message(simulation):
+    await simulation.http("PUT", "/streams/s")
+    await simulation.http("POST", "/streams/s", {"word": "last"})
+    assert (await simulation.http("GET", "/streams/s?offset=-1")).json == [{"word": "last"}]
+
+
+@with_a_long_interval
+async def test_a_take_that_does_not_wait_finds_a_job_that_was_just_sent(simulation):
+    assert (await say(simulation, b"SEND t -- first\nTAKE g t\n"))[1].endswith(b" first")
+    await say(simulation, b"SEND t -- second\n")
+    assert "second" in repr(await simulation.http("POST", "/groups/g/queues/t/take"))
+
+
+@with_a_long_interval
+async def test_a_worker_that_does_not_wait_runs_a_job_that_was_just_sent(simulation):
+    mq, double = await client_with_task(simulation)
+    job = await double.enqueue(1)
+    await simulation.work(mq, timeout=0)
+    assert (await job.status()).state == "done"
+
+
+@with_a_long_interval
+async def test_a_consumer_that_does_not_wait_finds_what_was_acknowledged(simulation):
+    mq = simulation.client()
+    await mq.create_topic("t", partitions=1)
+    for value in "abc":
+        await mq.topic("t", type=str).send(value)
+        async with mq.topic("t", type=str).subscribe("g", timeout=0) as messages:
+            assert [one.value async for one in messages] == [value]
+
+
+@pytest.mark.parametrize("policy", ["compact", "delete"])
+@with_a_long_interval
+async def test_a_key_has_the_value_that_was_just_sent(simulation, policy):
+    mq = simulation.client()
+    await mq.create_topic("t", partitions=3, settings={"cleanup.policy": policy})
+    topic = mq.topic("t", type=int)
+    for number in range(4):
+        assert await topic.get(f"key {number}") is None
+        for value in (1, 2):
+            await topic.send(0, key="another")
+            assert await topic.get("missing") is None
+            await topic.send(value, key=f"key {number}")
+            assert (await topic.get(f"key {number}")).value == value
+
+
+@with_a_long_interval
+async def test_a_key_has_the_value_of_a_transaction_that_was_just_committed(simulation):
+    mq = simulation.client()
+    await mq.create_topic("t", partitions=1, settings={"cleanup.policy": "compact"})
+    topic = mq.topic("t", type=int)
+    assert await topic.get("k") is None
+    async with mq.transaction() as transaction:
+        transaction.send(topic, 1, key="k")
+    assert (await topic.get("k")).value == 1
+
+
+@with_a_long_interval
+async def test_lookups_of_other_keys_cause_no_sync(simulation):
+    """Celery looks a key up before it stores each result."""
+    mq = simulation.client()
+    await mq.create_topic("t", partitions=1, settings={"cleanup.policy": "compact"})
+    topic = mq.topic("t", type=int)
+    await topic.send(7, key="old")
+    assert (await topic.get("old")).value == 7
+    count_before = sync_count(simulation)
+
+    for number in range(100):
+        assert await topic.get(f"key {number}") is None
+        await topic.send(number, key=f"key {number}")
+        assert (await topic.get("old")).value == 7
+
+    assert sync_count(simulation) == count_before
+
+
+@with_a_long_interval
+async def test_reads_of_old_messages_and_readers_that_wait_cause_no_sync(simulation):
+    mq = simulation.client()
+    await send_three(mq)
+    async with mq.topic("t", type=str).subscribe("g", timeout=3) as messages:
+        assert [(await anext(messages)).value for _ in range(3)] == ["a", "b", "c"]
+        await mq.topic("t", type=str).send("unsynced")
+        count_before = sync_count(simulation)
+
+        assert len(await say(simulation, b"CONSUME t 0\nCONSUME t 0 3\nCONSUME t 9\n")) == 6
+        await simulation.http("GET", "/topics/t/records?offset=0&count=3")
+        assert (await simulation.http("GET", "/topics/t/records?offset=3&timeout_ms=1000")).json["records"] == []
+        assert await anext(messages, None) is None
+        assert sync_count(simulation) == count_before
+
+
+@with_a_long_interval
+async def test_lookups_of_jobs_that_are_visible_cause_no_sync(simulation):
+    """New messages and new results wait for the sync meanwhile."""
+    mq, double = await client_with_task(simulation)
+    working = asyncio.create_task(simulation.work(mq))
+    done = await double.enqueue(1)
+    delayed = await double.using(delay=3000).enqueue(2)
+    await done.result(timeout=5)
+    await asyncio.sleep(5)  # the result moves to the results topic
+
+    async def states() -> list[str]:
+        jobs = [done, delayed, double.job(done.uuid), double.job(delayed.uuid)]
+        return [(await job.status()).state for job in jobs]
+
+    assert await states() == ["done", "delayed"] * 2
+    for number in range(3):
+        await (await double.enqueue(number)).result(timeout=5)
+        await asyncio.sleep(5)
+        await double.enqueue(number)
+        count_before = sync_count(simulation)
+        assert await states() == ["done", "delayed"] * 2
+        assert sync_count(simulation) == count_before
+    working.cancel()

@@ -3,6 +3,8 @@
     while not reading.done and (step := reading.step()) is not Step.DONE:
         bytes          write them; continue once the output has drained
         Step.READ      `await cursor.read(reading.partition, reading.offset, reading.size)`, then `take` or `fail`
+        Step.CONFIRM   `await cursor.confirm(reading.partition)`; call `fail` if that raises
+        Step.SYNC      `await broker.sync_acknowledged([reading.partition])`; call `fail` if that raises
         Step.UNPACK    call `unpack` in a thread
         Step.WAIT      `await records.wait_any({reading.partition: reading.offset}, None)`; call `fail` if that raises
 
@@ -11,6 +13,7 @@ reading_loop.py is that caller. Lines for successive offsets are answered from d
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from enum import Enum
 from functools import partial
@@ -19,7 +22,7 @@ from typing import Protocol, TypeAlias
 from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.chunks import unpacked_size
 from logmq.broker.consuming.values import ChunkMessages, LargeBatch, messages_of
-from logmq.errors import LogMQError, OffsetOutOfRange, UnknownPartition
+from logmq.errors import LogMQError, NotLeader, OffsetOutOfRange, UnknownPartition
 from logmq.limits import KIB, READ_SIZE, TRANSIT_SMALL_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.protocols.text.answers import EOF, code_of, end, error_line, messages
@@ -34,6 +37,8 @@ class ReadingStep(Enum):
     """What a reading needs next."""
 
     READ = "read"
+    CONFIRM = "confirm"
+    SYNC = "sync"
     UNPACK = "unpack"
     WAIT = "wait"
     DONE = "done"
@@ -49,6 +54,9 @@ _STEP_COUNT = 4_000
 
 _STEP_SIZE = READ_SIZE
 """Bytes of the messages in one step, on average. A client that stops reading leaves as many in memory."""
+
+_CONFIRMED_S = 0.1
+"""For so long, a broker that does not lead a partition relies on the leader's word that no message was deleted."""
 
 _SMALL_READ_SIZE = 4 * KIB
 _RUN_MIN = 8
@@ -104,15 +112,20 @@ class ChunkCursor:
     """The chunk that a connection decoded last: the next CONSUME lines usually ask for the messages that follow in it.
 
     The chunk is not used once its messages may have been deleted: the topic was dropped and created again, trimmed or
-    compacted. Only the partition's leader notices that, so any other broker uses a chunk for a single request.
+    compacted. Only the partition's leader notices that, so any other broker asks it for the bounds now and then.
 
     A large chunk has a share of the memory in transit. Other readers wait for that share only until it is set aside.
     """
 
-    __slots__ = ("_compaction_version", "_is_set_aside", "_messages", "_partition", "_share", "_topic_id", "broker")
+    __slots__ = (
+        "_compaction_version", "_confirmed_until", "_is_set_aside", "_messages", "_partition", "_share", "_topic_id",
+        "broker",
+    )  # fmt: skip
 
     def __init__(self, broker: BrokerCore) -> None:
         self.broker = broker
+        self._confirmed_until = 0.0
+        """Until then, the chunk is used without asking the partition's leader."""
         self._partition: TopicPartition | None = None
         self._topic_id = -1
         self._compaction_version: int | None = None
@@ -121,20 +134,21 @@ class ChunkCursor:
         self._share = Share(broker.transit.answers)
         self._is_set_aside = True
 
-    def messages(self, partition: TopicPartition, offset: int, size: int) -> ChunkMessages | None:
-        """The messages from the first one at or after `offset` on; None if the caller has to wait for a read.
+    def messages(self, partition: TopicPartition, offset: int, size: int) -> ChunkMessages | ReadingStep:
+        """The messages from the first one at or after `offset` on, or what the caller has to wait for first.
 
         Raises: LogMQError, as `RecordStore.read`.
         """
         held = self._held(partition, offset)
         if held is not None:
-            return held
+            is_current = self.broker.leads_all([partition]) or asyncio.get_running_loop().time() < self._confirmed_until
+            return held if is_current else ReadingStep.CONFIRM
         self.forget()
         self._compaction_version = self.broker.compaction_version(partition)
         chunk = self.broker.records.read_nowait(partition, offset, size)
         line = self._share.line
         if chunk is None or (line.is_full and not line.passes(unpacked_size(chunk))):
-            return None
+            return ReadingStep.READ
         return self.hold(partition, chunk)
 
     async def read(self, partition: TopicPartition, offset: int, size: int) -> Chunk:
@@ -142,6 +156,11 @@ class ChunkCursor:
         self._is_set_aside = False
         read = partial(self.broker.records.read, partition, offset)
         return await self._share.load(read, unpacked_size, size)
+
+    async def confirm(self, partition: TopicPartition) -> None:
+        """Ask the leader for the bounds, which show whether the chunk is still valid. Raises: LogMQError."""
+        await self.broker.refresh_bounds([partition])
+        self._confirmed_until = asyncio.get_running_loop().time() + _CONFIRMED_S
 
     async def wait_to_unpack(self) -> None:
         """Wait for the memory to decode a large batch."""
@@ -156,6 +175,7 @@ class ChunkCursor:
             self._partition = partition
             self._topic_id = topic_id(topic, partition)
             self._messages = decoded
+            self._confirmed_until = asyncio.get_running_loop().time() + _CONFIRMED_S
         self._share.hold(decoded.size)
         self._is_set_aside = False
         return decoded
@@ -192,9 +212,10 @@ class ChunkCursor:
             return None
         if topic_id(self.broker.topics.get(partition.topic), partition) != self._topic_id:
             return None
-        if self._is_set_aside and not self.broker.leads_all([partition]):
+        try:
+            bounds = self.broker.records.bounds(partition)
+        except NotLeader:  # this broker has handed the partition over since
             return None
-        bounds = self.broker.records.bounds(partition)
         if bounds.log_start_offset > held.first_offset or bounds.compaction_version != self._compaction_version:
             return None
         # After the start of the last message, the next one is in the next chunk.
@@ -221,7 +242,9 @@ def resolve(broker: BrokerCore, partition: TopicPartition, start: Start) -> int:
 class ConsumeRun:
     """CONSUME lines without a count: one MESSAGE, EOF or ERR for each offset."""
 
-    __slots__ = ("_cursor", "_index", "_is_at_earliest", "_offsets", "_passed", "_result", "partition", "unpack")
+    __slots__ = (
+        "_cursor", "_has_synced", "_index", "_is_at_earliest", "_offsets", "_passed", "_result", "partition", "unpack",
+    )  # fmt: skip
 
     unpack: Callable[[], None]
 
@@ -239,6 +262,7 @@ class ConsumeRun:
         """There are no messages between the offset asked for next and this one."""
         self._result: ChunkMessages | LogMQError | None = None
         """The result of the last read or wait."""
+        self._has_synced = False
 
     @property
     def offset(self) -> int:
@@ -263,8 +287,11 @@ class ConsumeRun:
             return ReadingStep.DONE
         held = None
         try:
-            held = self._next_messages()
-            return ReadingStep.READ if held is None else self._answer(held)
+            found = self._next_messages()
+            if isinstance(found, ReadingStep):
+                return found
+            held = found
+            return self._answer(held)
         except LargeBatch as large:
             self._result = held  # the cursor would drop it if it has no message from the offset on
             self.unpack = large.unpack
@@ -291,16 +318,20 @@ class ConsumeRun:
     def pause(self) -> None:
         """Do nothing, since only the cursor has messages between two steps."""
 
-    def _next_messages(self) -> ChunkMessages | None:
+    def _next_messages(self) -> ChunkMessages | ReadingStep:
         result = self._result
         self._result = None
         if isinstance(result, LogMQError):
             raise result
         return result or self._cursor.messages(self.partition, self.offset, self.size)
 
-    def _answer(self, held: ChunkMessages) -> bytes:
+    def _answer(self, held: ChunkMessages) -> Progress:
         first = self._index
         if held.first_offset == held.next_offset:
+            reached = max(self.offset, held.next_offset)
+            if not self._has_synced and reached < self._cursor.broker.acknowledged_end(self.partition):
+                self._has_synced = True
+                return ReadingStep.SYNC
             self._next_line(1)
             return EOF
         index = held.find(self.offset, len(self._offsets) - first)
@@ -347,6 +378,7 @@ class MessageReading:
         "_broker",
         "_cursor",
         "_found",
+        "_has_synced",
         "_is_at_earliest",
         "_left",
         "_result",
@@ -381,6 +413,7 @@ class MessageReading:
         self._result: Chunk | LogMQError | None = None
         self._found: ChunkMessages | None = None
         """The last chunk, until all of its messages are in the answer."""
+        self._has_synced = False
         self.done = False
         """Whether the whole answer has been returned."""
 
@@ -430,7 +463,8 @@ class MessageReading:
     def finish_at_end(self) -> None:
         """End it where the partition ends now: the client has sent another line or closed its side."""
         try:
-            self._until = self._broker.records.bounds(self.partition).last_stable_offset
+            visible_end = self._broker.records.bounds(self.partition).last_stable_offset
+            self._until = max(visible_end, self._broker.acknowledged_end(self.partition))
         except LogMQError:
             self._until = self.offset
 
@@ -443,19 +477,26 @@ class MessageReading:
         if self._left == 0 or (self._until is not None and self.offset >= self._until):
             return self.finish()
         found = self._found or self._next_messages()
-        if found is None:
-            return ReadingStep.READ
+        if isinstance(found, ReadingStep):
+            return found
         self._is_at_earliest = False
         if found.first_offset == found.next_offset:
             self.offset = max(self.offset, found.next_offset)  # it may have been inside the last message
             if self._left is not None or self._until is not None:
-                return self.finish()
+                return self._sync_or_finish()
             self._cursor.forget()  # the wait may be long
             return ReadingStep.WAIT
         self._found = found
         return self._answer(found)
 
-    def _next_messages(self) -> ChunkMessages | None:
+    def _sync_or_finish(self) -> Progress:
+        """At the end of the visible messages, sync once if more have been acknowledged."""
+        if self._has_synced or self.offset >= self._broker.acknowledged_end(self.partition):
+            return self.finish()
+        self._has_synced = True
+        return ReadingStep.SYNC
+
+    def _next_messages(self) -> ChunkMessages | ReadingStep:
         result = self._result
         self._result = None
         if isinstance(result, LogMQError):

@@ -82,6 +82,10 @@ class ReadingLoop:
                 await self._session.rates.fetch.paid(lambda: not self._output.is_open)
         elif need is ReadingStep.READ:
             reading.take(await self._cursor.read(reading.partition, reading.offset, reading.size))
+        elif need is ReadingStep.CONFIRM:
+            await self._cursor.confirm(reading.partition)
+        elif need is ReadingStep.SYNC:
+            await self._cursor.broker.sync_acknowledged([reading.partition])
         elif need is ReadingStep.UNPACK:
             await self._cursor.wait_to_unpack()
             await asyncio.to_thread(reading.unpack)

@@ -10,22 +10,26 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum, auto
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 import sqlalchemy as sa
 
-from logmq.api.outbox.databases import MYSQL_ISOLATION, may_lack_session, mysql_write, sqlite_write
+from logmq.api.outbox.databases import (
+    MYSQL_ISOLATION,
+    POSTGRESQL_ISOLATION,
+    may_lack_session,
+    mysql_write,
+    postgresql_limit_locks,
+    postgresql_may_autocommit,
+    sqlite_write,
+)
 from logmq.api.outbox.relay import OUTBOX_CLAIM_MS
 from logmq.runtime.clock import monotonic
 
 T = TypeVar("T")
 
 _MYSQL = ("mysql", "mariadb")
-_POSTGRESQL_ISOLATION: Final = "READ COMMITTED"
-"""A relay that polls in serializable transactions makes those of the application fail."""
 _POSTGRESQL_SCOPE = "SELECT current_setting('search_path'), current_user"
-_POSTGRESQL_LIMIT_LOCKS = f"SELECT set_config('idle_in_transaction_session_timeout', '{OUTBOX_CLAIM_MS}', true)"
-"""Makes the server end this transaction if the relay is frozen or lost before its commit."""
 
 
 class RelayConnection(Protocol):
@@ -126,7 +130,7 @@ class _OwnConnection:
             with mysql_write(connection.exec_driver_sql):
                 return connection.execute(statement).rowcount
         if self._dialect_name == "postgresql" and self._mode is not _Mode.AUTOCOMMIT:
-            connection.exec_driver_sql(_POSTGRESQL_LIMIT_LOCKS).close()
+            connection.exec_driver_sql(postgresql_limit_locks(OUTBOX_CLAIM_MS)).close()
         return connection.execute(statement).rowcount
 
     def _run(self, step: Callable[[sa.Connection], T]) -> T:
@@ -180,7 +184,7 @@ class _OwnConnection:
         dialect = self._engine.dialect
         is_serializable = dialect.default_isolation_level == "SERIALIZABLE"
         if is_serializable and not _may_be_in_transaction(dialect, entry.driver_connection):
-            dialect.set_isolation_level(dbapi_connection, _POSTGRESQL_ISOLATION)
+            dialect.set_isolation_level(dbapi_connection, POSTGRESQL_ISOLATION)
 
     def _set_up_postgresql(self, connection: sa.Connection) -> _Mode:
         driver_connection: Any = connection.connection.driver_connection
@@ -195,6 +199,9 @@ class _OwnConnection:
         if not self._trusts_session:
             return _Mode.CHECKOUT
         if self._engine.dispatch.begin:
+            return _Mode.TRANSACTION
+        if not postgresql_may_autocommit(lambda query: connection.exec_driver_sql(query).scalar()):
+            _use_read_committed(connection)
             return _Mode.TRANSACTION
 
         # Most listeners for statements only observe them, but one may also run SET LOCAL.
@@ -224,7 +231,7 @@ def _initialize_dialect(engine: sa.Engine) -> None:
 
 def _use_read_committed(connection: sa.Connection) -> None:
     connection.rollback()  # only for SQLAlchemy
-    connection.execution_options(isolation_level=_POSTGRESQL_ISOLATION)
+    connection.execution_options(isolation_level=POSTGRESQL_ISOLATION)
 
 
 def _may_be_in_transaction(dialect: sa.Dialect, driver_connection: Any) -> bool:

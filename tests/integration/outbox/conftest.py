@@ -56,6 +56,17 @@ def server_url(request, new_database) -> str:
     return new_database(request.param)
 
 
+@pytest.fixture
+def serializable_url(new_database) -> str:
+    """A PostgreSQL database in which even a statement in autocommit mode is serializable."""
+    url = new_database("postgresql")
+    engine = sa.create_engine(url, poolclass=sa.NullPool)
+    with engine.begin() as connection:
+        setting = "default_transaction_isolation = serializable"
+        connection.exec_driver_sql(f"ALTER DATABASE {engine.url.database} SET {setting}")
+    return url
+
+
 @pytest.fixture(scope="module")
 def shared_url(postgresql) -> str:
     """One database for all tests of a file, which is quicker."""

@@ -196,7 +196,7 @@ def test_a_statement_that_hangs_is_logged(logmq_own_broker, server_url, caplog):
 @pytest.mark.needs("postgresql")
 def test_a_serialization_failure_is_no_error(logmq_own_broker, postgresql):
     """In autocommit mode, the server's own default isolation level applies."""
-    options = {"options": "-c default_transaction_isolation=serializable"}
+    options = {"options": "-c default_transaction_isolation=repeatable\\ read"}
     with engine_for(postgresql, connect_args=options) as engine, ThreadPoolExecutor() as pool:
         shop = new_shop(logmq_own_broker, engine)
         shop.order(1)
@@ -205,6 +205,30 @@ def test_a_serialization_failure_is_no_error(logmq_own_broker, postgresql):
             relayed = pool.submit(relay_batch, shop)
             until(lambda: other.scalar(sa.text("SELECT count(*) FROM pg_locks WHERE NOT granted")))
         assert relayed.result()
+        assert shop.work() == [1]
+
+
+@pytest.mark.needs("postgresql")
+@pytest.mark.parametrize("driver", ["psycopg", "psycopg2", "asyncpg"])
+@pytest.mark.parametrize("options", [{}, {"isolation_level": "AUTOCOMMIT"}], ids=["default", "autocommit"])
+def test_polling_fails_no_transaction_if_the_database_is_serializable(
+    logmq_own_broker, serializable_url, driver, options
+):
+    url = sa.make_url(serializable_url).set(drivername=f"postgresql+{driver}")
+    create_engine = create_async_engine if driver == "asyncpg" else sa.create_engine
+    with engine_for(serializable_url) as web, logmq.Client(logmq_own_broker.address) as worker:
+        shop = new_shop(logmq_own_broker, web)
+        relaying_shop = Shop(worker, create_engine(url, poolclass=sa.NullPool, **options))
+        with web.begin() as connection:
+            connection.exec_driver_sql("CREATE TABLE prices AS SELECT 1 AS price")
+
+        with web.begin() as connection:
+            connection.exec_driver_sql("SELECT * FROM prices")
+            with web.begin() as other:
+                other.exec_driver_sql("UPDATE prices SET price = 2")
+            assert not relay_batch(relaying_shop)
+            shop.outbox.enqueue(connection, shop.ship, 1)
+        assert relay_batch(relaying_shop)
         assert shop.work() == [1]
 
 

@@ -48,7 +48,7 @@ def test_on_a_server(tmp_path, server_url, module):
     check_cases(tmp_path, [module], database)
 
 
-def check_tenant(directory, url: str, *arguments: str) -> None:
+def check_script(directory, url: str, script: str, *arguments: str) -> None:
     parsed = sa.make_url(url)
     database = {
         "ENGINE": "django.db.backends.postgresql",
@@ -57,16 +57,23 @@ def check_tenant(directory, url: str, *arguments: str) -> None:
         "NAME": parsed.database,
     }
     variables = {"PYTHONPATH": ROOT / "src", "DJANGO_SETTINGS_MODULE": "settings", "DATABASE": json.dumps(database)}
-    code, output = run([PYTHON, PROJECT / "tenant.py", *arguments], cwd=directory, variables=variables)
+    code, output = run([PYTHON, PROJECT / script, *arguments], cwd=directory, variables=variables)
     assert code == 0, output
 
 
 @pytest.mark.needs("postgresql")
 @pytest.mark.parametrize("mode", ["autocommit", "manual"])
 def test_a_receiver_of_connection_created_applies(tmp_path, new_database, mode):
-    check_tenant(tmp_path, new_database("postgresql"), "receiver", mode)
+    check_script(tmp_path, new_database("postgresql"), "tenant.py", "receiver", mode)
 
 
 @pytest.mark.needs("postgresql", "pgbouncer")
 def test_behind_pgbouncer(tmp_path, pgbouncer_url):
-    check_tenant(tmp_path, pgbouncer_url)
+    check_script(tmp_path, pgbouncer_url, "tenant.py")
+
+
+@pytest.mark.slow
+@pytest.mark.needs("postgresql")
+@pytest.mark.parametrize("connections", ["own", "pool"])
+def test_reading_the_outbox_does_not_fail_a_serializable_transaction(tmp_path, serializable_url, connections):
+    check_script(tmp_path, serializable_url, "serializable.py", connections)

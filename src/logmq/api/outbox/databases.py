@@ -1,8 +1,8 @@
 """What the relay of an outbox has to do in each database, so that it and the application never wait for each other.
 
 In all of them, the relay has a connection of its own in autocommit mode. It holds no lock between two statements, so
-it blocks nobody if its process is frozen or its machine is lost. sqlalchemy/connection.py has the exception: engines
-whose settings last only for a transaction.
+it blocks nobody if its process is frozen or its machine is lost. There are two exceptions: serializable databases
+(`postgresql_may_autocommit`), and engines whose settings last only for a transaction (sqlalchemy/connection.py).
 """
 
 from __future__ import annotations
@@ -10,11 +10,15 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from typing import Final
 
 from logmq.runtime.clock import monotonic
 
 MYSQL_ISOLATION = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED"
 """The application may have chosen READ UNCOMMITTED, which applies in autocommit mode too."""
+
+POSTGRESQL_ISOLATION: Final = "READ COMMITTED"
+"""If the outbox is read in serializable transactions, those of the application fail when they insert a row."""
 
 SQLITE_RETRY_S = 0.002
 _SQLITE_RETRY_FOR_S = 2.0
@@ -25,6 +29,20 @@ _POSTGRESQL_CONFLICTS = {"40001", "40P01"}
 """A serialization failure and a deadlock."""
 _POSTGRESQL_NAME_ERRORS = ("26", "42")
 """The classes of errors for a prepared statement, a table, a setting or a privilege that is missing."""
+
+
+def postgresql_may_autocommit(query_value: Callable[[str], object]) -> bool:
+    """Whether statements in autocommit mode are harmless. `query_value` returns the only value of a query.
+
+    Such statements have the database's default isolation level. If that is serializable, each needs a transaction at
+    `POSTGRESQL_ISOLATION`. The session's default must stay, since a pool or PgBouncer passes the session on.
+    """
+    return query_value("SELECT current_setting('default_transaction_isolation')") != "serializable"
+
+
+def postgresql_limit_locks(timeout_ms: int) -> str:
+    """The statement that makes the server end a transaction if the relay is frozen or lost before its commit."""
+    return f"SELECT set_config('idle_in_transaction_session_timeout', '{timeout_ms}', true)"
 
 
 def mysql_delete_hint(table_name: str) -> str:

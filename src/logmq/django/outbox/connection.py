@@ -8,13 +8,24 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, nullcontext
+from functools import partial
 from math import inf
 from typing import Any
 
 from django.conf import settings
-from django.db import OperationalError, connections
+from django.db import OperationalError, connections, transaction
 
-from logmq.api.outbox.databases import MYSQL_ISOLATION, SQLITE_RETRY_S, is_sqlite_locked, mysql_write, sqlite_write
+from logmq.api.outbox.databases import (
+    MYSQL_ISOLATION,
+    POSTGRESQL_ISOLATION,
+    SQLITE_RETRY_S,
+    is_sqlite_locked,
+    mysql_write,
+    postgresql_limit_locks,
+    postgresql_may_autocommit,
+    sqlite_write,
+)
+from logmq.api.outbox.relay import OUTBOX_CLAIM_MS
 from logmq.api.worker.databases.django import lending
 from logmq.diagnostics.log_relay import logger
 from logmq.runtime.clock import monotonic
@@ -47,6 +58,21 @@ def outside_pool(database: str) -> Iterator[None]:
         connection.close()
 
 
+@contextmanager
+def read_committed(database: str) -> Iterator[None]:
+    """On PostgreSQL, a transaction that cannot fail those of the application. An open transaction keeps its level."""
+    connection = connections[database]
+    if connection.vendor != "postgresql" or not connection.get_autocommit():
+        yield
+        return
+
+    with transaction.atomic(database):
+        with connection.cursor() as cursor:
+            cursor.execute(f"SET TRANSACTION ISOLATION LEVEL {POSTGRESQL_ISOLATION}")
+            cursor.execute(postgresql_limit_locks(OUTBOX_CLAIM_MS))
+        yield
+
+
 class RelayConnection:
     """The connection of the thread that uses this."""
 
@@ -57,6 +83,7 @@ class RelayConnection:
         self._prepared: object = None
         """The driver's connection that has the settings."""
         self._close_at_s = inf
+        self._may_autocommit = True
         self._has_warned = False
 
     @contextmanager
@@ -66,7 +93,8 @@ class RelayConnection:
             self._wrapper = None if is_borrowed else connections[self._database]
             if not is_borrowed:
                 self._prepare(self._wrapper)
-            yield
+            with nullcontext() if self._may_autocommit else read_committed(self._database):
+                yield
 
     @contextmanager
     def writing(self) -> Iterator[None]:
@@ -110,6 +138,8 @@ class RelayConnection:
                 cursor.execute(MYSQL_ISOLATION)
             elif connection.vendor == "sqlite":
                 self._check_sqlite(connection, cursor)
+            elif connection.vendor == "postgresql":
+                self._may_autocommit = postgresql_may_autocommit(partial(_value_of, cursor))
         self._prepared = connection.connection
         self._close_at_s = monotonic() + _lifetime_s(connection)
 
@@ -122,6 +152,11 @@ class RelayConnection:
                 'read otherwise fails with "database is locked" if the outbox is relayed before it writes',
                 self._database,
             )
+
+
+def _value_of(cursor: Any, query: str) -> object:
+    cursor.execute(query)
+    return cursor.fetchone()[0]
 
 
 def _lifetime_s(connection: Any) -> float:

@@ -21,7 +21,7 @@ from logmq.api.task_queue.applications import group_of, queue_prefix
 from logmq.api.task_queue.outboxes import NewRow
 from logmq.api.worker.databases import django
 from logmq.api.worker.databases.django import lending
-from logmq.django.outbox.connection import RelayConnection, borrowed, outside_pool
+from logmq.django.outbox.connection import RelayConnection, borrowed, outside_pool, read_committed
 from logmq.limits import OUTBOX_ROWS_COUNTED_MAX, OUTBOX_ROWS_LISTED_MAX
 from logmq.wire.http.outboxes import ForeignRows
 from logmq.wire.job_records import as_uuid
@@ -76,7 +76,7 @@ class OutboxRows:
 
         Only in a test does that thread see the caller's uncommitted rows.
         """
-        with self._on_other_thread():
+        with self._on_other_thread(), read_committed(self._database):
             return self._job_of(id)
 
     def _on_other_thread(self) -> AbstractContextManager[object]:
@@ -210,7 +210,7 @@ class _RelayTable:
         return self._connection.driver_connection()
 
     def probe(self) -> None:
-        with outside_pool(self._database):
+        with outside_pool(self._database), read_committed(self._database):
             self._rows.exists()
 
     def _claimed(self, ids: Sequence[int], claimed_until_ms: int) -> Any:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import closing
@@ -480,7 +481,8 @@ class AsyncLog:
         """Cancel the jobs of a task in these states, and return their number. The filters are those of `retry_jobs`.
 
         The default is `"ready"`, `"delayed"` and `"waiting"`, or `"failed"` with the filter `release` or `failure`.
-        The other state is `"running"`.
+        The other state is `"running"`. Jobs that wait in an outbox of this client are first moved to their queues.
+        Raises `TimedOut` if that is not possible.
         """
         return await task_admin(self, self._session().admin, group, queue).change("cancel", task, states, filters)
 
@@ -490,6 +492,10 @@ class AsyncLog:
 
     def _session(self) -> ClientSession:
         return self._sessions.current()
+
+    async def _catch_up_outboxes(self) -> None:
+        with closing(BlockingTwin(self)) as twin:
+            await asyncio.to_thread(self._tasks.catch_up_outboxes, twin)
 
     def _time_source(self) -> Callable[[], int]:
         return self._now_ms

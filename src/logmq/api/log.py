@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from functools import partial
@@ -483,7 +484,8 @@ class Log(ABC):
         """Cancel the jobs of a task in these states, and return their number. The filters are those of `retry_jobs`.
 
         The default is `"ready"`, `"delayed"` and `"waiting"`, or `"failed"` with the filter `release` or `failure`.
-        The other state is `"running"`.
+        The other state is `"running"`. Jobs that wait in an outbox of this client are first moved to their queues.
+        Raises `TimedOut` if that is not possible.
         """
         return self._administer(
             lambda admin: task_admin(self, admin, group, queue).change("cancel", task, states, filters)
@@ -496,6 +498,9 @@ class Log(ABC):
     def _session(self) -> ClientSession:
         """The session of the running event loop, for `Task.aenqueue`. Raises: ClientClosed."""
         return self._runner().other_sessions.current()
+
+    async def _catch_up_outboxes(self) -> None:
+        await asyncio.to_thread(self._tasks.catch_up_outboxes, self)
 
     def _administer(self, call: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
         runner = self._runner()
@@ -543,4 +548,7 @@ def task_admin(client: PublicClient, admin: Admin, group: str | None, queue: str
     """The calls about the tasks of a group, by default that of the client's application."""
     from logmq.api.admin.tasks import TaskAdmin  # noqa: PLC0415 - most programs only send and read
 
-    return TaskAdmin(admin, client._tasks.group if group is None else group, queue)
+    tasks = client._tasks
+    group = tasks.group if group is None else group
+    has_outboxes = group == tasks.group and bool(tasks.outboxes)
+    return TaskAdmin(admin, group, queue, client._catch_up_outboxes if has_outboxes else None)

@@ -33,6 +33,7 @@ A = TypeVar("A")
 C = TypeVar("C", calls.TaskList, calls.TaskHistory, calls.FailureList)
 
 _STATES = {"retry": calls.RetriedState, "cancel": calls.CancelledState}
+_UNSTARTED_STATES = frozenset({"ready", "delayed", "waiting"})
 
 
 class JobFilters(TypedDict, total=False):
@@ -94,7 +95,15 @@ async def fully_counted(call: Callable[[HttpRequest[C]], Awaitable[C]], request:
 class TaskAdmin:
     """The calls of `Client` about tasks. They retry until the client's deadline, but never make a change twice."""
 
-    def __init__(self, admin: Admin, group: str, queue: str | None) -> None:
+    def __init__(
+        self,
+        admin: Admin,
+        group: str,
+        queue: str | None,
+        catch_up_outboxes: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
+        """`catch_up_outboxes` gets the group's jobs from the client's outboxes to the broker, if there are any."""
+        self._catch_up_outboxes = catch_up_outboxes
         self._admin = admin
         self._group = group_name(group)
         self._queue = None if queue is None else checked(queue, str, "queue")
@@ -156,6 +165,10 @@ class TaskAdmin:
         body = calls.TaskToRetry(*fields, **options) if action == "retry" else calls.TaskToCancel(*fields, **options)
         if not body.filters():
             raise TypeError(f"{action}_jobs needs a task, or a filter such as release or failure")
+
+        may_be_in_outbox = not body.retrying and not _UNSTARTED_STATES.isdisjoint(body.chosen_states())
+        if may_be_in_outbox and self._catch_up_outboxes is not None:
+            await self._catch_up_outboxes()
 
         request = calls.RETRY_TASK(body) if action == "retry" else calls.CANCEL_TASK(body)
         what = f"{action} jobs" if task is None else f"{action} the jobs of task {task}"

@@ -38,13 +38,15 @@ from logmq.api.record import Record
 from logmq.api.sending.partition_queue import REQUEST_OVERHEAD_SIZE
 from logmq.api.sending.sender import RequestTooLarge, Sender
 from logmq.api.topic import Buffer, Topic
-from logmq.client.errors import ClientClosed, SendError, ServerError
+from logmq.client.errors import ClientClosed, SendError, ServerError, TimedOut
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import RequestError, UnknownTopic
+from logmq.limits import OUTBOX_ROWS_COUNTED_MAX
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import LOOK_S
 from logmq.runtime.sources import random_below
 from logmq.wire.fencing import TokenRevoked, TokensRequest
+from logmq.wire.http.outboxes import ForeignRows
 from logmq.wire.job_records import task_in
 
 if TYPE_CHECKING:
@@ -87,6 +89,10 @@ _FLUSH_S = 15.0
 _FLUSH_CHECK_S = 0.002
 _BLOCKED_S = 5.0
 """A statement that takes longer is reported."""
+_UNATTENDED_S = 0.5
+"""How long `catch_up` leaves a row to the workers. By default, they take a new row within half of this time."""
+_STALLED_S = 3 * OUTBOX_CLAIM_MS / 1000
+"""How long `catch_up` waits for a row to leave. This is longer than any claim of a relay that has died."""
 _ROW_LOCK_S = 10.0
 """A write may wait this long for a locked row, before its silence suggests that a proxy has lost the connection."""
 _EPOCH = datetime.fromtimestamp(0, UTC)
@@ -266,6 +272,47 @@ class Relay(ABC):
         deadline_s = monotonic() + _FLUSH_S
         while self._flushes_done < self._flushes_wanted and monotonic() < deadline_s:  # noqa: ASYNC110 - by a thread
             await asyncio.sleep(_FLUSH_CHECK_S)
+
+    def catch_up(self) -> None:
+        """Instead of `running`: block until the rows that are committed by now have been relayed or refused.
+
+        This is for a client that is no worker. It relays only if no worker does, and sends no reports, since it will
+        not be there for the next row. Raises: TimedOut, and the errors of the database and of the broker.
+        """
+        own_ids = partial(self._own_ids, set())
+        try:
+            if ids := own_ids(OUTBOX_ROWS_COUNTED_MAX):
+                last_id = inf if len(ids) == OUTBOX_ROWS_COUNTED_MAX else ids[-1]
+                self._catch_up_to(last_id, own_ids)
+        finally:
+            self._table.disconnect()
+
+    def _catch_up_to(self, last_id: float, own_ids: Callable[[int], list[int]]) -> None:
+        first_id = None
+        moved_s = 0.0
+        is_unattended = False
+        while (ids := own_ids(1)) and ids[0] <= last_id:
+            if ids[0] != first_id:
+                first_id = ids[0]
+                moved_s = monotonic()
+            waited_s = monotonic() - moved_s
+            if waited_s > _STALLED_S:
+                problem = f"jobs are still in the outbox, and no row has left it for {_STALLED_S:g} s"
+                raise TimedOut(f"no job was changed: {problem}; see the log of the workers")
+
+            is_unattended = is_unattended or waited_s > _UNATTENDED_S
+            has_relayed = is_unattended and self.relay_batch()
+            if not has_relayed:
+                sleep(_POLL_MIN_S)
+
+    def _own_ids(self, passed: set[ForeignRows], count_max: int) -> list[int]:
+        """The lowest ids, in order. A poll stops at the rows of other applications, so those are added to `passed`."""
+        while True:
+            claims = self._execute(self._table.oldest, self._now_ms(), count_max)
+            if passed.issuperset(self._table.undecided):
+                return sorted(claims)
+            passed.update(self._table.undecided)
+            self._table.adopt([], list(passed))
 
     def _run(self, polls: bool) -> None:
         last_error: Exception | None = None

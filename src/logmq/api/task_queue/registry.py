@@ -11,6 +11,7 @@ from weakref import WeakKeyDictionary
 from logmq.api.admin.queues import QueueAdmin
 from logmq.api.admin.restoring import KeptTopic
 from logmq.api.admin.set_up import QUEUE_TOPIC_SETTINGS, MissingSettings, as_it_is, describe_or_create
+from logmq.api.outbox.testing import test_brokers
 from logmq.api.task_queue.applications import group_of, group_of_application, queue_of
 from logmq.api.task_queue.options import checked_defaults
 from logmq.api.task_queue.schedules import DeclaredTask, QueueSchedules
@@ -120,6 +121,14 @@ class Registry(Generic[T]):
             for relay in self.relays(client):
                 with relay.running(is_brief=True):
                     asyncio.run(relay.flush())
+
+    def catch_up_outboxes(self, client: WorkerClient) -> None:
+        """Block until the jobs that are committed to the outboxes by now are in their queues. Raises: TimedOut."""
+        if test_brokers or django.is_testing():  # the rows may be in the test's own transaction
+            self.relay_for_test(client)
+            return
+        for relay in self.relays(client):
+            relay.catch_up()
 
     def prepare(self, client: SessionClient, topic: str, *, to_send: bool = False) -> None:
         """Create a topic and its queue once, so that retention keeps the jobs until a worker has started.

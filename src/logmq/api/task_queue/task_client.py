@@ -19,6 +19,9 @@ class PublicClient(SessionClient, Protocol):
     def _tasks(self) -> Registry[Any]:
         """The tasks, middleware and outboxes that were defined with this client."""
 
+    async def _catch_up_outboxes(self) -> None:
+        """Wait until the jobs that are committed to its outboxes by now are in their queues. Raises: TimedOut."""
+
 
 class TaskClient:
     """The internal parts of a blocking or asynchronous client. Thread-safe.

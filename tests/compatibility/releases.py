@@ -9,6 +9,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import NamedTuple
 
+import pytest
 from tests.needs import ROOT
 
 
@@ -22,6 +23,11 @@ def listed_releases() -> list[Release]:
     """The rows of `releases.txt`, the newest first."""
     lines = Path(__file__).with_name("releases.txt").read_text().splitlines()
     return [Release(*line.split()) for line in lines if not line.startswith("#")]
+
+
+def last_release(temporary: pytest.TempPathFactory) -> dict[str, str]:
+    """The environment variables with which a process runs the last release."""
+    return {"PYTHONPATH": str(sources_of(listed_releases()[0].commit, temporary.getbasetemp()))}
 
 
 @cache  # compiling them takes seconds, so all tests of a process share one copy

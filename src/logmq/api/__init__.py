@@ -19,7 +19,6 @@ Each of the following groups imports only from those below it, even for annotati
 
     outbox/            the relay of a transactional outbox
 
-    job_features.py    keeps a job away from brokers that are too old for it
     repeating.py       lets Celery repeat a send without storing the message twice
 
     topic.py           `logmq.Topic`, with its buffers, subscriptions and transactions
@@ -34,7 +33,7 @@ Each of the following groups imports only from those below it, even for annotati
     session/           what a client has open, and the thread of the blocking classes
     hooks.py           where tracing observes sends and reads
 
-    admin/             topics, groups, queues and key lookup, over HTTP; the broker's features
+    admin/             topics, groups, queues and key lookup, over HTTP
 
     sending/           batches, buffers and transactions
     reading/           fetching, with and without a consumer group

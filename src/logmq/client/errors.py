@@ -29,6 +29,7 @@ from functools import cache
 from typing import Any, TypeVar
 
 from logmq import errors
+from logmq.wire.protocol import MISMATCH_CODE, PROTOCOL
 
 E = TypeVar("E", bound="ClientError")
 
@@ -247,6 +248,7 @@ def _restored(declared: type[ClientError], args: tuple[object, ...], fields: dic
     return error
 
 
-def too_old(action: str) -> ServerError:
-    """The error for a broker that lacks a feature. `action` completes the sentence "the broker is too old to ..."."""
-    return ServerError("BAD_REQUEST", f"the broker is too old to {action}; upgrade it, or all brokers of its cluster")
+def older_broker(server: object) -> ServerError:
+    """The error for a broker that has refused this client's protocol number without naming its own."""
+    reason = f"this client has protocol {PROTOCOL}, but the broker at {server} is older: upgrade the brokers first"
+    return ServerError(MISMATCH_CODE, reason)

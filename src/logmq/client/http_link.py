@@ -16,7 +16,7 @@ import msgspec
 
 from logmq.client.address import Address
 from logmq.client.connecting import CONNECT_TIMEOUT_S, IDLE_MAX_S, RECONNECT_PAUSE_S, close_without_loop, reached
-from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError
+from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError, older_broker
 from logmq.client.probe import NO_ROOM, cannot_connect, connection_lost, probe
 from logmq.client.transport import check_connected, open_streams
 from logmq.runtime.clock import monotonic
@@ -24,7 +24,8 @@ from logmq.runtime.liveness import DEAD, Wait, Watchdog
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.problems import NOT_SERVING_HEADER, Problem
-from logmq.wire.http.registry import ErrorAnswer
+from logmq.wire.http.registry import ErrorAnswer, is_registry_path
+from logmq.wire.protocol import HTTP_PARAMETER, PROTOCOL
 
 A = TypeVar("A")
 
@@ -34,6 +35,8 @@ _JSON = "application/json"
 _AWAY = (HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
 _NOT_A_BROKERS = "WRONG_PROTOCOL"
 """The code for a refusal that is in none of the broker's formats."""
+_FOR_ANY_PROTOCOL = ("/cluster", "/healthz", "/readyz")
+"""An operator needs the calls below these paths during a rolling upgrade, whichever release the command has."""
 
 
 class RequestRefused(ServerError):
@@ -252,6 +255,8 @@ class HttpLink:
             return
 
         refusal = refusal_in(bytes(answer.body))
+        if refusal.field == HTTP_PARAMETER:
+            raise older_broker(self._address)
         if not answer.is_serving:
             raise NotServing(refusal.code, refusal.reason)
         if is_away and refusal.code == _NOT_A_BROKERS:  # the router may have passed the request on before it failed
@@ -299,7 +304,7 @@ class HttpLink:
         # The broker accepts any address as its name, but only some names: they protect browsers, which this is not.
         host = str(writer.get_extra_info("peername")[0]).partition("%")[0]
         lines = [
-            f"{method} {target} HTTP/1.1",
+            f"{method} {_with_protocol(target)} HTTP/1.1",
             f"Host: {f'[{host}]' if ':' in host else host}",
             f"Accept: {accept}",
             "Content-Type: application/json",
@@ -339,6 +344,14 @@ class _Answer:
     def on_message_complete(self) -> None:
         self.complete = True
         self.keeps_alive = self.parser.should_keep_alive()  # it is known only here
+
+
+def _with_protocol(target: str) -> str:
+    """Add this client's protocol number as the first parameter. The registry's API is Confluent's, and has none."""
+    path, _, query = target.partition("?")
+    if path.startswith(_FOR_ANY_PROTOCOL) or is_registry_path(path):
+        return target
+    return f"{path}?{HTTP_PARAMETER}={PROTOCOL}&{query}".removesuffix("&")
 
 
 def refusal_in(body: bytes) -> RequestRefused:

@@ -10,19 +10,22 @@ from typing import TypeVar, cast
 
 from logmq.client.address import Address
 from logmq.client.connecting import reached
-from logmq.client.errors import ClientError, ConnectionLost, ProtocolViolation
+from logmq.client.errors import ClientError, ConnectionLost, ProtocolViolation, ServerError, older_broker
 from logmq.client.exchanges import Exchange, Single, unexpected
 from logmq.client.probe import probe
-from logmq.client.replies import Failure, Goodbye, Ok, ReplyParser
+from logmq.client.replies import Failure, Goodbye, Ok, Reply, ReplyParser
 from logmq.client.transport import open_transport
 from logmq.runtime.background import shielded
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import Wait, Watchdog
+from logmq.wire.protocol import MISMATCH_CODE, PROTOCOL
 
 E = TypeVar("E", bound=Exchange)
 
 _OUTGOING_SIZE_MAX = 1024 * 1024
 """Bytes that may wait to be sent before `drain` blocks: enough to keep the pipe full while the loop is busy."""
+_GREETING = b"PROTOCOL %d\n" % PROTOCOL
+"""Goes out together with the first request, so it costs no round trip."""
 
 
 class TextLink(asyncio.Protocol):
@@ -35,6 +38,10 @@ class TextLink(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._lost: ClientError | None = None
         self._last_words = ""
+        self._has_greeted = False
+        self._awaits_welcome = False
+        self._refusal: ServerError | None = None
+        """The answer to the greeting, while it is the only reply. A broker that refuses a connection then closes it."""
         self._writable = asyncio.Event()
         self._closed = asyncio.get_running_loop().create_future()
         self._watchdog = Watchdog(probe)
@@ -42,7 +49,7 @@ class TextLink(asyncio.Protocol):
         """Watched while there are exchanges."""
 
     def send(self, request: bytes, exchange: E) -> E:
-        """Send a request; its replies go to `exchange`. Raises: ConnectionLost, ProtocolViolation."""
+        """Send a request; its replies go to `exchange`. Raises: the error that has ended the connection."""
         if self._lost is not None:
             raise self._lost
         assert self._transport is not None
@@ -50,6 +57,10 @@ class TextLink(asyncio.Protocol):
             self._wait.since_s = monotonic()
             self._watchdog.watch(self._wait)
         self._exchanges.append(exchange)
+        if not self._has_greeted:
+            request = _GREETING + request
+            self._has_greeted = True
+            self._awaits_welcome = True
         self._transport.write(request)
         return exchange
 
@@ -83,7 +94,7 @@ class TextLink(asyncio.Protocol):
         """Called by the loop for each chunk."""
         try:
             self._dispatch(data)
-        except ProtocolViolation as error:
+        except ClientError as error:
             self._end(error)
 
     def pause_writing(self) -> None:
@@ -96,6 +107,8 @@ class TextLink(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Called by the loop, once."""
+        if self._refusal is not None:
+            self._end(self._refusal)
         self._lose(self._last_words or (str(exc) if exc else "the broker closed it"))
         if not self._closed.done():
             self._closed.set_result(None)
@@ -105,7 +118,12 @@ class TextLink(asyncio.Protocol):
     def _dispatch(self, data: bytes) -> None:
         replies = self._parser.feed(data)
         position = 0
+        if self._awaits_welcome and replies:
+            self._check_welcome(replies[0])
+            position = 1
+
         while position < len(replies):
+            self._refusal = None
             if not self._exchanges:
                 self._listen(replies[position])
                 position += 1
@@ -119,6 +137,20 @@ class TextLink(asyncio.Protocol):
         elif self._exchanges[0].full:
             assert self._transport is not None
             self._transport.pause_reading()
+
+    def _check_welcome(self, reply: Reply) -> None:
+        """Handle the answer to the greeting. Raises: ServerError: the protocol numbers differ; ProtocolViolation."""
+        self._awaits_welcome = False
+        if isinstance(reply, Ok):
+            return
+        if not isinstance(reply, Failure):
+            raise unexpected(reply)
+
+        if reply.code == "UNKNOWN_COMMAND":
+            raise older_broker(self._address)
+        if reply.code == MISMATCH_CODE:
+            raise ServerError(*reply)
+        self._refusal = ServerError(*reply)
 
     def _listen(self, reply: object) -> None:
         """Handle an unsolicited reply, which explains why the broker is about to close the connection."""

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from logmq.client.errors import too_old
 from logmq.client.http_link import Caller, HttpLink, RequestRefused
 from logmq.runtime.liveness import POLL_S
 from logmq.wire.conditions import LastIs
@@ -22,8 +21,6 @@ from logmq.wire.http.records import (
     KeyRecordsQuery,
     ReadQuery,
     RecordAnswer,
-    cursor_at,
-    split_seen,
     tag_of,
 )
 from logmq.wire.http.topics import DESCRIBE_TOPIC
@@ -52,54 +49,28 @@ def key_in_base64(key: bytes) -> str:
 
 async def history_page(caller: Caller, topic: str, key: bytes, query: KeyRecordsQuery) -> KeyRecordsAnswer:
     """Some records of a key. Raises: as `newest_record`."""
-    try:
-        return await caller.call(READ_KEY_RECORDS(replace(query, base64=True), topic=topic, key=key_in_base64(key)))
-    except RequestRefused as error:
-        if error.code == "NOT_FOUND":
-            raise too_old("read the messages of a key") from None
-        raise
+    return await caller.call(READ_KEY_RECORDS(replace(query, base64=True), topic=topic, key=key_in_base64(key)))
 
 
 async def history_after(caller: Caller, topic: str, last: LastIs, count: int) -> KeyRecordsAnswer:
     """Some records of a key that follow one. Raises: Conflict: it was lost or overtaken; and as `newest_record`."""
-    cursor = cursor_at(last.partition, last.offset)
     try:
         return await history_page(caller, topic, last.key, KeyRecordsQuery(count=count, after=tag_of(last)))
     except RequestRefused as error:
         if error.code == "CONFLICT":
             raise broken_history(error.reason, last.partition) from None
-        if (error.code, error.field) != ("INVALID_INPUT", "after"):
-            raise
-
-    if last.seen:  # before 0.11
-        return await history_after(caller, topic, replace(last, seen=None), count)
-    page = await history_page(caller, topic, last.key, KeyRecordsQuery(cursor=cursor, count=count))  # before 0.10
-    return replace(page, records=[one for one in page.records if cursor_at(one.partition, one.offset) != cursor])
+        raise
 
 
 async def followed_page(link: HttpLink, topic: str, key: bytes, query: KeyRecordsQuery) -> KeyRecordsAnswer:
     """The records of a key from `query.position` on. Raises: as `history_after`."""
     request = READ_KEY_RECORDS(replace(query, base64=True), topic=topic, key=key_in_base64(key))
-    try:
-        return await link.call(request, hold_s=query.timeout_ms / 1000)
-    except RequestRefused as error:
-        after, seen = split_seen(query.after or "")
-        if seen and (error.code, error.field) == ("INVALID_INPUT", "after"):  # before 0.11
-            return await followed_page(link, topic, key, replace(query, after=after))
-        lacks_parameter = error.code == "INVALID_INPUT" and error.field in {"after", "position", "timeout_ms"}
-        if lacks_parameter or error.code == "NOT_FOUND":
-            raise too_old("follow a key") from None
-        raise
+    return await link.call(request, hold_s=query.timeout_ms / 1000)
 
 
 async def boundaries_of(caller: Caller, topic: str) -> list[list[int]]:
     """Where the partitions of a topic ended each time that its keys moved. Raises: as `newest_record`."""
-    try:
-        return (await caller.call(SHOW_PARTITIONER(topic=topic))).boundaries
-    except RequestRefused as error:
-        if error.code == "NOT_FOUND":  # the first releases lack the call
-            return []
-        raise
+    return (await caller.call(SHOW_PARTITIONER(topic=topic))).boundaries
 
 
 async def offset_at(link: HttpLink, topic: str, partition: int, position: str) -> int:

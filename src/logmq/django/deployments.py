@@ -6,7 +6,6 @@ from django.tasks.exceptions import InvalidTask
 from msgspec.structs import replace
 
 import logmq
-from logmq.api.jobs.snoozing import can_snooze
 from logmq.api.task_queue.deployments import next_delay_s, refuse
 from logmq.django.backend import TaskBackend
 from logmq.django.lookup import check_arguments, import_task
@@ -32,10 +31,6 @@ def leave_to_other_workers(backend: TaskBackend, job: logmq.Job[bytes], call: Ca
     waited_s = max(store.waited_s(call), waited_s_in(job.raw_headers))
     if (delay_s := next_delay_s(job, reason, waited_s, backend._options.deployment_wait_s)) is None:
         return False
-    later = replace(call, waited_s=waited_s + delay_s)
-    if can_snooze(job):
-        store.save_wait(later)
-        refuse(job, reason, delay_s, instance, covers_shape=True)  # Django does not check values
-    else:
-        store.send_again(later, job, delay_s)
+    store.save_wait(replace(call, waited_s=waited_s + delay_s))
+    refuse(job, reason, delay_s, instance, covers_shape=True)  # Django does not check values
     return True

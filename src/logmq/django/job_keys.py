@@ -1,7 +1,7 @@
 """The keys that link a task to its job without its uuid. They are there for the sake of earlier releases.
 
     job:<id>       the id of the task's job, such as `0-17`
-    moved:<id>     the same, once the task has been sent again because its broker cannot snooze a job
+    moved:<id>     the same, for a task that was sent again instead of being snoozed; only read
     outbox:<id>    the first result of a task from the outbox, with the id of its job
 
 No worker sees a job that is cancelled, or whose last lock expires, so a reader has to ask the queue. Older readers can
@@ -48,12 +48,8 @@ class JobKeys:
         """Remove what `save_first_job` has stored for a task with `run_after`."""
         self._results.set(key_of(f"job:{id}"), None, self._options.result_lifetime_s, DEFERRED)
 
-    def save_moved_job(self, call: Call, receipt: logmq.Receipt) -> None:
-        """Store which job has replaced the earlier ones of a call."""
-        self._results.set(key_of(f"moved:{call.id}"), _job_id(receipt).encode(), self._options.result_lifetime_s)
-
     def moved_job(self, call: Call) -> str | None:
-        """The id that `save_moved_job` has stored last."""
+        """The id of the job that has replaced a call's first job, if a key says so."""
         return self._text(f"moved:{call.id}", RESULTS)
 
     def save_relayed(self, jobs: Iterable[logmq.Record[bytes]]) -> None:

@@ -23,18 +23,13 @@ from functools import partial
 import logmq
 from logmq.api.admin.set_up import QUEUE_TOPIC_SETTINGS
 from logmq.api.task_queue.deployments import DELAY_MAX_S
-from logmq.client.errors import ServerError
 from logmq.django.job_keys import JobKeys
 from logmq.django.messages import Call, Result, decode, encode, first_kind, key_of
 from logmq.django.options import Options
 from logmq.errors import RequestError
-from logmq.records.job_headers import DEDUP_ID, DELAY, DUE
 from logmq.results.namespace import Namespace
 from logmq.results.store import DEFERRED, ResultStore
 from logmq.wire.job_records import as_uuid
-
-_TOO_OLD_FOR_UUIDS = frozenset({"BAD_REQUEST", "INVALID_JOB_REQUEST"})
-"""The errors of an older broker, and of a cluster that still has one."""
 
 
 class _Queues:
@@ -106,13 +101,6 @@ class TaskStore:
         lifetime_s = max(self._options.result_lifetime_s, 2 * DELAY_MAX_S)
         self._results.set(key_of(f"waited:{call.id}"), str(call.waited_s).encode(), lifetime_s)
 
-    def send_again(self, call: Call, job: logmq.Job[bytes], delay_s: float) -> None:
-        """Send a job that replaces `job`, at a broker that is too old to snooze it. A retry would use an attempt."""
-        assert call.queue_name is not None
-        headers = [(name, value) for name, value in job.raw_headers if name not in {DUE, DELAY, DEDUP_ID}]
-        receipt = self.queue_topic(call.queue_name).send(encode(call), key=job.raw_key, headers=headers, delay=delay_s)
-        self.job_keys.save_moved_job(call, receipt)
-
     def job_of(self, result: Result) -> logmq.JobInfo[bytes] | None:
         """The newest job of a call, if that can be found out."""
         call = result.call
@@ -131,10 +119,6 @@ class TaskStore:
             return deleted
         except (logmq.UnknownQueue, logmq.NotAuthorized):
             return None
-        except ServerError as error:
-            if job_id == uuid and error.code in _TOO_OLD_FOR_UUIDS:
-                return None
-            raise
 
         is_replaced = job.uuid not in {None, uuid}  # its topic was deleted, and another job has got its id
         return deleted if is_replaced else job

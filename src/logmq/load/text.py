@@ -117,7 +117,7 @@ class _Lines:
         self._inner_kind = b"\n" + self.kind
 
     def opened(self, data: bytes) -> bool:
-        """A broker that knows no PING answers with an error, which opens the exchange just as well."""
+        """An error opens the exchange too, so that the refusals of its requests are counted."""
         if not data.endswith(b"\n"):
             return False
         if not data.startswith((b"PONG", b"ERR ")):

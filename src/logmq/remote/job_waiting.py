@@ -11,7 +11,6 @@ from msgspec import Raw
 from logmq.api.arguments.settings import TIMEOUT_S
 from logmq.client.connecting import CONNECT_TIMEOUT_S
 from logmq.client.http_link import HttpLink
-from logmq.client.older_brokers import refused_as_too_old
 from logmq.errors import UnknownGroup, UnknownQueue
 from logmq.remote.retries import report, retried
 from logmq.runtime.clock import monotonic
@@ -52,5 +51,4 @@ async def _poll(link: HttpLink, group: str, topic: str, id: str, deadline_s: flo
     poll_s = max(0, min(deadline_s - monotonic(), POLL_S))
     request = DESCRIBE_JOB(JobQuery(timeout_ms=ceil(poll_s * 1000)), group=group, topic=topic, job=id)
     link.answer_timeout_s = poll_s + CONNECT_TIMEOUT_S
-    with refused_as_too_old("wait for a job"):
-        return await link.call(request.with_answer(Raw), hold_s=poll_s)
+    return await link.call(request.with_answer(Raw), hold_s=poll_s)

@@ -8,7 +8,6 @@ from itertools import groupby
 
 from logmq.client.address import Address
 from logmq.client.errors import ServerError
-from logmq.client.features import decodes_records
 from logmq.client.http_link import HttpLink
 from logmq.client.records import followed_page, history_page, newest_record, partition_count
 from logmq.errors import LogMQError
@@ -23,7 +22,6 @@ _MISSING_INTERVAL_S = 0.5
 async def newest(server: Address, topic: str, partition: int | None, key: str, *, decodes: bool) -> Batch:
     """The newest message with a key. Raises: ServerError: there is none."""
     async with HttpLink(server) as link:
-        decodes = decodes and await decodes_records(link, topic)
         found = await newest_record(link, topic, key, KeyQuery(partition, decode=decodes))
     if found is None:
         raise ServerError("NO_RECORD", f"there is no message with this key in {topic}")
@@ -35,7 +33,6 @@ async def history(
 ) -> AsyncGenerator[Batch, None]:
     """All messages with a key, the oldest first."""
     async with HttpLink(server) as link:
-        decodes = decodes and await decodes_records(link, topic)
         cursor = None
         while True:
             page = await history_page(link, topic, key, KeyRecordsQuery(partition, cursor, decode=decodes))
@@ -56,7 +53,6 @@ async def follow(
             while await retried(action, retry_s, lambda: partition_count(link, topic)) is None:  # noqa: ASYNC110
                 await asyncio.sleep(_MISSING_INTERVAL_S)
             position = "earliest"
-        decodes = decodes and await decodes_records(link, topic)
 
         outage = Outage(action, retry_s)
         wait_ms = 0  # a prompt answer fixes where `latest` is, and ends an outage

@@ -28,7 +28,6 @@ from logmq.client.address import Address
 from logmq.client.connecting import CONNECT_TIMEOUT_S
 from logmq.client.connection import TopicDescription
 from logmq.client.errors import ConnectionLost, ServerError
-from logmq.client.features import decodes_records
 from logmq.client.http_link import HttpLink
 from logmq.client.records import boundaries_of, offsets_at, record_batches
 from logmq.client.replies import Message
@@ -127,7 +126,7 @@ class MessageSource:
                 if whole:
                     report("this port accepts only the text protocol, which has no keys, headers or timestamps")
                 return self
-            if decodes and await decodes_records(link, self.topic.name):
+            if decodes:
                 return replace(self, detail=Detail.DECODED)
         return replace(self, detail=Detail.RECORDS) if whole else self
 

@@ -25,12 +25,10 @@ from logmq.api.worker.options import WorkOptions
 from logmq.api.worker.sources.contract import Source, SourceListener
 from logmq.client.address import Address
 from logmq.client.connecting import CONNECT_TIMEOUT_S
-from logmq.client.errors import ServerError, too_old
-from logmq.client.features import keeps_results
-from logmq.client.http_link import HttpLink, RequestRefused
+from logmq.client.errors import ServerError
+from logmq.client.http_link import HttpLink
 from logmq.client.probe import probe
 from logmq.errors import InvalidJobRequest, JobFinished, LogMQError, TopicExists, UnknownTopic, WrongJobState
-from logmq.limits import JOB_RESULT_SIZE_MAX
 from logmq.remote.ports import is_http_only
 from logmq.remote.reading import from_http
 from logmq.remote.retries import retried
@@ -47,17 +45,12 @@ _POLL_S = 1.0
 _RESULT_REFUSALS = ("BAD_REQUEST", "INVALID_INPUT", "INVALID_JOB_REQUEST", "MESSAGE_TOO_LARGE")
 
 
-async def choose_source(
-    server: Address, topic: AsyncTopic[Any], options: WorkOptions, *, needs_results: bool
-) -> tuple[Source, WorkOptions]:
+async def choose_source(server: Address, topic: AsyncTopic[Any], options: WorkOptions) -> tuple[Source, WorkOptions]:
     """A source of jobs that works on this port, and the options as far as it supports them. Raises: ClientError."""
     if not await retried(f"take jobs from {topic.name}", TIMEOUT_S, partial(is_http_only, server)):
         return sources_on_loop(options, topic._session)[0], options
     options = options._replace(prefetch=0)
-    source = HttpSource(server, options.plan, TIMEOUT_S, options.idle_s)
-    if needs_results:
-        await source.require_results()
-    return source, options
+    return HttpSource(server, options.plan, TIMEOUT_S, options.idle_s), options
 
 
 class _Lock(NamedTuple):
@@ -99,12 +92,6 @@ class HttpSource(JobHandle):
         link = HttpLink(self._server, CONNECT_TIMEOUT_S, self._watchdog)
         link.answer_timeout_s = self._poll_s + max(self._timeout_s, CONNECT_TIMEOUT_S)
         return link
-
-    async def require_results(self) -> None:
-        """Check that the broker can store results. Raises: ClientError."""
-        async with self._new_link() as link:
-            if not await retried("reach the broker", self._timeout_s, lambda: keeps_results(link, **self._queue)):
-                raise too_old("store a result")
 
     def attach(self, listener: SourceListener) -> None:
         """Report to this listener."""
@@ -178,7 +165,6 @@ class HttpSource(JobHandle):
             attempts_max=taken.attempts_max,
             is_plain=False,
             record=Record(read.topic, read.partition, read.offset, read.value, read.raw_key, read.raw_headers),
-            result_size_max=JOB_RESULT_SIZE_MAX,
             group=self.group,
         )
         note_locked([attempt], self._asked_s)
@@ -214,7 +200,7 @@ class HttpSource(JobHandle):
         except WrongJobState:
             return True
         except LogMQError:
-            pass  # the broker is too old to cancel it, or the renewal of its lock reports the problem
+            pass  # the renewal of its lock reports the problem
         return False
 
     # -- outcomes ----------------------------------------------------------------------------------------------------
@@ -256,7 +242,8 @@ class HttpSource(JobHandle):
         receipt = lock.receipt
         acknowledge = partial(self._call, f"acknowledge job {lock.job_id}", self._timeout_s)
         if ack.outcome is Outcome.RETURN:  # if this fails, the lock expires
-            await self._release(lock, is_interrupted=ack.is_interrupted)
+            release = calls.Release(receipt, interrupted=ack.is_interrupted)
+            await self._call(f"give job {lock.job_id} back", 0, calls.RELEASE_JOBS, release)
         elif ack.outcome is Outcome.RETRY:
             await acknowledge(calls.FAIL_JOBS, calls.Retry(receipt, reason=ack.reason))
         elif ack.outcome is Outcome.REJECT:
@@ -272,15 +259,6 @@ class HttpSource(JobHandle):
                 reason = f"the result cannot be stored: {error}"
                 await acknowledge(calls.REJECT_JOBS, calls.Rejection(receipt, reason=reason))
                 raise InvalidJobRequest(str(error)) from None
-
-    async def _release(self, lock: _Lock, *, is_interrupted: bool) -> None:
-        body = calls.Release(lock.receipt, interrupted=is_interrupted)
-        try:
-            await self._call(f"give job {lock.job_id} back", 0, calls.RELEASE_JOBS, body)
-        except RequestRefused as error:
-            if error.field != "interrupted":
-                raise
-            await self._release(lock, is_interrupted=False)  # an older broker
 
     async def _call(self, action: str, timeout_s: float, call: Call[None], body: Any) -> None:
         async with self._new_link() as link:

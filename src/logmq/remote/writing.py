@@ -20,8 +20,7 @@ from msgspec.structs import replace
 
 from logmq.client.address import Address
 from logmq.client.connection import connect
-from logmq.client.errors import ConnectionLost, ServerError, too_old
-from logmq.client.features import announced_features
+from logmq.client.errors import ConnectionLost, ServerError
 from logmq.client.http_link import HttpLink, RequestRefused
 from logmq.client.probe import probe
 from logmq.client.records import key_in_base64, newest_record
@@ -30,7 +29,6 @@ from logmq.model import TopicPartition
 from logmq.remote.retries import connect_to_serving, retried
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import Watchdog
-from logmq.wire.features import Feature
 from logmq.wire.http.broker import SHOW_HEALTH
 from logmq.wire.http.producing import NO_RECORD, PRODUCE_RECORDS, NewRecords, Placed, ProduceQuery
 from logmq.wire.http.records import KeyQuery
@@ -262,7 +260,6 @@ async def store_if(
 ) -> list[Placed]:
     """Store records together if the condition in `query` holds, whose `if_last` lacks the key's partition.
 
-    The condition is a parameter and not a header, because an older broker rejects an unknown parameter.
     Raises: ServerError, CannotConnect, ConnectionLost.
     """
     if query.if_last not in {None, NO_RECORD}:
@@ -271,12 +268,7 @@ async def store_if(
             partition = 0 if found is None else found.partition  # without a message, any gives a conflict
         query = replace(query, if_last=f"{partition}-{query.if_last}")
 
-    try:
-        return (await link.call(PRODUCE_RECORDS(query, NewRecords(records=records), topic=topic))).offsets
-    except RequestRefused as error:
-        if error.field in {"if_last", "if_end"} and Feature.CONDITIONAL_APPENDS not in await announced_features(link):
-            raise too_old("check --if-last or --if-end") from None
-        raise
+    return (await link.call(PRODUCE_RECORDS(query, NewRecords(records=records), topic=topic))).offsets
 
 
 def _bytes_of(field: Any) -> bytes:

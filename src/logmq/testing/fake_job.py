@@ -23,7 +23,7 @@ from logmq.api.task_queue.current_job import CurrentJob
 from logmq.api.task_queue.defined_task import DefinedTask
 from logmq.api.task_queue.messages import checked_headers
 from logmq.api.task_queue.options import DEFAULT_ATTEMPTS
-from logmq.limits import JOB_LOCK_MAX_MS, JOB_RESULT_SIZE_MAX
+from logmq.limits import JOB_LOCK_MAX_MS
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.values.arguments import check_count, checked
 from logmq.wire.http.tasks import DEFAULT_GROUP
@@ -71,8 +71,6 @@ class FakeJob:
         pairs = () if headers is None else tuple(header_bytes(checked_headers(headers)))
         record: Record[bytes] = Record(queue_topic("default"), 0, 0, b"", None, pairs, SYSTEM_CLOCK.now_ms(), 1)
         self._attempt = Attempt(record.topic, 0, 0, JOB_LOCK_MAX_MS, attempt, max_attempts, False, record)
-        self._attempt.result_size_max = JOB_RESULT_SIZE_MAX
-        self._attempt.keeps_bookmarks = True
         self._attempt.bookmark = None if bookmark is None else bookmark_json(bookmark)
         self._parents = [_parent(task, result) for task, results in (parents or {}).items() for result in results]
 

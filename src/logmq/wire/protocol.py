@@ -7,6 +7,14 @@ The number rises, at most once in a release, with any change that the previous r
 - The members of a cluster differ by at most one, and the cluster has the number of its lowest member.
 - A broker refuses stored data with a higher number.
 
+The number travels with requests that a client makes anyway:
+
+    Kafka's protocol   LogMQ's own requests have the client's number as their version. The header of a Metadata
+                       response to our client has the cluster's number in a tagged field.
+    HTTP               The first parameter of a request is `logmq_protocol`. Unlike a header, an unknown parameter
+                       makes every broker refuse the request before it has any effect.
+    text               The line `PROTOCOL <number>` goes out together with a connection's first request.
+
 docs/adr/0046-the-protocol-number.md has the reasons. What only the previous number needs is in `protocol_3.py`.
 """
 
@@ -14,3 +22,23 @@ from __future__ import annotations
 
 PROTOCOL = 4
 PREVIOUS_PROTOCOL = PROTOCOL - 1
+
+MISMATCH_CODE = "PROTOCOL_MISMATCH"
+"""The code of the error, in every protocol."""
+KAFKA_CLIENT_ID = "logmq-python"
+"""Only this client gets `METADATA_TAG`, because librdkafka before 2.1 cannot skip tagged fields."""
+METADATA_TAG = 10_000
+"""Its value is a varint."""
+HTTP_PARAMETER = "logmq_protocol"
+
+
+def mismatch_of(client: int, broker: int) -> str | None:
+    """Why a broker or cluster with one number does not serve a client with the other; None if it does."""
+    if client > broker:
+        return (
+            f"this client has protocol {client}, but the broker, or the oldest broker of its cluster, has protocol"
+            f" {broker}: upgrade the brokers first"
+        )
+    if client < broker - 1:
+        return f"this client has protocol {client}, but the broker has protocol {broker}: upgrade LogMQ in the client"
+    return None

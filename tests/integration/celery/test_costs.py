@@ -22,9 +22,7 @@ from tests.support.waiting import attempts, until
 
 from logmq.broker.consuming import key_watcher
 from logmq.celery import descriptions
-from logmq.protocols.kafka.api import OWN_APIS
 from logmq.testing import Broker
-from logmq.wire.key_messages import LOOK_UP_KEY
 
 handovers = direct_calls.handovers
 lasting_links = direct_calls.lasting_links
@@ -163,11 +161,6 @@ def test_a_wait_goes_on_after_a_state_that_is_not_final(project: Project) -> Non
     backend.store_result("task", None, states.STARTED)
     finish = partial(backend.store_result, "task", 7, states.SUCCESS)
     assert [meta["result"] for _, meta in backend.get_many(["task"], WAIT_S, 0.001, on_interval=finish)] == [7]
-
-
-def test_a_broker_that_lacks_the_request_is_asked_to_watch(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(OWN_APIS, LOOK_UP_KEY)
-    assert project.app.AsyncResult("done").get(WAIT_S) == 7
 
 
 @pytest.mark.parametrize(("step_s", "is_solo", "delivered_count"), [(0, False, 3), (0.002, False, 1), (0, True, 1)])

@@ -12,8 +12,8 @@ from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
+from tests.compatibility.releases import last_release
 from tests.integration.broker import environment
-from tests.integration.cluster.releases import WITHOUT_RESULTS, earlier  # noqa: F401
 from tests.integration.restored import restorable
 from tests.needs import DJANGO_ENVIRONMENT, HAS_DJANGO_6
 from tests.support.ports import refusing_address
@@ -82,9 +82,9 @@ def test_programs_of_earlier_releases(python: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.needs("git-history")
-@pytest.mark.parametrize("earlier", [WITHOUT_RESULTS], indirect=True, ids=lambda commit: commit[:8])
-def test_the_last_release_works_beside_this_one(python: str, tmp_path: Path, earlier: dict[str, str]) -> None:  # noqa: F811
-    assert run_django_tests(python, PROJECT, "releases", tmp_path, EARLIER=earlier["PYTHONPATH"]) > 0
+def test_the_last_release_works_beside_this_one(python: str, tmp_path: Path, tmp_path_factory) -> None:
+    sources = last_release(tmp_path_factory)["PYTHONPATH"]
+    assert run_django_tests(python, PROJECT, "releases", tmp_path, EARLIER=sources) > 0
 
 
 def test_the_project_in_the_manual(python: str, tmp_path: Path) -> None:

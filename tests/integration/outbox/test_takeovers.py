@@ -19,9 +19,7 @@ from tests.support.waiting import until
 import logmq.testing
 from logmq.api.outbox import relay as relaying
 from logmq.client import Client as TextClient
-from logmq.protocols.kafka.api import OWN_APIS
 from logmq.wire.acl import parse_rule
-from logmq.wire.fencing import GET_FENCING_TOKENS
 
 JOBS = "tasks.queue.default"
 on_sqlite = pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
@@ -131,18 +129,6 @@ def test_after_a_restart_of_the_broker_a_relay_does_not_read_the_topic(shop, rel
     with monkeypatch.context() as patch:
         patch.delattr(logmq.Topic, "_open")
         relay.finish_batch()
-    assert prices(shop) == [1, 2]
-
-
-@on_sqlite
-def test_with_an_older_broker_a_relay_checks_its_claim_before_it_sends(shop, relays, monkeypatch):
-    monkeypatch.delitem(OWN_APIS, GET_FENCING_TOKENS)
-    commit(shop, 1)
-    slow = relays.start(shop)
-    slow.run_to("prepare")
-    commit(shop, 2)
-    relays.successor(shop).finish_batch()
-    slow.finish_batch()
     assert prices(shop) == [1, 2]
 
 

@@ -16,7 +16,6 @@ from tests.simulation.product.test_boundaries import OLD_HOME, open_transaction
 import logmq
 from logmq.api.reading import followed_key, key_watches
 from logmq.broker.consuming import chunks, key_feeds
-from logmq.wire.http.records import KeyQuery
 from logmq.wire.key_messages import NewWatch
 from logmq.wire.partitioner import partition_of
 
@@ -346,14 +345,6 @@ async def test_runs_draw_from_the_memory_in_transit(simulation):
     assert await run_and_report_counts(broker.transit.size_max) == (2, 2)
     assert await run_and_report_counts(0, may_read=lambda _: False) == (0, 0)
     assert not broker.key_feeds.by_topic
-
-
-@on_one_broker
-async def test_an_older_broker_is_named_as_the_reason(simulation, monkeypatch):
-    topic = await grown(simulation)
-    monkeypatch.setattr("logmq.protocols.http.handlers.keys.KeyRecordsQuery", KeyQuery)  # which has no position
-    with pytest.raises(logmq.RequestError, match="too old to follow a key"):
-        await take(topic.subscribe(key=KEY), 1)
 
 
 @on_one_broker

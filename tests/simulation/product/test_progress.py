@@ -16,8 +16,6 @@ from tests.simulation.product.simulation import Simulation, on_both_engines, on_
 import logmq
 from logmq.api.jobs.locks import LockKeeper
 from logmq.storage.local.loss_check import LossCheck
-from logmq.storage.member_features import ALL_FEATURES
-from logmq.storage.sole_member import SoleMember
 from logmq.wire import retries
 
 
@@ -171,22 +169,6 @@ async def test_a_handler_can_be_resumable(simulation: Simulation) -> None:
     await topic.send(25)
     await work_for(simulation, mq, 5)
     assert handled == [25]
-
-
-@on_one_broker
-async def test_with_an_older_broker_all_attempts_count(simulation: Simulation, monkeypatch, caplog) -> None:
-    monkeypatch.setattr(SoleMember, "features", ALL_FEATURES - {"counts_progress"})
-    mq = simulation.client()
-
-    @mq.task(name="read", resumable=True, backoff=0)
-    async def read() -> None:
-        await advance()
-        raise OSError("503")
-
-    job = await read.enqueue()
-    await work_for(simulation, mq, 3)
-    assert (await job.status()).attempts == 10
-    assert "all its attempts count" in caplog.text
 
 
 @on_one_broker

@@ -10,8 +10,7 @@ from tests.simulation.product.simulation import Simulation, on_one_broker
 
 import logmq
 from logmq.api.reading.key_watches import KeyWait
-from logmq.protocols.kafka.api import OWN_APIS
-from logmq.wire.key_messages import WATCH_KEYS
+from logmq.broker.consuming import key_feeds
 
 ANSWER_S = 0.25
 """Enough for the simulated latencies of a few requests."""
@@ -131,7 +130,7 @@ async def test_polling_goes_on_soon_after_a_slow_lookup(simulation: Simulation, 
         monkeypatch.setattr(watches, "_get", get)
         await asyncio.sleep(20)
 
-    monkeypatch.delitem(OWN_APIS, WATCH_KEYS)
+    monkeypatch.setattr(key_feeds, "AWAITED_KEYS_SIZE_MAX", 0)  # so the broker drops every watch
     mq = simulation.client()
     await mq.create_topic("t", 2, COMPACTED)
     watches = mq._session().key_watches

@@ -9,8 +9,6 @@ from tests.simulation.product.simulation import Simulation, on_both_engines, on_
 
 from logmq.model import TopicPartition
 from logmq.protocols.kafka import fetch_sessions
-from logmq.protocols.kafka.api import OWN_APIS
-from logmq.wire.topic_versions import GET_TOPIC_VERSION
 
 COUNT = 64
 
@@ -61,15 +59,6 @@ async def test_a_slow_reader_goes_on_after_its_session_was_evicted(simulation: S
             await topic.send(b"2", partition=2)
     assert values == [b"0", b"1", b"2"]
     assert simulation.hosts[0].broker.metrics.kafka["Fetch"].errors == {"FETCH_SESSION_ID_NOT_FOUND": 1}
-
-
-@on_one_broker
-async def test_an_older_broker_is_asked_for_a_version_once(simulation: Simulation, monkeypatch) -> None:
-    monkeypatch.delitem(OWN_APIS, GET_TOPIC_VERSION)
-    mq = simulation.client()
-    await mq.create_topic("t", COUNT)
-    assert [one async for one in mq.topic("t").subscribe(timeout=20)] == []
-    assert simulation.hosts[0].broker.metrics.kafka.error_count == 1
 
 
 @on_both_engines

@@ -16,7 +16,8 @@ from dataclasses import dataclass, field
 class ScriptedBroker:
     """`answers` maps a request line to the raw bytes of its answer, before anything else is looked at; None closes.
 
-    `lines` are the request lines that came, over all connections; `piece_size` cuts answers into small writes.
+    `lines` are the request lines that came, over all connections, without the greetings;
+    `piece_size` cuts answers into small writes.
     """
 
     answers: dict[bytes, bytes | None] = field(default_factory=dict)
@@ -41,7 +42,8 @@ class ScriptedBroker:
                 if start == b"\0":  # a Kafka client, which is told nothing on a port for text
                     break
                 line = start if start == b"\n" else start + await reader.readline()
-                self.lines.append(line.rstrip(b"\n"))
+                if not line.startswith(b"PROTOCOL "):
+                    self.lines.append(line.rstrip(b"\n"))
                 answer = await self._answer(line.rstrip(b"\n"), reader, writer)
                 if answer is None:
                     break
@@ -89,7 +91,7 @@ class ScriptedBroker:
             case [b"COMMITTED", group, topic]:
                 offset = self.committed.get(group + b" " + topic, b"")
                 return b"OFFSET %b\n" % offset if offset else b"NONE\n"
-            case [b"FORGET", _]:
+            case [b"FORGET" | b"PROTOCOL", _]:
                 return b"OK\n"
             case [b"TOPICS"]:
                 lines = [b"TOPIC %b 1 plain\n" % topic for topic in sorted(self.topics)]

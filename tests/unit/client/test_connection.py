@@ -74,6 +74,7 @@ async def test_messages_in_flight_are_bounded() -> None:
     stalled = asyncio.Event()
 
     async def stall(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readline()  # the greeting
         with_all_sent = 0
         while data := await reader.read(1 << 20):
             with_all_sent += data.count(b"\n")
@@ -220,6 +221,7 @@ async def test_slow_reader_applies_backpressure() -> None:
     async def flood(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         nonlocal sent
         await reader.readline()
+        writer.write(b"OK\n")  # for the greeting
         try:
             while True:
                 writer.write(message)

@@ -6,7 +6,9 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+import msgspec
 import pytest
+from logmq.wire.http.problems import Problem
 
 from logmq.client.address import parse_address
 from logmq.client.errors import ConnectionLost, ProtocolViolation
@@ -49,7 +51,7 @@ async def test_a_connection_that_was_closed_is_opened_again() -> None:
 
 async def test_a_refusal_names_the_input_at_fault() -> None:
     """A problem document is parsed into the error. A port without HTTP sends plain text instead."""
-    problem = '{"status": 400, "code": "INVALID_INPUT", "detail": "no", "field": "records[3].key"}'
+    problem = msgspec.json.encode(Problem("about:blank", "Bad", 400, "INVALID_INPUT", "no", "records[3].key")).decode()
     async with answering(answer("400 Bad", problem), answer("501 Not Implemented", "this port is for text")) as link:
         with pytest.raises(RequestRefused, match=r"no \(INVALID_INPUT\)") as caught:
             await link.ask("GET", "/")

@@ -89,14 +89,14 @@ def test_stamps_say_when_first_and_last_message_were_sent() -> None:
     assert follower.sent_range_ns == (999_999_999_999, 999_999_999_999)
 
 
-def test_the_opening_is_a_ping_that_an_old_broker_may_refuse() -> None:
+def test_the_opening_is_a_ping_that_the_broker_may_refuse() -> None:
     """PONG opens, an error opens as well, half an answer does not, and another protocol is named as such."""
     exchange = TextProduce("t", 4).connect(0, 1)
     assert exchange.opening == b"PING\n"
     assert not exchange.opened(b"")
     assert not exchange.opened(b"PON")
     assert exchange.opened(b"PONG\n")
-    assert exchange.opened(b"ERR UNKNOWN_COMMAND PING\n")
+    assert exchange.opened(b"ERR TRY_AGAIN the broker stands by\n")
     with pytest.raises(WrongServer, match="HTTP"):
         exchange.opened(b"HTTP/1.1 400 Bad Request\r\n")
 

@@ -54,7 +54,7 @@ COMMANDS = {
 def test_every_command_is_tried() -> None:
     """Commands that are not tried need no right, or list what the client may see."""
     assert set(RIGHTS) - set(COMMANDS) <= {
-        *("WRITE", "TOPICS", "GROUPS", "PING", "HELP", "QUIT", "AUTH", "TOKENS"),
+        *("WRITE", "TOPICS", "GROUPS", "PING", "PROTOCOL", "HELP", "QUIT", "AUTH", "TOKENS"),
         *("PASSWORD", "ADDTOKEN", "DROPTOKEN"),  # in test_text_accounts.py
     }
 

@@ -15,9 +15,9 @@ from logmq.protocols.http.routes import API_ROUTES
 from logmq.wire import http
 from logmq.wire.http.call import Call
 from logmq.wire.http.decoding import decode_answer
-from logmq.wire.http.groups import GroupAnswer, GroupLine
+from logmq.wire.http.groups import GroupAnswer
 from logmq.wire.http.queues import LIST_JOBS, JobPage, JobsQuery
-from logmq.wire.http.records import READ_KEY, KeyQuery, RecordsAnswer, bytes_of
+from logmq.wire.http.records import READ_KEY, KeyQuery
 from logmq.wire.http.topics import COPY_TOPIC, CREATE_TOPIC, DESCRIBE_TOPIC, NewCopy, NewTopic, TopicAnswer
 from logmq.wire.jobs import JobState
 
@@ -55,44 +55,26 @@ def test_wrong_inputs_are_rejected_before_sending() -> None:
         DESCRIBE_TOPIC(NewTopic("t"), topic="t")
 
 
-def test_fields_that_an_older_broker_lacks_are_filled_in() -> None:
-    partition = {"partition": 0, "log_start_offset": 2, "high_watermark": 7, "size_bytes": 90}
-    topic = decoded({"name": "t", "format": "batch", "partitions": [partition]}, TopicAnswer)
-    assert (topic.compacted, topic.loss_epoch, topic.open_transactions) == (None, 0, [])
-    (found,) = topic.partitions
-    assert (found.last_stable_offset, found.log_end_offset, found.size_bytes) == (7, 7, 90)
-    assert (found.record_count, found.record_count_exact) == (None, True)
-    line = decoded({"group": "g", "state": "Empty", "member_count": 0, "lag": 5}, GroupLine)
-    assert (line.type, line.lag, line.lag_records, line.jobs) == ("", 5, None, msgspec.UNSET)
-
-
 @pytest.mark.parametrize("name", ANSWERED)
-def test_any_field_of_a_response_may_be_missing_or_new(name: str) -> None:
-    """The other fields keep their values."""
+def test_a_response_may_have_new_fields(name: str) -> None:
     call = CALLS[name]
-    whole = {**EXAMPLES[call.method, call.path].answer, "added_later": {"a": 1}}
-    expected = decoded(whole, call.answer)
-    fields = msgspec.structs.fields(call.answer)
-    for missing in fields if len(whole) > 2 else ():
-        found = decoded({key: value for key, value in whole.items() if key != missing.encode_name}, call.answer)
-        others = [field.name for field in fields if field is not missing]
-        assert [getattr(found, one) for one in others] == [getattr(expected, one) for one in others]
-    assert type(expected) is call.answer
+    example = EXAMPLES[call.method, call.path].answer
+    found = decoded({**example, "added_later": {"a": 1}}, call.answer)
+    assert found == decoded(example, call.answer)
+    assert type(found) is call.answer
 
 
 def test_enumeration_values_of_a_newer_broker_are_kept() -> None:
-    assert decoded({"group": "g", "type": "streams"}, GroupAnswer).type == "streams"
-    assert decoded({"jobs": [{"id": "0-1", "state": "paused"}], "next": None}, JobPage).jobs[0].state == "paused"
+    group = EXAMPLES["GET", "/groups/{group}"].answer
+    assert decoded({**group, "type": "streams"}, GroupAnswer).type == "streams"
+
+    page = EXAMPLES["GET", "/groups/{group}/queues/{topic}/jobs"].answer
+    assert decoded({**page, "jobs": [{**page["jobs"][0], "state": "paused"}]}, JobPage).jobs[0].state == "paused"
 
 
-def test_records_of_an_older_broker_keep_their_bytes() -> None:
-    """Decoded values are not parsed and encoded again, which would change numbers."""
-    record = b'{"offset":0,"key":{"base64":"/w=="},"value":{"base64":"/g=="},"decoded":{"key":null,"value":1.10}}'
-    (found,) = decode_answer(b'{"records":[%b],"high_watermark":1,"next_offset":1}' % record, RecordsAnswer).records
-    assert (bytes_of(found.key), bytes_of(found.value), bytes(found.decoded.value)) == (b"\xff", b"\xfe", b"1.10")
-
-
-@pytest.mark.parametrize("data", [b"{}", b'{"ok": true}', b"[]", b'{"name": 5}', b'{"partitions": 3}', b"<html>"])
+@pytest.mark.parametrize(
+    "data", [b"{}", b'{"ok": true}', b"[]", b'{"name": 5}', b'{"name": "t"}', b'{"partitions": 3}', b"<html>"]
+)
 def test_other_documents_are_not_mistaken_for_responses(data: bytes) -> None:
     with pytest.raises(msgspec.DecodeError):
         decode_answer(data, TopicAnswer)

@@ -12,7 +12,6 @@ from logmq.api.admin.queues import QueueAdmin
 from logmq.api.admin.topics import Admin
 from logmq.api.arguments.values import group_name
 from logmq.api.outbox_info import OutboxInfo, RefusedRow
-from logmq.client.older_brokers import needing_outboxes
 from logmq.config.groups import is_task_queue
 from logmq.errors import LogMQError
 from logmq.records.job_headers import EXPIRES
@@ -54,12 +53,10 @@ class OutboxAdmin:
     async def forget(self, name: str) -> None:
         """Stop expecting a relay."""
         request = calls.FORGET_OUTBOX(group=self._group, outbox=checked(name, str, "name"))
-        with needing_outboxes():
-            await self._admin.call(f"forget outbox {name}", request)
+        await self._admin.call(f"forget outbox {name}", request)
 
     async def _lines(self) -> list[calls.OutboxLine]:
-        with needing_outboxes():
-            found = await self._admin.call("list outboxes", calls.LIST_OUTBOXES(calls.OutboxesQuery(self._group)))
+        found = await self._admin.call("list outboxes", calls.LIST_OUTBOXES(calls.OutboxesQuery(self._group)))
         return found.outboxes
 
 

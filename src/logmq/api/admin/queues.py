@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import MISSING, fields
 from datetime import datetime, timedelta
 from functools import partial
 from math import inf
@@ -23,9 +22,8 @@ from logmq.api.reading.answers import record_of
 from logmq.api.reading.direct import record_from
 from logmq.api.reading.key_watches import JobWatch
 from logmq.api.record import Receipt, Record, time_of
-from logmq.client.errors import ServerError, TimedOut, too_old
+from logmq.client.errors import ServerError, TimedOut
 from logmq.client.listings import listed_jobs, listed_queues
-from logmq.client.older_brokers import needing_bookmarks, needing_uuids, refused_as_too_old
 from logmq.config.groups import DEAD_LETTER_TOPIC, NEVER_SKIP, QUEUE_SETTINGS, for_queue, limit_name
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import (
@@ -179,12 +177,11 @@ class QueueAdmin:
     async def job(self, job: JobReference) -> JobInfo[Any]:
         """One job, with bytes as its value."""
         id = self._id_of(job)
-        with needing_uuids([id]):
-            found = await self._call(f"find job {id} in {self._name}", self._describe(id, JobQuery()))
+        found = await self._call(f"find job {id} in {self._name}", self._describe(id, JobQuery()))
         return self._job_info(await self._unmasked(found))
 
     async def _unmasked(self, job: JobAnswer) -> JobAnswer:
-        """A program gets a message as it was sent. Only a broker that masks secrets knows the parameter for that."""
+        """A program gets a message as it was sent, so a job whose secrets were masked is read again."""
         if not job.masked:
             return job
         whole = await self._call(f"read job {job.id} in {self._name}", self._describe(job.id, JobQuery(secrets=True)))
@@ -193,8 +190,7 @@ class QueueAdmin:
     async def history(self, job: JobReference) -> list[JobRecord]:
         """The records of a job's attempts."""
         id = self._id_of(job)
-        with refused_as_too_old("keep the records of jobs"):
-            found = await self._call(f"find job {id} in {self._name}", self._describe(id, JobQuery(history=True)))
+        found = await self._call(f"find job {id} in {self._name}", self._describe(id, JobQuery(history=True)))
         return list(map(job_record_of, found.history or ()))
 
     async def search(self, uuid: str) -> tuple[str, JobInfo[Any]]:
@@ -203,8 +199,7 @@ class QueueAdmin:
         if not self._decodes_results:
             request = request.with_answer(_JobWithRawResult)
         try:
-            with needing_uuids([uuid]):
-                found = await self._admin.call(f"find job {uuid}", request)
+            found = await self._admin.call(f"find job {uuid}", request)
         except UnknownGroup:
             raise ServerError("UNKNOWN_JOB", f"group {self._group} has no job {uuid}") from None
         topic = found.topic or self._topic
@@ -224,13 +219,6 @@ class QueueAdmin:
         except WrongJobState:
             reason = "it belongs to another application, or is in a queue that this user may not read"
             raise ServerError("UNKNOWN_JOB", f"group {self._group} has no job {uuid}; {reason}") from None
-        except ServerError as error:
-            if error.code != "INVALID_INPUT":
-                raise
-            try:  # a broker before 0.12 refuses the parameter
-                await self.search(uuid)
-            except UnknownJob:
-                return True
         return False
 
     async def parents(self, id: str) -> list[FoundParent]:
@@ -278,8 +266,6 @@ class QueueAdmin:
                     state = await self._brief_last_look(watch)
 
         if not watch.outcome.done():
-            if state == "it is ready" and await self._lacks_workers():  # an older broker gives no reason
-                state += ", but no worker serves its queue"
             raise TimedOut(f"job {id} of topic {self._topic} has not ended within {wait_s:g} s: {state}")
         outcome = watch.outcome.result()
         if isinstance(outcome, LogMQError):
@@ -340,7 +326,7 @@ class QueueAdmin:
         try:
             if watch.outcome.done():
                 return ""
-            found = await self._look_up(watch.job, 0)
+            found = await self._look_up(watch.job)
         except UnknownQueue as error:
             return str(error)
         finally:
@@ -352,16 +338,16 @@ class QueueAdmin:
         return f"it is {found.state}" if found.waits_for is None else f"it waits for {found.waits_for}"
 
     async def _if_ended(self, id: JobId) -> JobAnswer | None:
-        """The job if it has ended. The request has a timeout, so that a broker that cannot wait refuses it."""
+        """The job if it has ended."""
         with suppress(UnknownQueue):
-            found = await self._look_up(id, 1)
+            found = await self._look_up(id)
             if found.state in _ENDED:
                 return found
         return None
 
-    async def _look_up(self, id: JobId, wait_ms: int) -> JobAnswer:
-        request = self._describe(str(id), JobQuery(timeout_ms=wait_ms))
-        with self._unknown_as_queue(), refused_as_too_old("wait for a job"):
+    async def _look_up(self, id: JobId) -> JobAnswer:
+        request = self._describe(str(id), JobQuery())
+        with self._unknown_as_queue():
             return await self._admin.caller(f"wait for job {id} in {self._name}").try_once(request)
 
     async def list_jobs(self, state: str, limit: int | None, search: str) -> list[JobInfo[Any]]:
@@ -387,10 +373,8 @@ class QueueAdmin:
             raise ValueError(f"{action} takes at most {JOBS_TAKEN_MAX} jobs at once, not {len(ids)}; see {action}_all")
         if checked(running, bool, "running") and ids:
             request = CANCEL_JOBS(JobsToCancel(ids, running=True), **self._queue)
-            with refused_as_too_old("cancel a running job"), needing_uuids(ids):
-                return (await self._call(f"cancel jobs in {self._name}", request)).count
-        with needing_uuids(ids):
-            return await self._change_jobs(action, ids, None, fresh) if ids else 0
+            return (await self._call(f"cancel jobs in {self._name}", request)).count
+        return await self._change_jobs(action, ids, None, fresh) if ids else 0
 
     async def change_all(self, action: str, states: Sequence[str], *, fresh: bool = False) -> int:
         """Retry or cancel all jobs in some states."""
@@ -401,14 +385,12 @@ class QueueAdmin:
             request = RETRY_JOBS(JobsToRetry(ids, states, checked(fresh, bool, "fresh")), **self._queue)
         else:
             request = CANCEL_JOBS(JobsToCancel(ids, states), **self._queue)
-        with needing_bookmarks():
-            return (await self._call(f"{action} jobs in {self._name}", request)).count
+        return (await self._call(f"{action} jobs in {self._name}", request)).count
 
     async def settings(self) -> QueueSettings:
         """The group's settings, with this queue's own limits."""
         texts = await self._setting_texts()
-        known = {field: row for field, row in SETTINGS.items() if row[0] in texts}  # an older broker has fewer
-        return QueueSettings(**{field: _parsed(name, kind, texts[name]) for field, (name, kind) in known.items()})
+        return QueueSettings(**{field: _parsed(name, kind, texts[name]) for field, (name, kind) in SETTINGS.items()})
 
     async def _setting_texts(self) -> Mapping[str, str]:
         found = await self._admin.call(f"read the settings of {self._group}", LIST_GROUP_SETTINGS(group=self._group))
@@ -416,21 +398,7 @@ class QueueAdmin:
 
     async def configure(self, changes: Mapping[str, Any]) -> None:
         """Change the group's settings."""
-        encoded = dict([_encoded(field, value) for field, value in changes.items()])
-        try:
-            await self._alter(encoded)
-        except InvalidSetting:
-            if not (lacking := await self._lacking_defaults(changes)):
-                raise
-            await self._alter({name: value for name, value in encoded.items() if name not in lacking})
-
-    async def _lacking_defaults(self, changes: Mapping[str, Any]) -> set[str]:
-        """The settings that an older broker lacks, of those that have the values which `settings` reports for it."""
-        defaults = {one.name: one.default for one in fields(QueueSettings) if one.default is not MISSING}
-        unchanged = {SETTINGS[field][0] for field, value in defaults.items() if changes.get(field, MISSING) == value}
-        if not unchanged:
-            return unchanged
-        return unchanged - (await self._setting_texts()).keys()
+        await self._alter(dict([_encoded(field, value) for field, value in changes.items()]))
 
     async def set_limits(self, rate_limit: float | None, max_in_progress: int | None) -> None:
         """Replace this queue's own limits."""
@@ -445,11 +413,9 @@ class QueueAdmin:
         """Turn `NEVER_SKIP` on for this queue. Without the right to do so, check that an operator has."""
         try:
             await self._alter({limit_name(NEVER_SKIP, self._topic): "true"})
-        except (NotAuthorized, InvalidSetting) as error:
+        except NotAuthorized:
             texts = await self._setting_texts()
-            if NEVER_SKIP not in texts:
-                raise too_old("run handlers with never_skip=True") from None
-            if isinstance(error, InvalidSetting) or texts[NEVER_SKIP] != "true":
+            if texts[NEVER_SKIP] != "true":
                 raise
 
     async def _alter(self, changes: dict[str, Any]) -> None:

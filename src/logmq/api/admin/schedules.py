@@ -9,7 +9,6 @@ from logmq.api.admin.topics import Admin
 from logmq.api.arguments.values import ValueCodec, bytes_of, header_bytes
 from logmq.api.job_reports import ScheduleInfo
 from logmq.api.record import Receipt, time_of
-from logmq.client.errors import ServerError
 from logmq.client.listings import listed_schedules
 from logmq.client.schedules import set_request
 from logmq.errors import UnknownSchedule
@@ -49,12 +48,7 @@ class ScheduleAdmin:
             headers=() if headers is None else header_bytes(headers),
             is_task=is_task,
         )
-        try:
-            answer = await self._admin.call(f"set schedule {name} of {self._topic}", request)
-        except ServerError as error:
-            if is_task and error.code == "INVALID_INPUT":  # an older broker lacks the field, and its ticks have no uuid
-                return await self.set(name, value, cron, every, timezone, key, headers)
-            raise
+        answer = await self._admin.call(f"set schedule {name} of {self._topic}", request)
         await self._admin.restorer.note_schedule(request, answer)
         return _info(answer)
 

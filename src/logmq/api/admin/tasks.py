@@ -19,7 +19,6 @@ from logmq.api.arguments.values import group_name
 from logmq.api.failure_reports import FailureGroup
 from logmq.api.job_reports import FoundJob, TaskInfo, WorkerInfo
 from logmq.api.record import time_of
-from logmq.client.older_brokers import needing_bookmarks, needing_records
 from logmq.errors import InvalidJobId, UnknownGroup
 from logmq.limits import JOB_SEARCH_PAGE_MAX
 from logmq.values.arguments import check_count, checked
@@ -172,8 +171,7 @@ class TaskAdmin:
 
         request = calls.RETRY_TASK(body) if action == "retry" else calls.CANCEL_TASK(body)
         what = f"{action} jobs" if task is None else f"{action} the jobs of task {task}"
-        with needing_records(), needing_bookmarks():
-            changed = await self._admin.caller(what).call_at_most_once(request)
+        changed = await self._admin.caller(what).call_at_most_once(request)
         return changed.count
 
     def _filters(self, given: JobFilters) -> dict[str, Any]:
@@ -199,8 +197,7 @@ class TaskAdmin:
         return parsed.ms
 
     async def _call(self, action: str, request: HttpRequest[A]) -> A:
-        with needing_records():
-            return await self._admin.call(action, request)
+        return await self._admin.call(action, request)
 
 
 def _check_names(given: Mapping[str, object], accepted: type, method: str) -> None:

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from math import inf
 from typing import Any, TypeVar
 
-from logmq.api.admin.features import BrokerFeatures
 from logmq.api.admin.restoring import Restorer
 from logmq.api.admin.retrying import RetryingCaller
 from logmq.api.arguments import positions
@@ -45,8 +43,6 @@ from logmq.wire.http.topics import (
 
 A = TypeVar("A")
 
-_SIMPLE_KEY = re.compile(rb"\w[\w .:@+-]*")
-"""Keys that a URL can hold as they are. Older brokers understand only these."""
 _LAST_LOOKS_MAX = 4
 
 _log = logger(__name__)
@@ -67,7 +63,6 @@ class Admin:
         self._routes = routes
         self._now_ms = now_ms
         self.restorer = Restorer(cluster, self.caller, has_workers)
-        self.features = BrokerFeatures(cluster)
         self.watches = watches
         self.last_looks = asyncio.Semaphore(_LAST_LOOKS_MAX)
         """Held by a wait for a job that asks for its state, since thousands may run out of time together."""
@@ -90,10 +85,8 @@ class Admin:
 
     async def get(self, topic: str, key: bytes, spent_s: float = 0.0) -> Record[Any] | None:
         """The newest message of a key, with bytes as its value; None if there is none or it is a tombstone."""
-        is_simple = _SIMPLE_KEY.fullmatch(key) is not None
-        text = key.decode() if is_simple else key_in_base64(key)
         caller = RetryingCaller(self._cluster, f"look up a key in {topic}", spent_s)
-        found = await newest_record(caller, topic, text, KeyQuery(base64=not is_simple))
+        found = await newest_record(caller, topic, key_in_base64(key), KeyQuery(base64=True))
         return None if found is None or found.value is None else record_of(topic, found)
 
     async def boundaries(self, topic: str) -> list[list[int]]:
@@ -221,6 +214,6 @@ def _count(partitions: int | None) -> int | None:
 
 
 def _lag(offset: OffsetAnswer) -> int:
-    """The lag in a partition. Older brokers report only `lag`, and only if the group has committed an offset."""
-    known = [lag for lag in (offset.lag_records, offset.lag_bytes, offset.lag) if lag is not None]
+    """The lag in a partition: in messages, or else in bytes."""
+    known = [lag for lag in (offset.lag_records, offset.lag_bytes) if lag is not None]
     return known[0] if known else offset.last_stable_offset - offset.log_start_offset

@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from logmq.api.jobs.batch_reports import BatchReports
 from logmq.api.record import Record
 from logmq.errors import LogMQError, MessageTooLarge
-from logmq.limits import JOB_ATTEMPTS_MAX
+from logmq.limits import JOB_ATTEMPTS_MAX, JOB_RESULT_SIZE_MAX
 from logmq.runtime.clock import monotonic
 from logmq.runtime.sources import RANDOM
 from logmq.wire.failure_causes import summary_of
@@ -69,7 +69,7 @@ class Attempt(Struct, eq=False):
     is_plain: bool
     record: Record[Any]
     is_suspect: bool = False
-    result_size_max: int = 0
+    result_size_max: int = JOB_RESULT_SIZE_MAX
     group: str = ""
 
     # The run.
@@ -99,8 +99,6 @@ class Attempt(Struct, eq=False):
     """From when it may have lain unread, if the worker was suspended."""
 
     is_ordered: bool = False
-    keeps_bookmarks: bool = False
-    counts_progress: bool = False
     forgiven: int = 0
     """How many attempts come on top of `attempts_max`, because the job has advanced since."""
     is_resumable: bool = False
@@ -250,8 +248,6 @@ class Attempt(Struct, eq=False):
     def ack_for_save(self, json: bytes, sequence: int) -> Ack:
         """Build the acknowledgement that saves `json` as the job's bookmark."""
         ack = replace(self.ack_for(Outcome.SAVE), json=json, sequence=sequence)
-        if not self.counts_progress:  # a parent process of an earlier release could not read the other fields
-            return ack
         task = str(self.log_fields().get("task", "")) if self.last_save is None else self.last_save.task
         return replace(ack, is_resumable=self.is_resumable, task=task[:TASK_NAME_LENGTH_MAX])
 
@@ -291,7 +287,7 @@ class Attempt(Struct, eq=False):
 
     def interrupted(self) -> Attempt:
         """Note that the job has started, and that its worker is stopping. This matters if its outcome is RETURN."""
-        self.is_interrupted |= self.keeps_bookmarks  # a parent process of an earlier release could not read the `Ack`
+        self.is_interrupted = True
         return self
 
     def note_stop(self, stop: BaseException) -> None:
@@ -337,7 +333,7 @@ class Attempt(Struct, eq=False):
 
         result = self.result if outcome is Outcome.DONE else None
         ack = Ack(self.topic, self.partition, offsets, outcome, self.token, delay_ms, reason, None, result)
-        if self.last_save is not None and self.counts_progress and outcome in {Outcome.SAVE, Outcome.DONE}:
+        if self.last_save is not None and outcome in {Outcome.SAVE, Outcome.DONE}:
             ack = replace(ack, builds_on=self.last_save.sequence)
         return replace(ack, is_interrupted=True) if self.is_interrupted else ack
 

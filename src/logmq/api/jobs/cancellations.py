@@ -20,7 +20,7 @@ class CancellationWatch:
 
     def __init__(self, links: JobLinks, worker: JobWorker) -> None:
         self.is_working = True
-        """False if the last request has failed, or the broker is too old. The caller then has to ask about each job."""
+        """False if the last request has failed. The caller then has to ask about each job."""
         self._links = links
         self._worker = worker
         self._is_needed = asyncio.Event()

@@ -31,7 +31,7 @@ from logmq.api.jobs.worker_state import UNSTORABLE, WorkPlan, keep_ms
 from logmq.api.kafka.link import process_name
 from logmq.api.record import Record, UndecodableMessage
 from logmq.api.session.handles import JobOptions, TopicHandle
-from logmq.client.errors import ClientClosed, DecodeError, ServerError, TimedOut, too_old
+from logmq.client.errors import ClientClosed, DecodeError, ServerError, TimedOut
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import JobFinished, LockLost, LogMQError, MessageTooLarge, UnknownJob, WrongJobState
 from logmq.limits import (
@@ -62,7 +62,6 @@ _IN_TRANSACTION = (
     "saves its bookmark inside a database transaction. If that rolls back, as it does when the worker stops,"
     " the next run skips the work; commit first, and then save"
 )
-_OLD_BROKER = "is resumable, but all its attempts count until every broker and this worker have been upgraded"
 _DROPPED = "the program dropped the job without acknowledging it; use `with job:`, or call done(), retry() or reject()"
 
 
@@ -332,7 +331,6 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         Raises `TypeError` if JSON cannot hold it, `MessageTooLarge` above 1 MiB, and `JobFinished` if the job already
         has an outcome.
         """
-        self._check_broker("store a result")
         result = _json_of(value, "a result", self._attempt.result_size_max)
         if self._attempt.ack is not None:
             raise _already_decided(self._attempt)
@@ -344,7 +342,6 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         This does not wait, so it can be called often. `Queue.job` shows the latest value within half a second.
         Raises `TypeError` and `MessageTooLarge`.
         """
-        self._check_broker("show progress")
         self._handle.set_progress(self._attempt, _json_of(value, "progress", JOB_PROGRESS_SIZE_MAX))
 
     @overload
@@ -386,8 +383,6 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         ack = self._checked_save(value)
         if host is not None and host.is_in_transaction():
             warn_once(attempt, _IN_TRANSACTION)
-        if attempt.is_resumable and not attempt.counts_progress:
-            warn_once(attempt, _OLD_BROKER)
 
         is_cancelled = False
         try:
@@ -410,8 +405,6 @@ class HeldJob(Record[T_co], eq=False, gc=True):
     def _checked_save(self, value: object) -> Ack:
         """Check that the job may save this bookmark now, and return the acknowledgement that saves it."""
         attempt: Attempt = self._attempt
-        if not attempt.keeps_bookmarks:
-            raise too_old("save a bookmark")
         try:
             json = bookmark_json(value)
         except MessageTooLarge:
@@ -433,7 +426,7 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         """End the run at a bookmark if the job was cancelled or its worker is stopping. Raises: StoppedAtBookmark."""
         attempt: Attempt = self._attempt
         stop: StoppedAtBookmark
-        if is_cancelled or (attempt.is_resumable and not attempt.counts_progress and self.is_cancelled):
+        if is_cancelled:
             stop = CancelledAtBookmark(f"{attempt} was cancelled")
         elif self.is_stopping:
             stop = StoppedAtBookmark(f"the worker is stopping, so {attempt} goes on in its next run")
@@ -442,18 +435,9 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         attempt.note_stop(stop)
         raise stop
 
-    def _check_broker(self, action: str) -> None:
-        """Raise an error that names `action` if the job came from a broker that is too old for results."""
-        if not self._attempt.result_size_max:
-            raise too_old(action)
-
     def _snooze(self, delay: Duration, wait: bool) -> bool:
-        """Give the job back to run again after `delay`, and return `wait`. The outcome is sent in the background.
-
-        An older broker would ignore the delay, so the broker is checked first.
-        """
+        """Give the job back to run again after `delay`, and return `wait`. The outcome is sent in the background."""
         duration_ms(delay, "delay", 0, JOB_DELAY_MAX_MS)
-        self._check_broker("snooze a job")
         if self.is_stopping:
             self._attempt.interrupted()
         return self._decide(Outcome.RETURN, wait, delay)

@@ -113,7 +113,7 @@ class LockKeeper:
                 apart = -1 if attempt.ack is None else attempt.record.offset
                 key = (limit_s, attempt.state is WAITING, attempt.topic, attempt.partition, attempt.token, apart)
                 by_lock.setdefault(key, []).append(attempt)
-        parts = [by_lock[key] for key in sorted(by_lock)]  # an older broker applies the last limit to the whole lock
+        parts = list(by_lock.values())
         while parts:
             count = count_for_one_request(list(map(_offsets_of, parts)))
             refused = await self._extend(links, worker, parts[:count], interval_s)

@@ -56,8 +56,8 @@ async def _report_forever(links: JobLinks, worker: JobWorker, watch: Cancellatio
 
 
 def _is_running(attempt: Attempt) -> bool:
-    """Whether a job goes on, at a broker that knows about progress."""
-    return bool(attempt.result_size_max) and attempt.ack is None and not attempt.is_cancelled
+    """Whether a job goes on."""
+    return attempt.ack is None and not attempt.is_cancelled
 
 
 async def _report(links: JobLinks, worker: JobWorker, attempts: list[Attempt]) -> None:

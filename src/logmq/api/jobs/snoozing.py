@@ -6,10 +6,8 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from logmq.api.arguments.values import Duration, duration_ms
-from logmq.client.errors import too_old
 from logmq.limits import JOB_DELAY_MAX_MS
 from logmq.values.arguments import check_seconds
-from logmq.wire.jobs import Outcome
 
 if TYPE_CHECKING:
     from logmq.api.jobs.handles import HeldJob
@@ -41,7 +39,7 @@ def snooze_if_asked(job: HeldJob[Any], error: Exception) -> bool:
     """Snooze a job that has raised `Snooze`, or a TaskGroup's group of nothing else. Returns whether it has."""
     if not has_only(error, (Snooze,)):
         return False
-    snooze(job, max(_delays_in(error), key=lambda delay: check_seconds(delay, "delay")))
+    job._snooze(max(_delays_in(error), key=lambda delay: check_seconds(delay, "delay")), wait=False)
     return True
 
 
@@ -51,17 +49,3 @@ def _delays_in(error: Exception) -> Iterator[Duration]:
     elif isinstance(error, ExceptionGroup):
         for one in error.exceptions:
             yield from _delays_in(one)
-
-
-def can_snooze(job: HeldJob[Any]) -> bool:
-    """Whether a job's broker is new enough for that."""
-    return bool(job._attempt.result_size_max)
-
-
-def snooze(job: HeldJob[Any], delay: Duration) -> None:
-    """Put a job off. Raises: JobFinished, if it has another outcome."""
-    if can_snooze(job):
-        job._snooze(delay, wait=False)
-    else:  # an older broker can only retry, which uses an attempt
-        job._attempt.policy = None  # the task has not failed, so its own limit does not apply
-        job._decide(Outcome.RETRY, wait=False, delay=delay, reason=str(too_old("snooze a job")))

@@ -27,7 +27,7 @@ from logmq.api.record import Record
 from logmq.client.errors import refusal_of
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import InvalidJobRequest, JobFinished, LogMQError, MessageTooLarge, UnreadableBatch
-from logmq.limits import JOB_DELAY_MAX_MS, JOB_RESULT_SIZE_MAX, JOBS_TAKEN_MAX, UNANSWERED_TAKES_MAX
+from logmq.limits import JOB_DELAY_MAX_MS, JOBS_TAKEN_MAX, UNANSWERED_TAKES_MAX
 from logmq.records import batches
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.wire.failures import EncodedError
@@ -153,7 +153,7 @@ class WorkerState:
             size += (
                 _ACK_SIZE + _SIZE_PER_JOB * len(attempt.others) + len(attempt.ack.json or attempt.ack.reason.encode())
             )
-            if number and size > (attempt.result_size_max or JOB_RESULT_SIZE_MAX):
+            if number and size > attempt.result_size_max:
                 return attempts[:number]
         return attempts
 
@@ -425,9 +425,7 @@ def _attempt_of(taken: Taken, number: int, record: Record[Any], plan: WorkPlan) 
         plan.group,
         WAITING if plan.lets_jobs_wait else RUNNING,
         is_ordered=taken.is_ordered,
-        keeps_bookmarks=taken.keeps_bookmarks,
         bookmark=taken.bookmarks.get(record.offset) if taken.bookmarks else None,
-        counts_progress=taken.counts_progress,
         forgiven=taken.forgiven.get(record.offset, 0) if taken.forgiven else 0,
     )
 

@@ -4,7 +4,6 @@ member.py     a member of a consumer group (KIP-848)
 fetcher.py    a series of fetches, in a session (KIP-227)
 cluster.py    which broker to ask
 retry.py      back-off and deadlines
-api_versions.py asks a broker for its features
 link.py       connections
 watchdog.py   ends the waits on those that are silent
 batches.py    record batches, encoded and decoded in bulk

@@ -10,12 +10,12 @@ from typing import NamedTuple
 
 import msgspec
 
-from logmq.api.kafka.link import KafkaLink
-from logmq.client.errors import too_old
+from logmq.api.kafka.link import KafkaLink, decoded
 from logmq.errors import LogMQError
 from logmq.limits import CONDITIONAL_APPENDS_MAX, MIB
 from logmq.runtime.background import Tasks
 from logmq.wire.conditions import APPEND_IF, AppendIfRequest, AppendIfResponse, AppendOutcome, ConditionalAppend, EndsAt
+from logmq.wire.protocol import PROTOCOL
 
 _IN_FLIGHT_MAX = 2
 """With so many requests in flight on a connection, appends wait for an answer unless they fill another request."""
@@ -97,8 +97,8 @@ class AppendRequests:
         """Send one request, and give each of its appends the outcome."""
         body = _ENCODER.encode(AppendIfRequest([one.append for one in group]))
         try:
-            response = await link.exchange(APPEND_IF, 0, body, min([one.timeout_s for one in group]))
-            for one, outcome in zip(group, _outcomes_in(response), strict=True):
+            response = await link.exchange(APPEND_IF, PROTOCOL, body, min([one.timeout_s for one in group]))
+            for one, outcome in zip(group, decoded(_DECODER, response, link.address).outcomes, strict=True):
                 if not one.outcome.done():
                     one.outcome.set_result(outcome)
         except LogMQError as error:
@@ -108,13 +108,6 @@ class AppendRequests:
         finally:
             queue.in_flight_count -= 1
             self._flush_soon()  # after the callers, who may have further appends
-
-
-def _outcomes_in(response: bytes) -> list[AppendOutcome]:
-    try:
-        return _DECODER.decode(response).outcomes
-    except msgspec.DecodeError:  # it has only the error code for an unknown request
-        raise too_old("check if_last or if_end") from None
 
 
 def size_of(append: ConditionalAppend) -> int:

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from logmq.api.kafka.link import KafkaLink, Links, discard_links
+from logmq.api.kafka.link import KafkaLink, Links, decoded, discard_links
 from logmq.api.kafka.requests import FIND_COORDINATOR, METADATA, Code, RequestType, check, refusal
 from logmq.api.kafka.retry import Retry, full_attempt_s, is_transient
 from logmq.api.kafka.watchdog import SUSPICION_S, BrokerWatchdog
@@ -26,6 +26,7 @@ from logmq.errors import LogMQError, UnknownTopic
 from logmq.limits import FETCH_SESSION_PARTITIONS_MIN
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import Wait
+from logmq.wire.protocol import PROTOCOL
 from logmq.wire.topic_versions import GET_TOPIC_VERSION, VersionRequest, VersionResponse
 
 GROUP, TRANSACTION = 0, 1
@@ -33,6 +34,7 @@ GROUP, TRANSACTION = 0, 1
 
 _IDLE_HTTP_LINKS_MAX = 8
 _NO_LEADER = 5
+_VERSION_DECODER = msgspec.msgpack.Decoder(VersionResponse)
 _EXPLANATION_S = 1.0
 """For how long an address that has answered HTTP is not asked again. If each failed connection were followed by such a
 request, a router that takes turns could give all requests to the broker that serves, and all retries to a standby."""
@@ -95,8 +97,6 @@ class ClusterClient:
         self._refused_s: dict[Address, float] = {}
         """When a connection to each address last failed, since the last answer of any broker."""
         self._answered_http_s: dict[Address, float] = {}
-        self._without_versions: KafkaLink | None = None
-        """The connection to a broker that is too old for GetTopicVersion."""
         self.watchdog.add_sibling(self)
 
     def doubt(self) -> None:
@@ -149,15 +149,9 @@ class ClusterClient:
         request = msgspec.msgpack.encode(VersionRequest(topic, covers_messages))
         with self.any_broker() as address:
             link = await self.links.to(address, timeout_s)
-            if link is self._without_versions:
-                return None
-            response = await link.exchange(GET_TOPIC_VERSION, 0, request, timeout_s)
+            response = await link.exchange(GET_TOPIC_VERSION, PROTOCOL, request, timeout_s)
 
-        try:
-            numbers = msgspec.msgpack.decode(response, type=VersionResponse).version
-        except msgspec.DecodeError:
-            self._without_versions = link
-            return None
+        numbers = decoded(_VERSION_DECODER, response, address).version
         return None if numbers is None else TopicVersion(link, numbers)
 
     async def find_brokers(self) -> None:

@@ -30,6 +30,7 @@ from logmq.api.kafka.link import (
     RESPONSE_HEAD,
     SASL_HANDSHAKE,
     SIZE_SIZE,
+    UNSUPPORTED,
     KafkaLink,
     framed,
     login_request,
@@ -220,7 +221,11 @@ class DirectLink:
                 end = SIZE_SIZE + size
                 if answered != correlation or len(received) > end:
                     raise ConnectionAbortedError("the response does not match the request")
-        return bytes(received[RESPONSE_HEAD.size :])
+
+        response = bytes(received[RESPONSE_HEAD.size :])
+        if response == UNSUPPORTED:  # the event loop repeats the request, and explains that
+            raise ConnectionRefusedError("the broker does not know the request")
+        return response
 
     def _wait(self, poll: select.poll, wait: Wait) -> None:
         """Wait until the socket is ready. The watchdog only hears of a long wait. Raises: TimeoutError."""

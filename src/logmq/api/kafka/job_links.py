@@ -11,7 +11,7 @@ open while it may keep a lock.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -23,35 +23,26 @@ import msgspec
 
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.direct_link import DirectLink, DirectLinks
-from logmq.api.kafka.link import CLIENT_ID, KafkaLink, open_link
+from logmq.api.kafka.link import CLIENT_ID, KafkaLink, decoded, open_link
 from logmq.api.kafka.retry import full_attempt_s, is_transient
 from logmq.api.waiting import ignore_outcome
 from logmq.client.address import Address
-from logmq.client.errors import ConnectionLost, ProtocolViolation, ServerError, refusal_of
+from logmq.client.errors import ConnectionLost, refusal_of
 from logmq.client.probe import connection_lost
-from logmq.errors import LogMQError, Unavailable, UnknownTopic
-from logmq.model import QUEUES_TOPIC
+from logmq.errors import LogMQError
 from logmq.runtime.background import Tasks
 from logmq.wire.job_messages import ACKNOWLEDGE_JOBS, TAKE_JOBS, JobsRequest, JobsResponse, TimeLimit
 from logmq.wire.jobs import Outcome
+from logmq.wire.protocol import PROTOCOL
 
 UseLink = Callable[[KafkaLink], Awaitable[JobsResponse]]
 
 encoded = msgspec.msgpack.Encoder().encode
-_DECODER = msgspec.msgpack.Decoder(JobsResponse)
+RESPONSE_DECODER = msgspec.msgpack.Decoder(JobsResponse)
 _NOTHING = encoded(JobsRequest("", [], None))
-_UNSUPPORTED = b"\x00\x23"
-"""The whole response of a broker that does not know the request."""
 _IDLE_LINKS_MAX = 256
 _TOKENS_MIN = 256
 """How many locks are noted before those that have ended are forgotten."""
-
-
-class UnknownRequest(ServerError):
-    """The broker is older than a request. Only a worker that can fall back on nothing shows this to the program."""
-
-    def __init__(self, address: Address) -> None:
-        super().__init__("BAD_REQUEST", f"the broker at {address} has no work queues; upgrade it")
 
 
 class JobLinks:
@@ -126,7 +117,7 @@ class JobLinks:
             hedge_s *= 2  # connections pile up at a broker that is suspended
 
     async def stream(self, group: str, timeout_s: float, run: UseLink) -> None:
-        """Lend a connection to a stream of jobs. Raises: LogMQError; UnknownRequest from an old broker."""
+        """Lend a connection to a stream of jobs. Raises: LogMQError."""
         await self._use_link(group, timeout_s, partial(self._stream, run))
 
     def send_time_limits(self, group: str, limits: list[TimeLimit]) -> None:
@@ -135,7 +126,7 @@ class JobLinks:
             request = JobsRequest(group, [], None, time_limits=list(own))
             if link is not None:
                 with suppress(ConnectionLost):  # then the broker does not keep their locks
-                    link.exchange(TAKE_JOBS, 0, encoded(request), self.attempt_s).cancel()
+                    link.exchange(TAKE_JOBS, PROTOCOL, encoded(request), self.attempt_s).cancel()
 
     async def _use_link(self, group: str, timeout_s: float, use: UseLink) -> JobsResponse:
         """Run `use` on a connection to the group's coordinator, or to any broker if that is not known."""
@@ -153,8 +144,8 @@ class JobLinks:
     def ask_directly(self, link: DirectLink, request: JobsRequest) -> JobsResponse:
         """Make one attempt on the caller's thread, and block. Raises: LogMQError."""
         try:
-            data = link.exchange(_key_of(request), 0, encoded(request), self.attempt_s)
-            return self._checked(decoded(data, link.address), request.group, link.address)
+            data = link.exchange(_key_of(request), PROTOCOL, encoded(request), self.attempt_s)
+            return self._checked(decoded(RESPONSE_DECODER, data, link.address), request.group, link.address)
         except BaseException:
             if link.is_usable():  # after a refusal, the broker goes on keeping the locks of the worker's other jobs
                 self.direct.pause()
@@ -227,12 +218,12 @@ class JobLinks:
     async def _exchange(
         self, request: JobsRequest, timeout_s: float, hold_s: float, stop: asyncio.Future[None] | None, link: KafkaLink
     ) -> JobsResponse:
-        answer = link.exchange(_key_of(request), 0, encoded(request), timeout_s, hold_s)
+        answer = link.exchange(_key_of(request), PROTOCOL, encoded(request), timeout_s, hold_s)
         if stop is None:
             data = await answer
         else:
             data = await _ended_by(stop, link, answer, timeout_s)
-        response = decoded(data, link.address)
+        response = decoded(RESPONSE_DECODER, data, link.address)
 
         for taken in response.taken:
             self._keepers[taken.token] = link
@@ -253,7 +244,7 @@ class JobLinks:
     def _checked(self, response: JobsResponse, group: str, address: Address) -> JobsResponse:
         """Follow the coordinator that a response names. Raises: its error."""
         if response.error is not None:
-            raise _error_of(response.error.kinds, response.error.sentence)
+            raise refusal_of(response.error.kinds, response.error.sentence)
         if response.coordinator is not None:
             host, port = response.coordinator
             self._coordinators[group] = replace(address, host=host, port=port)
@@ -274,7 +265,7 @@ async def _ended_by(
 ) -> bytes:
     def end_wait(_: object) -> None:
         with suppress(ConnectionLost):
-            link.exchange(TAKE_JOBS, 0, _NOTHING, timeout_s).cancel()
+            link.exchange(TAKE_JOBS, PROTOCOL, _NOTHING, timeout_s).cancel()
 
     stop.add_done_callback(end_wait)
     try:
@@ -285,24 +276,3 @@ async def _ended_by(
 
 def _key_of(request: JobsRequest) -> int:
     return ACKNOWLEDGE_JOBS if request.acks else TAKE_JOBS
-
-
-def decoded(data: bytes, address: Address) -> JobsResponse:
-    """A broker's response or delivery. Raises: UnknownRequest, ProtocolViolation."""
-    if data == _UNSUPPORTED:
-        raise UnknownRequest(address)
-    try:
-        return _DECODER.decode(data)
-    except (msgspec.DecodeError, ValueError) as error:
-        raise ProtocolViolation(f"the server at {address} sent a malformed response: {error}") from None
-
-
-def _error_of(kinds: Sequence[str], sentence: str) -> LogMQError:
-    """The error for a refused request.
-
-    A broker up to 38c22497 answers UnknownTopic while another request creates the topic of its queues. Only the text
-    tells that from the deletion of the worker's own topic.
-    """
-    if UnknownTopic.__name__ in kinds and repr(QUEUES_TOPIC) in sentence:
-        return refusal_of([Unavailable.__name__], "the broker is still setting up its queues")
-    return refusal_of(kinds, sentence)

@@ -15,29 +15,38 @@ from contextlib import suppress
 from functools import partial
 from math import inf
 from pathlib import Path
-from typing import Any, Protocol, cast
+from typing import Any, Protocol, TypeVar, cast
 from weakref import WeakKeyDictionary
 
+from msgspec import DecodeError
+from msgspec.msgpack import Decoder
+
 from logmq.api.kafka.fields import response_reader
-from logmq.api.kafka.requests import SASL_AUTHENTICATE, RequestType, check
+from logmq.api.kafka.requests import METADATA, SASL_AUTHENTICATE, RequestType, check
 from logmq.api.kafka.watchdog import BrokerWatchdog
 from logmq.client.address import Address, Login, tunnel_hint
 from logmq.client.connecting import IDLE_MAX_S, close_without_loop, reached
-from logmq.client.errors import CannotConnect, ClientError, ConnectionLost, ProtocolViolation
+from logmq.client.errors import CannotConnect, ClientError, ConnectionLost, ProtocolViolation, ServerError, older_broker
 from logmq.client.probe import cannot_connect, connection_lost
 from logmq.client.transport import open_transport
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import TIMER_MIN_S, Wait
 from logmq.wire.job_messages import DELIVERY
-from logmq.wire.kafka_reader import MalformedMessage
+from logmq.wire.kafka_reader import KafkaReader, MalformedMessage
+from logmq.wire.protocol import KAFKA_CLIENT_ID, METADATA_TAG, MISMATCH_CODE, PROTOCOL, mismatch_of
 
-CLIENT_ID = "logmq-python"
+T = TypeVar("T")
+
+CLIENT_ID = KAFKA_CLIENT_ID
 _HEAD = struct.Struct(">ihhih")
 RESPONSE_HEAD = struct.Struct(">ii")
 SIZE_SIZE = 4
 SASL_HANDSHAKE = (17, 1, b"\x00\x05PLAIN")
 """Key, version and body of the one request that has no flexible version."""
 _API_VERSIONS = (18, 0, b"")
+UNSUPPORTED = b"\x00\x23"
+"""The whole response to one of LogMQ's own requests, if the broker does not know the protocol number in its version."""
+_UNSUPPORTED_SIZE = RESPONSE_HEAD.size - SIZE_SIZE + len(UNSUPPORTED)
 _CONNECT_TIMEOUT_S = 10.0
 _FINAL_REFUSALS = (b"ERR WRON", b"ERR TLS_")
 """WRONG_PROTOCOL and TLS_REQUIRED, as far as they fit into the head of a response."""
@@ -57,6 +66,14 @@ def framed(key: int, version: int, correlation: int, client_id: bytes, body: byt
 def login_request(login: Login) -> dict[str, Any]:
     """The SaslAuthenticate request for SASL PLAIN."""
     return {"message": f"\0{login.user}\0{login.password}".encode()}
+
+
+def decoded(decoder: Decoder[T], response: bytes, address: Address) -> T:
+    """Decode the response to one of LogMQ's own requests. Raises: ProtocolViolation."""
+    try:
+        return decoder.decode(response)
+    except (DecodeError, ValueError) as error:
+        raise ProtocolViolation(f"the server at {address} sent a malformed response: {error}") from None
 
 
 class Receiver(Protocol):
@@ -96,8 +113,6 @@ class KafkaLink(asyncio.Protocol):
         self.is_open = True
         self.has_answered = False
         """Whether the broker has answered any request, if only by refusing the connection."""
-        self.features: frozenset[str] = frozenset()
-        """The features that the broker is known to have. Empty until somebody needs one, see `admin/features.py`."""
         self.deliveries: Receiver | None = None
         """Gets what a stream of jobs sends unasked, and hears of the end of the connection."""
         watchdog.add_sibling(self)
@@ -129,12 +144,27 @@ class KafkaLink(asyncio.Protocol):
                 self.exchange(*_API_VERSIONS, timeout_s).cancel()
 
     async def ask(self, api: RequestType, request: dict[str, Any], timeout_s: float) -> Any:
-        """The response to a request. Raises: ConnectionLost, also if the watchdog gives up; ProtocolViolation."""
+        """The response to a request.
+
+        Raises: ConnectionLost, also if the watchdog gives up; ProtocolViolation; ServerError: the broker does not serve
+        this client's protocol number.
+        """
         data = await self.exchange(api.key, api.version, b"\x00" + api.request.write(request), timeout_s)
         try:
-            return api.response.read(response_reader(data))
+            answer = api.response.read(response_reader(data))
+            if api is METADATA:
+                self._check_protocol(data)
         except MalformedMessage:
             raise self.wrong_protocol() from None
+        return answer
+
+    def _check_protocol(self, metadata: bytes) -> None:
+        """Compare this client's protocol number with that in a Metadata response, which precedes all writes."""
+        field = KafkaReader(metadata, 0, items_max=len(metadata)).tagged(METADATA_TAG)
+        if field is None:
+            raise older_broker(self.address)
+        if reason := mismatch_of(PROTOCOL, KafkaReader(field, 0, items_max=0).uvarint()):
+            raise ServerError(MISMATCH_CODE, reason)
 
     async def log_in(self, login: Login, timeout_s: float) -> None:
         """Log in with SASL PLAIN. Raises: AuthenticationFailed, and as `ask`."""
@@ -214,6 +244,9 @@ class KafkaLink(asyncio.Protocol):
                 self._restart_waits()
                 return
             self.has_answered = True
+            if size == _UNSUPPORTED_SIZE and received.startswith(UNSUPPORTED, RESPONSE_HEAD.size):
+                self._end(older_broker(self.address))
+                return
             receiver = self.deliveries
             if not is_delivery:
                 receiver, wait, request_size = self._waiting.popleft()

@@ -28,7 +28,6 @@ from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, TypeVar
 
 import msgspec
 
-from logmq.api import job_features
 from logmq.api.outbox.databases import is_conflict
 from logmq.api.outbox.liveness import Statement, StatementWatch
 from logmq.api.outbox.messages import OUTBOX_ID, Event, Message, decode_message, headers_to_send
@@ -473,18 +472,17 @@ class Relay(ABC):
             self._senders.pop((self._client._runner(), topic), None)
             sender = self._sender(TokensRequest(topic), claim)
 
-    def _sender(self, request: TokensRequest, claim: _Claim) -> Sender | None:
-        """A sender that any successor will fence off; None if the broker is too old for that."""
+    def _sender(self, request: TokensRequest, claim: _Claim) -> Sender:
+        """A sender that any successor will fence off."""
         runner = self._client._runner()
         sender = self._senders.pop((runner, request.topic), None)
         if sender is None or request.revoke:
             sender = claim.during(lambda: runner.call(runner.session.fenced_senders.open(request)))
             claim.renew()  # if a successor had taken over by now, these could be its tokens
 
-        if sender is not None:
-            self._senders[runner, request.topic] = sender
-            if len(self._senders) > _SENDERS_MAX:
-                del self._senders[next(iter(self._senders))]
+        self._senders[runner, request.topic] = sender
+        if len(self._senders) > _SENDERS_MAX:
+            del self._senders[next(iter(self._senders))]
         return sender
 
     def _learn_request_limit(self, rows: list[Row]) -> None:
@@ -515,7 +513,7 @@ class Relay(ABC):
         return found
 
     def _send(
-        self, topic: str, rows: list[Row], stored: Mapping[int, Record[bytes]], sent: set[int], sender: Sender | None
+        self, topic: str, rows: list[Row], stored: Mapping[int, Record[bytes]], sent: set[int], sender: Sender
     ) -> dict[int, BaseException]:
         """Send the rows that are neither `stored` nor `sent`, in order. Returns as `_deliver`.
 
@@ -524,10 +522,7 @@ class Relay(ABC):
         # The search relies on this, even if our clock is behind that of the relay that tried first.
         timestamp_ms = max([self._now_ms(), *(row.first_try_ms for row in rows)])
         messages = {row.id: decode_message(row.message) for row in rows}
-        missing = [row.id for row in rows if row.id not in stored]
-        runner = self._client._runner()
-        too_new = runner.call(job_features.refusals(runner.session, [messages[id] for id in missing]))
-        refusals: dict[int, BaseException] = {missing[index]: error for index, error in too_new.items()}
+        refusals: dict[int, BaseException] = {}
 
         while True:
             ids = [row.id for row in _unsent(rows, stored, refusals) if row.id not in sent]

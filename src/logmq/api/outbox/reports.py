@@ -10,7 +10,7 @@ from uuid import UUID
 
 from logmq.api.admin.outboxes import record_cancellations
 from logmq.api.outbox.table import ForeignRow, PostponedRow, Survey, Table
-from logmq.client.errors import CannotConnect, ClientClosed, ServerError, TimedOut
+from logmq.client.errors import CannotConnect, ClientClosed, TimedOut
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, NotAuthorized
 from logmq.limits import OUTBOX_REASON_LENGTH_MAX, OUTBOX_REPORT_INTERVAL_S, OUTBOX_ROWS_LISTED_MAX
@@ -149,8 +149,7 @@ class Reporter:
     def _note_rejection(self, error: LogMQError) -> None:
         if isinstance(error, NotAuthorized):
             self._interval_s = _UNAUTHORIZED_INTERVAL_S
-        is_older_broker = isinstance(error, ServerError) and error.code == "NOT_FOUND"
-        if not is_older_broker and not self._has_warned:
+        if not self._has_warned:
             _log.warning("the outbox is being relayed, but the broker's tools and alerts cannot see it: %s", error)
             self._has_warned = True
 

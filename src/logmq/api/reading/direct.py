@@ -8,17 +8,17 @@ from functools import partial
 from math import inf
 from typing import Any, TypeVar
 
-from msgspec import DecodeError
 from msgspec.msgpack import Decoder, Encoder
 
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.direct_link import DirectLink, DirectLinks
-from logmq.api.kafka.link import KafkaLink
+from logmq.api.kafka.link import decoded
 from logmq.api.kafka.retry import ATTEMPT_MIN_S, full_attempt_s
 from logmq.api.record import Record
 from logmq.errors import LogMQError
 from logmq.records.records import BatchRecord
 from logmq.wire.key_messages import LOOK_UP_KEY, KeyRequest, KeyResponse
+from logmq.wire.protocol import PROTOCOL
 
 T = TypeVar("T")
 
@@ -39,22 +39,16 @@ class DirectReader:
         self._cluster = cluster
         self._links = links
         self._timeout_s = full_attempt_s(cluster.timeout_s)
-        self._too_old: KafkaLink | None = None
-        """The connection to a broker that does not know the request."""
 
     def _attempt(self, call: Callable[[DirectLink], T]) -> T | None:
-        """Run `call` on this thread. None if the event loop has to make the call, as for a broker that is too old."""
-        twin = self._cluster.links.any_open()
-        try:
-            return None if twin is self._too_old else self._links.attempt(twin, call)
-        except DecodeError:
-            self._too_old = twin
-            return None
+        """Run `call` on this thread. None if the event loop has to make the call."""
+        return self._links.attempt(self._cluster.links.any_open(), call)
 
     def _ask(self, api: int, request: object, decoder: Decoder[T], link: DirectLink, limit_s: float = inf) -> T:
         """Send a request and decode its response. After `limit_s`, only the direct link is given up."""
         body = _ENCODER.encode(request)
-        return decoder.decode(link.exchange(api, 0, body, self._timeout_s, fall_back_after_s=limit_s))
+        response = link.exchange(api, PROTOCOL, body, self._timeout_s, fall_back_after_s=limit_s)
+        return decoded(decoder, response, link.address)
 
 
 class DirectLookup(DirectReader):

@@ -65,9 +65,8 @@ class DirectWatch(DirectReader):
             if not response.ended_jobs:
                 self._waits_to_skip = _SKIPPED_AFTER_MISS
                 response = ask(WatchRequest([], [watch.id], 0))
-        except BaseException as error:
-            if not isinstance(error, msgspec.DecodeError):  # an older broker has opened no watch
-                link.end("a wait on it was interrupted")  # or the next wait could get the report of this job
+        except BaseException:
+            link.end("a wait on it was interrupted")  # or the next wait could get the report of this job
             raise
         return response.ended_jobs[0].job if response.ended_jobs else None
 

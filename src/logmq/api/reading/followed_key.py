@@ -2,7 +2,7 @@
 
 The feed has one position in the key's history. It reads pages over HTTP until it is at the end, and from there the
 key's watch carries the new messages. Whenever the watch may have left one out, the feed reads from its position again.
-An older broker's watch carries nothing, so each delivery takes a read. An idle follower has no connection of its own.
+An idle follower has no connection of its own.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _PAUSE_S = 0.02
 _WATCH_DELAY_MAX_S = 1.0
 """A reader with a shorter timeout does not take the silence of the watch for idleness."""
 _CHECK_S = 300.0
-"""The longest silence before a read. A watch on an older broker of a cluster may not report a late write."""
+"""The longest silence before a read."""
 
 
 class FollowedKeyFeed(RecordFeed):

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import msgspec
 
+from logmq.api.kafka.link import decoded
 from logmq.api.reading.direct import DirectReader
 from logmq.errors import LogMQError
 from logmq.wire.job_lookups import LOOK_UP_JOB, LOOKUP_TIME_MAX_S, JobLookup, JobLookupResponse
 from logmq.wire.jobs import JobReport
+from logmq.wire.protocol import PROTOCOL
 
 _ENCODER = msgspec.msgpack.Encoder()
 _DECODER = msgspec.msgpack.Decoder(JobLookupResponse)
@@ -33,14 +35,11 @@ class JobLookups(DirectReader):
         if self._cluster.timeout_s < _CLIENT_TIMEOUT_MIN_S:
             return None
         link = self._cluster.links.any_open()
-        if link is None or link is self._too_old or not link.is_idle:
+        if link is None or not link.is_idle:
             return None
 
         try:
-            response = await link.exchange(LOOK_UP_JOB, 0, _ENCODER.encode(lookup), _FALL_BACK_AFTER_S)
-            return _DECODER.decode(response).job
-        except msgspec.DecodeError:
-            self._too_old = link
-            return None
+            response = await link.exchange(LOOK_UP_JOB, PROTOCOL, _ENCODER.encode(lookup), _FALL_BACK_AFTER_S)
+            return decoded(_DECODER, response, link.address).job
         except LogMQError:
             return None

@@ -1,8 +1,7 @@
 """Waits for keys and jobs in the broker, which sends only what is awaited. All waits of a session share one connection.
 
 The broker may drop a watch (`wire/key_messages.py`). Its key or job is looked up instead, which raises any lasting
-error, and then the watch is opened again. An older broker has no watches, so for a key the client reads the topic
-itself (key_tail.py).
+error, and then the watch is opened again.
 """
 
 from __future__ import annotations
@@ -19,19 +18,18 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from logmq.api.kafka.cluster import ClusterClient
-from logmq.api.kafka.link import CLIENT_ID, KafkaLink, open_link
+from logmq.api.kafka.link import CLIENT_ID, KafkaLink, decoded, open_link
 from logmq.api.kafka.retry import Retry, full_attempt_s, is_transient
 from logmq.api.reading.direct import message_of
-from logmq.api.reading.key_tail import KeyTail
 from logmq.api.record import Record
 from logmq.api.waiting import Changes, abandonable
 from logmq.client.errors import ClientClosed, TimedOut
 from logmq.errors import LogMQError
 from logmq.limits import MIB, WATCH_CHANGES_MAX
-from logmq.runtime.background import Tasks
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import POLL_S
 from logmq.wire.key_messages import WATCH_KEYS, KeyRun, NewJobWatch, NewWatch, WatchRequest, WatchResponse
+from logmq.wire.protocol import PROTOCOL
 
 if TYPE_CHECKING:
     from logmq.wire.http.queues import JobAnswer
@@ -64,11 +62,6 @@ class _Identity(NamedTuple):
     offset: int
     timestamp_ms: int
 
-    def precedes(self, other: _Identity) -> bool:
-        """The times count too, since offsets are used again after a restore."""
-        is_earlier = self.offset < other.offset and self.timestamp_ms <= other.timestamp_ms
-        return is_earlier and self.partition == other.partition
-
 
 _NOTHING_YET = _Identity(-1, 0, 0)
 
@@ -81,21 +74,12 @@ class _Watch:
     """How long to wait with the lookup if the broker drops it."""
     reported: _Identity | None = _NOTHING_YET
     """Identifies the last state that was reported, since a watch that is opened again repeats it."""
-    tail: KeyTail | None = None
-    """What reports its records in place of an older broker."""
 
     def report(self, record: Record[Any] | None) -> None:
         identity = None if record is None else _Identity(record.partition, record.offset, record.timestamp_ms or 0)
-        if self.tail is not None and identity and self.reported and identity.precedes(self.reported):
-            return  # a tail and a lookup may overtake each other
         if identity != self.reported or isinstance(self.wait, FollowerWatch):
             self.reported = identity
             self.wait.put(KeyState(self.key, record))
-
-    def leave_tail(self, id: int) -> None:
-        if self.tail is not None:
-            self.tail.remove(id, self.key)
-            self.tail = None
 
 
 class KeyWait:
@@ -236,11 +220,6 @@ class KeyWatches:
         """The watches whose keys or jobs are looked up instead, and when."""
         self._needed_s = 0.0
         """When the last watch was closed."""
-        self._too_old: KafkaLink | None = None
-        """The connection to a broker that does not know the request."""
-        self._tails: dict[str, KeyTail] = {}
-        """By topic, while that connection lasts."""
-        self._tail_tasks = Tasks()
         self._work = Changes()
         self._is_closed = False
         self._connection: asyncio.Task[None] | None = None
@@ -278,8 +257,7 @@ class KeyWatches:
 
     def close_watch(self, id: int) -> None:
         """End a watch."""
-        if isinstance(watch := self._watches.pop(id), _Watch):
-            watch.leave_tail(id)
+        del self._watches[id]
         if id not in self._unsent and id not in self._dropped:
             self._closed.append(id)
         self._unsent.pop(id, None)
@@ -297,7 +275,6 @@ class KeyWatches:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        await self._tail_tasks.cancel()
 
     def _fail(self, id: int, error: LogMQError) -> None:
         watch = self._watches.get(id)
@@ -352,19 +329,13 @@ class KeyWatches:
 
     async def _converse(self, link: KafkaLink, retry: Retry) -> None:
         """Send requests until no watch has been open for a while."""
-        in_flight: deque[tuple[WatchRequest, asyncio.Future[bytes]]] = deque()
+        in_flight: deque[asyncio.Future[bytes]] = deque()
         try:
             while self._watches or monotonic() < self._needed_s + _LINGER_S:
                 is_urgent = bool(self._unsent) or len(self._closed) >= WATCH_CHANGES_MAX
-                if in_flight and in_flight[0][1].done():
-                    request, response = in_flight.popleft()
-                    self._receive(link, request, response.result())
+                if in_flight and in_flight[0].done():
+                    self._receive(decoded(_DECODER, in_flight.popleft().result(), link.address))
                     retry.restart()
-                elif link is self._too_old and link.is_open:
-                    self._drop([id for id in self._unsent if not self._join_tail(id)])
-                    self._unsent.clear()
-                    self._closed.clear()
-                    await self._work.wait(_LINGER_S)
                 elif (is_urgent and len(in_flight) < _IN_FLIGHT_MAX) or (self._watches_in_broker() and not in_flight):
                     is_doubted = retry.error is not None or link.is_stale  # only an answer shows that it works
                     wait_s = 0 if is_doubted else POLL_S
@@ -372,27 +343,16 @@ class KeyWatches:
                 else:
                     await self._work.wait(_LINGER_S)
         except (LogMQError, asyncio.CancelledError):  # not GeneratorExit, for which the loop is closed
-            self._disconnect(link)
+            link.close()
             raise
-        self._disconnect(link)
-
-    def _disconnect(self, link: KafkaLink) -> None:
         link.close()
-        for id, watch in self._watches.items():
-            if isinstance(watch, _Watch):
-                watch.leave_tail(id)
-        self._tails.clear()
-        self._tail_tasks.cancel_nowait()
 
     def _watches_in_broker(self) -> bool:
         """Whether the broker may have any of this client's watches, or has yet to hear that one is closed."""
         return len(self._watches) > len(self._dropped) or bool(self._closed)
 
-    def _send(self, link: KafkaLink, wait_s: float) -> tuple[WatchRequest, asyncio.Future[bytes]]:
-        """Send the watches that were opened and closed since the last request.
-
-        Returns the request and its future response.
-        """
+    def _send(self, link: KafkaLink, wait_s: float) -> asyncio.Future[bytes]:
+        """Send the watches that were opened and closed since the last request. Returns the future response."""
         opened: list[NewWatch] = []
         jobs: list[NewJobWatch] = []
         while self._unsent and len(opened) + len(jobs) < WATCH_CHANGES_MAX:
@@ -408,22 +368,17 @@ class KeyWatches:
 
         request = WatchRequest(opened, closed, round(wait_s * 1000), jobs)
         timeout_s = POLL_S + full_attempt_s(self._cluster.timeout_s)
-        response = link.exchange(WATCH_KEYS, 0, _ENCODER.encode(request), timeout_s, wait_s)
+        response = link.exchange(WATCH_KEYS, PROTOCOL, _ENCODER.encode(request), timeout_s, wait_s)
         response.add_done_callback(self._note_answer)
-        return request, response
+        return response
 
     def _note_answer(self, response: asyncio.Future[bytes]) -> None:
         """Wake the task that talks to the broker, since a response has arrived or failed."""
         response.exception()  # marks it as retrieved, since nobody reads it once the connection has ended
         self._work.notify()
 
-    def _receive(self, link: KafkaLink, request: WatchRequest, data: bytes) -> None:
+    def _receive(self, response: WatchResponse) -> None:
         """Pass the news in a response on to the watches of keys, and end the watches of the jobs that have ended."""
-        try:
-            response = _DECODER.decode(data)
-        except msgspec.DecodeError:
-            self._too_old = link
-            response = WatchResponse([], [new.id for new in request.opened] + [new.id for new in request.opened_jobs])
         for news in response.news:
             if isinstance(watch := self._watches.get(news.id), _Watch):
                 watch.pause_s = 0.0
@@ -437,33 +392,6 @@ class KeyWatches:
                 del self._watches[ended.id]  # the broker has closed it
                 self._needed_s = monotonic()
         self._drop(response.dropped)
-
-    # -- an older broker ---------------------------------------------------------------------------------------------
-
-    def _join_tail(self, id: int) -> bool:
-        """Let the topic's tail report to a watch. False if its key has yet to be looked up, once that is reading."""
-        watch = self._watches[id]
-        if isinstance(watch, JobWatch):
-            return False
-        if watch.tail is not None:
-            return True
-        topic = watch.wait.topic
-        if (tail := self._tails.get(topic)) is None:
-            tail = self._tails[topic] = KeyTail(self._cluster, topic)
-            abandonable(self._tail_tasks.start(self._run_tail(topic, tail)))
-        if tail.is_reading:
-            watch.tail = tail
-            tail.add(id, watch.key, watch.report)
-        return False
-
-    async def _run_tail(self, topic: str, tail: KeyTail) -> None:
-        await tail.run()
-        if self._tails.get(topic) is tail:
-            del self._tails[topic]
-        for id in tail.ids():
-            if isinstance(watch := self._watches[id], _Watch):
-                watch.leave_tail(id)
-            self._drop([id])
 
     # -- looking up instead ------------------------------------------------------------------------------------------
 

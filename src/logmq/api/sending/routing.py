@@ -206,7 +206,7 @@ class Route:
         self._left_behind = {}
 
     async def _ask(self, request: HttpRequest[A], timeout_s: float) -> A | None:
-        """The answer to a request; None from an older broker, or a port without HTTP."""
+        """The answer to a request; None if it is refused, as on a port without HTTP."""
         try:
             async with self._cluster.http(timeout_s) as link:
                 return await link.call(request)

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from logmq.api import hooks
 from logmq.api.arguments.values import Outgoing, header_bytes
-from logmq.api.job_features import require_features_async
 from logmq.api.sending.buffer import SendBuffer
 from logmq.api.session.handles import TopicHandle, one_call
 from logmq.api.task_queue.conditions import NO_CONDITIONS
@@ -226,10 +225,9 @@ class _Bulk:
         """The job ids of the stored messages, by index. None if the broker has not told the offset."""
 
     async def prepare(self, session: ClientSession) -> None:
-        """Set up the queues, and check that the broker supports the jobs' conditions."""
+        """Set up the queues of the jobs."""
         for topic in self.topics:
             await self._registry.prepare_async(session, topic.name, to_send=True)
-        await require_features_async(session, self._messages)
 
     async def send(self, session: ClientSession, topic: TopicHandle[bytes], trace_headers: object) -> int:
         """Store the messages for one topic, and return their number. Raises: SendError."""

@@ -8,11 +8,10 @@ from __future__ import annotations
 import inspect
 from collections.abc import Awaitable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, contextmanager
-from functools import cache
 from typing import TYPE_CHECKING, Any, cast
 
 from logmq.api.jobs.handles import log_rejection
-from logmq.api.jobs.snoozing import Snooze, can_snooze, has_only, snooze, snooze_if_asked
+from logmq.api.jobs.snoozing import Snooze, has_only, snooze_if_asked
 from logmq.api.task_queue import failures
 from logmq.api.task_queue.current import AnyJob, TaskContext, task_context
 from logmq.api.task_queue.defined_task import definition_of
@@ -24,7 +23,7 @@ from logmq.api.task_queue.returned_jobs import encode_returned
 from logmq.api.task_queue.signature import TaskSignature
 from logmq.api.worker.options import WrongHandler
 from logmq.api.worker.rules import JobRules
-from logmq.client.errors import DecodeError, too_old
+from logmq.client.errors import DecodeError
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import MessageTooLarge
 from logmq.limits import JOB_DEPLOYMENT_WAIT_S
@@ -231,10 +230,8 @@ class TaskRunner:
         if (delay_s := next_delay_s(job, reason, waited_s, JOB_DEPLOYMENT_WAIT_S)) is None:
             self._waits.forget(job.topic, job.id)
             _reject(job, reason)
-        elif can_snooze(job):
-            refuse(job, reason, delay_s, self._instance, covers_shape=covers_shape)
         else:
-            snooze(job, delay_s)
+            refuse(job, reason, delay_s, self._instance, covers_shape=covers_shape)
 
 
 def _task_call(job: Record[bytes], task: Definition, args: list[Any], kwargs: dict[str, Any]) -> TaskCall:
@@ -302,15 +299,11 @@ def _finish(context: TaskContext, task: Definition, value: object) -> None:
         _fail_for_good(job, TypeError(f"task {task.name} has returned a coroutine; {remedy}"))
     elif (forgotten := context.forgotten_call()) is not None:
         _fail_for_good(job, RuntimeError(forgotten))
-    elif not task.options.keeps_result or attempt.ack is not None:
-        return
-    elif attempt.result_size_max:
+    elif task.options.keeps_result and attempt.ack is None:
         try:
             job.set_result(encode_returned(cast(TaskSignature, task.signature).encode_result, value))
         except (TypeError, MessageTooLarge) as error:
             _fail_for_good(job, error)
-    elif value is not None:
-        _warn_once_of_lost_results(task.name)
 
 
 def _fail_for_good(job: AnyJob, error: Exception) -> None:
@@ -325,12 +318,6 @@ def _fail_for_good(job: AnyJob, error: Exception) -> None:
         _log.error("%s: %s", job._attempt, reason)
     if job._handle.raise_errors:
         raise error
-
-
-@cache
-def _warn_once_of_lost_results(task: str) -> None:
-    """Warn, once for each task, that the broker is too old to keep the task's results."""
-    _log.warning("the results of task %s are dropped: %s", task, too_old("keep results"))
 
 
 def _reject(job: AnyJob, reason: str) -> None:

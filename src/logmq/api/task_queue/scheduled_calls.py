@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any
 
 from logmq.api.admin.schedules import ScheduleAdmin
 from logmq.api.arguments.values import ValueCodec
-from logmq.api.job_features import require_features_async
 from logmq.api.task_queue.applications import queue_prefix
 from logmq.api.task_queue.enqueueing import BoundTask, PendingCall, checked_calls, enqueueing
 from logmq.api.task_queue.options import Timing
@@ -49,7 +48,6 @@ class ScheduledCalls:
         _check_name(name)
         parsed = Timing.parse(*timing)
         await self._client.registry.prepare_async(self._session, message.topic)
-        await require_features_async(self._session, [message])
         admin = self._admin(message.topic)
         info = await admin.set(name, message.value, *parsed, message.key, message.headers, is_task=True)
         # Another process may change or delete it, so this one must not put it back after a restore.

@@ -7,7 +7,6 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from logmq.api.arguments.values import with_job_headers
-from logmq.api.job_features import require_features
 from logmq.api.task_queue.applications import group_of
 from logmq.api.task_queue.declared import Declarations, allow_attempts, delete_other_schedules
 from logmq.api.task_queue.messages import Call, encode
@@ -135,7 +134,6 @@ class QueueSchedules(QueueDeclarations):
     def _apply_entries(self) -> None:
         topic = self._topic.name
         allow_attempts(self._client.queue(group_of(topic), topic), self._attempts_max)
-        require_features(self._client._runner(), self._schedules)
         if self._has_started:
             self._forget_deletions()
         self._refusals += set_schedules(self._topic, TASK_SCHEDULE_PREFIX, self._schedules, self._logger)

@@ -6,7 +6,6 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any, ParamSpec, TypeVar, overload
 from uuid import UUID
 
-from logmq.api.job_features import require_features, require_features_async
 from logmq.api.task_queue.current import must_be_awaited
 from logmq.api.task_queue.defined_task import DefinedTask
 from logmq.api.task_queue.enqueueing import BoundTask, enqueueing, pending_call
@@ -79,8 +78,6 @@ class _TaskOfAnyClient(DefinedTask[P, R_co]):
                 registry.outbox.add([message])
                 return TaskJob(self, message.uuid)
             registry.prepare(client.public, message.topic, to_send=True)
-            if message.headers:
-                require_features(client.runner(), [message])
             receipt = client.topic(message.topic).send(message.value, key=message.key, headers=message.headers or None)
         return TaskJob(self, str(JobId(receipt.partition, receipt.offset)), message.uuid)
 
@@ -96,8 +93,6 @@ class _TaskOfAnyClient(DefinedTask[P, R_co]):
                 await registry.outbox.add_async([message])
                 return AsyncTaskJob(self, message.uuid)
             await registry.prepare_async(client.session(), message.topic, to_send=True)
-            if message.headers:
-                await require_features_async(client.session(), [message])
             topic = client.async_topic(message.topic)
             receipt = await topic.send(message.value, key=message.key, headers=message.headers or None)
         return AsyncTaskJob(self, str(JobId(receipt.partition, receipt.offset)), message.uuid)

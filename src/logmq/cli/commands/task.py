@@ -18,7 +18,6 @@ from logmq.cli.jobs.task_selection import (
     SINCE_HELP,
     TASK_HELP,
     UNTIL_HELP,
-    call_for_records,
     filter_fields,
     filter_options,
     release_option,
@@ -33,7 +32,6 @@ from logmq.cli.options.typed_names import NameOf
 from logmq.cli.output.details import local_time
 from logmq.cli.output.terminal import Cell, is_too_wide, print_json, print_list
 from logmq.client.address import Address
-from logmq.client.http_link import RequestRefused
 from logmq.errors import UnknownGroup
 from logmq.remote.calls import call
 from logmq.runtime.clock import monotonic
@@ -90,7 +88,7 @@ def _listed_tasks(server: Address, query: calls.ApplicationQuery) -> calls.TaskL
     """Ask for the tasks until the broker has read all backlogs, or `_LISTING_TIME_S` have passed."""
     deadline_s = monotonic() + _LISTING_TIME_S
     while True:
-        found = call_for_records(server, lambda link: fully_counted(link.call, calls.LIST_TASKS(query)))
+        found = call(server, lambda link: fully_counted(link.call, calls.LIST_TASKS(query)))
         if not found.has_unread_jobs or monotonic() >= deadline_s:
             return found
 
@@ -150,7 +148,7 @@ def failures(
         attempts = output is not OutputFormat.JSON
     query = calls.FailuresQuery(group, queue, name, release, time_ms(since) or 0, attempts)
     if output is OutputFormat.JSON:
-        found = call_for_records(server, lambda link: fully_counted(link.call, calls.LIST_FAILURES(query)))
+        found = call(server, lambda link: fully_counted(link.call, calls.LIST_FAILURES(query)))
         print_json(found.groups[:limit])
     else:
         found = _print_failures(server, query, limit)
@@ -166,15 +164,10 @@ def failures(
 def _print_failures(server: Address, query: calls.FailuresQuery, limit: int) -> calls.FailureList:
     """Print the groups that match, all releases, and what to do next. Returns the former."""
     request = calls.TASK_HISTORY(calls.TaskQuery(query.group, query.queue, query.task))
-    history = call_for_records(server, lambda link: fully_counted(link.call, request))
-    try:
-        found = call_for_records(server, calls.LIST_FAILURES(query))
-    except RequestRefused as error:
-        if error.field != "attempts":
-            raise
-        return _print_failures(server, replace(query, attempts=False), limit)  # an older broker
+    history = call(server, lambda link: fully_counted(link.call, request))
+    found = call(server, calls.LIST_FAILURES(query))
     whole = replace(query, release=None, since_ms=0)
-    everything = found if query == whole else call_for_records(server, calls.LIST_FAILURES(whole))
+    everything = found if query == whole else call(server, calls.LIST_FAILURES(whole))
     queues = _queues_of(server, query)
 
     task_failures.print_groups(found.groups[:limit])
@@ -236,7 +229,7 @@ def _list_outboxes(server: Address, group: str, output: OutputFormat) -> None:
 
 
 def _list_workers(server: Address, group: str, queue: str | None, output: OutputFormat) -> None:
-    found = call_for_records(server, calls.LIST_WORKERS(calls.ApplicationQuery(group, queue))).workers
+    found = call(server, calls.LIST_WORKERS(calls.ApplicationQuery(group, queue))).workers
     titles = ["WORKER", "QUEUES", "RUNNING", "SINCE", "SLOTS", "TASKS", "RELEASE"]
     print_list(output, found, titles, list(map(_worker_row, found)), "there are no workers")
     if output is not OutputFormat.JSON:
@@ -280,7 +273,7 @@ def jobs(
         logmq task jobs ada@example.com --task shop.send_welcome --since 1d
     """
     query = calls.JobSearchQuery(group, queue, name, state, " ".join(words), **filter_fields(**filters))
-    page = call_for_records(server, lambda link: found_jobs(link.call, query, limit))
+    page = call(server, lambda link: found_jobs(link.call, query, limit))
     found = page.jobs
     headers = ["JOB", "TASK", "QUEUE", "STATE", "TIME", "ARGUMENTS", "ERROR"]
     rows = list(map(_job_row, found))

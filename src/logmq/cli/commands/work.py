@@ -135,7 +135,7 @@ def work(
                 lock_time=_seconds(lock_ms),
                 name=name,
             )._replace(count_max=count, jobs_await_outcomes=True)
-            source, options = await choose_source(server, jobs, options, needs_results=result_format is not None)
+            source, options = await choose_source(server, jobs, options)
 
             with closing(JobCommand(command, keeps_output=result_format is not None)) as job_command:
                 attempts = JobAttempts(

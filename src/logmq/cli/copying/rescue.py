@@ -31,7 +31,6 @@ from logmq.storage.local.backup.format import BackupError
 from logmq.storage.local.engine import LocalEngine
 from logmq.storage.local.files import Directory
 from logmq.wire.http.call import HttpRequest
-from logmq.wire.http.records import PLACE_KEYS, KeysToPlace
 from logmq.wire.http.schedules import ScheduleAnswer
 from logmq.wire.http.topics import CREATE_TOPIC, NewTopic
 from logmq.wire.partitioner import PARTITIONERS, has_placed
@@ -218,8 +217,6 @@ class _Replay:
 
     async def _fix_hash(self, key_hash: KeyHash) -> None:
         await self._client.alter_topic(self._topic.name, settings={"key.hash": key_hash})
-        request = PLACE_KEYS(KeysToPlace([]), topic=self._topic.name)  # before 0.10, only this makes the boundary
-        await with_link(self._server, lambda link: link.call(request))
         self._fixed_hash = key_hash
 
 

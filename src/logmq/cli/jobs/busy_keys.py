@@ -15,7 +15,6 @@ from logmq.cli.options.parameters import CountParameter, OutputFormat, format_op
 from logmq.cli.output.details import local_time
 from logmq.cli.output.terminal import Cell, is_too_wide, print_list
 from logmq.client.address import Address
-from logmq.client.older_brokers import refused_as_too_old
 from logmq.limits import JOB_SEARCH_PAGE_MAX
 from logmq.remote.calls import call
 from logmq.values.escaping import visible_line
@@ -54,8 +53,7 @@ def keys(name: str, topic: str, limit: int, server: Address, output: OutputForma
 
 def keys_of(server: Address, group: str, topic: str, limit: int) -> list[KeyOfQueue]:
     """The busiest keys of one queue. Raises: as `call`."""
-    with refused_as_too_old("list the keys of a queue", ["NOT_FOUND"]):
-        found = call(server, LIST_KEYS(KeysQuery(limit), group=group, topic=topic))
+    found = call(server, LIST_KEYS(KeysQuery(limit), group=group, topic=topic))
     return [KeyOfQueue(queue_name(group, topic), key) for key in found.keys]
 
 

@@ -6,7 +6,7 @@ import json
 import shlex
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from math import inf
 from typing import Any
 
@@ -33,10 +33,8 @@ from logmq.cli.options.typed_names import NameOf, suggest_before_creating
 from logmq.cli.output.details import local_time
 from logmq.cli.output.terminal import Cell, print_json, print_table, text_of, visible_text
 from logmq.client.address import Address
-from logmq.client.errors import too_old
-from logmq.client.http_link import HttpLink, RequestRefused
+from logmq.client.http_link import HttpLink
 from logmq.client.listings import listed_jobs
-from logmq.client.older_brokers import needing_bookmarks, refused_as_too_old
 from logmq.errors import LogMQError, NotAuthorized, UnknownGroup, UnknownTopic
 from logmq.remote.admin import STATES
 from logmq.remote.calls import call
@@ -48,7 +46,6 @@ from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, Gr
 from logmq.wire.http.queues import (
     CANCEL_JOBS,
     DESCRIBE_JOB,
-    DESCRIBE_QUEUE,
     LIST_QUEUES_OF_GROUP,
     PAUSE_QUEUE,
     RESUME_QUEUE,
@@ -162,8 +159,7 @@ def state_cells(counts: Mapping[str, Any]) -> list[Cell]:
     """The cells under `state_headers`, from the broker's counts, whose delayed jobs include the waiting ones."""
     if not sys.stdout.isatty():
         return [counts[state] for state in STATES]
-    waiting_count = counts["waiting"] or 0  # an older broker does not report it for a whole group
-    shown = {**counts, "delayed": counts["delayed"] - waiting_count}
+    shown = {**counts, "delayed": counts["delayed"] - counts["waiting"]}
     return [shown[state] for state in _SHOWN_STATES]
 
 
@@ -211,15 +207,7 @@ def jobs(
         return {state: await listed_jobs(link, name, topic, query, limit, kind) for state, query in queries.items()}
 
     splits_delayed = "waiting" in states or (sys.stdout.isatty() and output is not OutputFormat.JSON)
-    try:
-        pages = call(server, lambda link: listed(link, states or (_SHOWN_STATES if splits_delayed else STATES)))
-    except RequestRefused as error:
-        if error.field != "waiting":
-            raise
-        if "waiting" in states:
-            raise too_old("list waiting jobs apart from delayed ones") from error
-        splits_delayed = False
-        pages = call(server, lambda link: listed(link, states or STATES))
+    pages = call(server, lambda link: listed(link, states or (_SHOWN_STATES if splits_delayed else STATES)))
     found = [job for page, _ in pages.values() for job in page]
     if output is OutputFormat.JSON:
         print_json(found)
@@ -326,7 +314,7 @@ def _print_progress(job: JobAnswer, *, with_runs: bool) -> None:
 
 
 def _why_it_waits(job: JobAnswer, *, is_for_a_person: bool) -> list[str]:
-    """Scripts may rely on the lines for `waits_for` and `snooze_reason`, and an older broker sends only those."""
+    """Scripts may rely on the lines for `waits_for` and `snooze_reason`."""
     lines = [f"waits for {job.waits_for}"] if job.waits_for else []
     if is_for_a_person and job.wait_reason and not job.waits_for:
         return [job.wait_reason]
@@ -399,18 +387,8 @@ def print_end(
         _print_result(found.result)
     if found.outcome != "done":
         code, news = _ending_of(found, timeout_s)
-        is_unexplained = found.state == "ready" and found.wait_reason is None  # by an older broker
-        if is_unexplained and not _has_workers(server, group, topic):
-            news += ", but no worker serves its queue"
         click.echo(visible_text(f"job {found.id} {news}"), err=True)
         raise SystemExit(code)
-
-
-def _has_workers(server: Address, group: str, topic: str) -> bool:
-    """Whether any worker serves a queue; True if that cannot be found out."""
-    with suppress(LogMQError):
-        return bool(call(server, DESCRIBE_QUEUE(group=group, topic=topic)).workers)
-    return True
 
 
 def _ending_of(job: JobAnswer, timeout_s: float) -> tuple[int, str]:
@@ -525,8 +503,7 @@ def retry(name: str, topic: str, ids: tuple[str, ...], states: tuple[str, ...], 
     chosen = JobsToRetry(*_selection(ids, states), fresh=fresh)
     topic = topic_of(server, name, topic)
     sample = [JobRef(topic, id) for id in ids[:SAMPLE_SIZE]] or sample_of_queue(server, name, topic, states)
-    with needing_bookmarks():
-        count = call(server, RETRY_JOBS(chosen, group=name, topic=topic)).count
+    count = call(server, RETRY_JOBS(chosen, group=name, topic=topic)).count
     report_retry(server, name, count, sample)
 
 
@@ -573,8 +550,7 @@ def cancel(
         shown = [*states, "waiting"] if "delayed" in states else states
         ask_to_delete(f"all {' and '.join(map(as_task_word, shown))} jobs of group {name} in {topic}")
 
-    with refused_as_too_old("cancel a running job") if running else nullcontext():
-        count = call(server, CANCEL_JOBS(chosen, group=name, topic=topic)).count
+    count = call(server, CANCEL_JOBS(chosen, group=name, topic=topic)).count
     click.echo(f"{counted_jobs(count)} cancelled", err=True)
 
 

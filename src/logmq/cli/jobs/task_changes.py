@@ -15,7 +15,6 @@ from logmq.cli.jobs.prospects import JobRef, sample_of_search
 from logmq.cli.jobs.task_applications import application_option, suggest_or_name_others
 from logmq.cli.jobs.task_selection import (
     UNTIL_HELP,
-    call_for_records,
     filter_fields,
     filter_options,
     is_job_id,
@@ -30,8 +29,7 @@ from logmq.cli.options.parameters import F, Position, argument, ask_to_delete, c
 from logmq.cli.options.typed_names import NameOf
 from logmq.cli.output.details import local_time
 from logmq.client.address import Address
-from logmq.client.http_link import RequestRefused
-from logmq.client.older_brokers import needing_bookmarks
+from logmq.remote.calls import call
 from logmq.values.escaping import visible_line
 from logmq.wire.http import tasks as calls
 from logmq.wire.http.queues import CANCEL_JOBS, RETRY_JOBS, JobsToCancel, JobsToRetry
@@ -88,8 +86,7 @@ def retry(server: Address, yes: bool, fresh: bool, **options: Any) -> None:
         logmq task retry --retrying --failure 5d1c07e2
     """
     change = calls.TaskToRetry(**_change_fields(**options), fresh=fresh)
-    with needing_bookmarks():
-        changed = _change(server, change, yes)
+    changed = _change(server, change, yes)
     if changed is None:
         return
 
@@ -99,7 +96,7 @@ def retry(server: Address, yes: bool, fresh: bool, **options: Any) -> None:
         suggest_or_name_others(server, change.group)
     if count and (change.release or change.failure):
         query = calls.FailuresQuery(change.group)  # a child can be in another queue than its parent
-        task_failures.advise_on_unstarted(query, call_for_records(server, calls.LIST_FAILURES(query)))
+        task_failures.advise_on_unstarted(query, call(server, calls.LIST_FAILURES(query)))
 
 
 @click.command()
@@ -172,13 +169,7 @@ def _change(server: Address, change: _Change, yes: bool) -> _Changed | None:
     if yes or (is_whole_task and isinstance(change, calls.TaskToRetry)):
         return _change_many(server, change)
 
-    try:
-        seen = _send(server, replace(change, dry_run=True))
-    except RequestRefused as error:
-        if error.field != "dry_run" or not is_whole_task:
-            raise
-        ask_to_delete(f"all {_listed(change.chosen_states())} jobs of task {change.task}")  # an older broker
-        return _change_many(server, change)
+    seen = _send(server, replace(change, dry_run=True))
     _confirm(change, seen.count)
     return _change_many(server, replace(change, preview=seen.preview)) if seen.count else _Changed(0)
 
@@ -211,7 +202,7 @@ def _described(change: _Change) -> str:
 
 
 def _send(server: Address, change: _Change) -> calls.ChangedJobs:
-    return call_for_records(
+    return call(
         server, calls.RETRY_TASK(change) if isinstance(change, calls.TaskToRetry) else calls.CANCEL_TASK(change)
     )
 
@@ -229,4 +220,4 @@ def _change_one(server: Address, change: _Change, job: str) -> _Changed:
         request = RETRY_JOBS(JobsToRetry([id], fresh=change.fresh), group=change.group, topic=topic)
     else:
         request = CANCEL_JOBS(JobsToCancel([id], running=True), group=change.group, topic=topic)
-    return _Changed(call_for_records(server, request).count, [JobRef(topic, id)])
+    return _Changed(call(server, request).count, [JobRef(topic, id)])

@@ -12,7 +12,6 @@ from logmq.cli.jobs.group_queues import counted_jobs, stall_warning
 from logmq.cli.jobs.task_failures import suggest
 from logmq.cli.output.terminal import Cell, print_table
 from logmq.client.address import Address
-from logmq.client.older_brokers import needing_outboxes
 from logmq.errors import LogMQError
 from logmq.limits import UNATTENDED_TIME_MAX_MS
 from logmq.remote.calls import call, over_http
@@ -27,8 +26,7 @@ _LONG_WAIT_MS = 60_000
 
 def outboxes_of(server: Address, group: str) -> list[OutboxLine]:
     """The outboxes of an application, by name."""
-    with needing_outboxes():
-        return call(server, LIST_OUTBOXES(OutboxesQuery(group))).outboxes
+    return call(server, LIST_OUTBOXES(OutboxesQuery(group))).outboxes
 
 
 def print_outboxes(outboxes: list[OutboxLine]) -> None:

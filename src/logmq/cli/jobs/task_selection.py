@@ -16,9 +16,8 @@ from logmq.cli.options.parameters import Position, format_option, stacked
 from logmq.cli.options.typed_names import NameOf
 from logmq.client.address import Address
 from logmq.client.errors import ServerError
-from logmq.client.older_brokers import needing_records
 from logmq.errors import InvalidJobId, UnknownGroup, UnknownJob
-from logmq.remote.calls import Requests, call
+from logmq.remote.calls import call
 from logmq.wire.http import tasks as calls
 from logmq.wire.http.queues import FIND_JOB, LIST_QUEUES_OF_GROUP
 from logmq.wire.job_state import as_task_word
@@ -98,7 +97,7 @@ def locate_job(server: Address, group: str, queue: str | None, job: str) -> tupl
         return next((topic for topic in topics if calls.queue_name(group, topic) == queue), queue), job
 
     try:
-        found = call_for_records(server, FIND_JOB(group=group, job=job))
+        found = call(server, FIND_JOB(group=group, job=job))
     except (UnknownGroup, UnknownJob) as error:
         if (row := task_outboxes.refused_job(server, group, job)) is None:
             task_outboxes.warn_of_stalls(server, group)
@@ -107,9 +106,3 @@ def locate_job(server: Address, group: str, queue: str | None, job: str) -> tupl
         raise ServerError("UNKNOWN_JOB", f"{problem}: {task_outboxes.reason_of(row)}") from error
     assert found.topic is not None
     return found.topic, found.id
-
-
-def call_for_records(server: Address, request: Requests[A]) -> A:
-    """Send requests, and say so if the broker is too old to keep records of jobs."""
-    with needing_records():
-        return call(server, request)

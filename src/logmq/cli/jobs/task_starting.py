@@ -32,7 +32,6 @@ from logmq.cli.output.terminal import print_json
 from logmq.client.address import Address
 from logmq.client.errors import ConnectionLost, ProtocolViolation
 from logmq.client.listings import NoListing, listed_schedules
-from logmq.client.older_brokers import refused_as_too_old
 from logmq.config.groups import is_task_queue
 from logmq.errors import LogMQError, Unavailable
 from logmq.records.job_headers import AFTER
@@ -242,7 +241,7 @@ def rerun(uuid: str, queue: str | None, yes: bool, group: str, server: Address, 
     if has_header(original, AFTER) and original.state in {"finished", "dead"}:  # the broker refuses any other state
         _confirm_without_parents(uuid, is_confirmed=yes)
 
-    with refused_as_too_old("run a job again", ["NOT_FOUND"]), _noting_lost_answer(group, original.task):
+    with _noting_lost_answer(group, original.task):
         copy = call(server, RERUN_JOB(group=group, topic=topic, job=id))
     _report(server, group, _Started(copy.task, topic, copy.id, copy.uuid), **reporting)
 

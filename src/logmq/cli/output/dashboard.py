@@ -85,7 +85,7 @@ class GroupRates(NamedTuple):
     growth_bytes: float | None = None
     lag_exact: bool = True
     waiting: int | None = None
-    """How many of its jobs wait for a key or a parent; None if it has no queues, or the broker is too old to say."""
+    """How many of its jobs wait for a key or a parent; None if it has no queues."""
 
 
 class SampleRates(NamedTuple):
@@ -145,17 +145,12 @@ def _group_rates(before: GroupLine, now: GroupLine, seconds: float) -> GroupRate
             lag_exact=now.lag_records_exact,
             waiting=now.jobs.waiting,
         )
-    lag, is_comparable = _lag_in_messages(now), before.lag_records_exact == now.lag_records_exact
-    growth = _growth(_lag_in_messages(before), lag, seconds) if is_comparable else None
+    lag, is_comparable = now.lag_records, before.lag_records_exact == now.lag_records_exact
+    growth = _growth(before.lag_records, lag, seconds) if is_comparable else None
     growth_bytes = _growth(before.lag_bytes, now.lag_bytes, seconds)
     return GroupRates(
         now.group, now.state, now.member_count, lag, growth, now.lag_bytes, growth_bytes, now.lag_records_exact
     )
-
-
-def _lag_in_messages(group: GroupLine) -> int | None:
-    """The lag in messages. Older brokers report only `lag`."""
-    return group.lag if group.lag_records is None and group.lag_bytes is None else group.lag_records
 
 
 def _growth(before: int | None, now: int | None, seconds: float) -> float | None:

@@ -59,8 +59,6 @@ class JobAttempts:
 
         Raises: StartupError, and what the job's methods raise.
         """
-        if self._result_format is not None:
-            job.set_result(None)  # a broker that is too old refuses this before the command has run
         began_s = monotonic()
         environment, left_out = environment_of(job, self._group)
         for name in left_out:

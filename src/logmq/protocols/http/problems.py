@@ -18,6 +18,7 @@ from starlette.responses import Response
 from logmq import errors
 from logmq.wire.http import registry
 from logmq.wire.http.problems import Problem, RefusedReceipt
+from logmq.wire.protocol import MISMATCH_CODE
 
 MEDIA_TYPE = "application/problem+json"
 
@@ -148,6 +149,12 @@ class WrongHost(RequestProblem):
     """The request is for a host name that is not this broker's."""
 
     status, code = 421, "HOST_NOT_ALLOWED"
+
+
+class ProtocolMismatch(RequestProblem):
+    """The broker does not serve clients with the protocol number that the request names."""
+
+    code = MISMATCH_CODE
 
 
 class Fault(errors.LogMQError):

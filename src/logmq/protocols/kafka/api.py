@@ -17,6 +17,7 @@ from logmq.wire.fencing import GET_FENCING_TOKENS
 from logmq.wire.job_lookups import LOOK_UP_JOB
 from logmq.wire.job_messages import ACKNOWLEDGE_JOBS, STREAM_JOBS, TAKE_JOBS
 from logmq.wire.key_messages import LOOK_UP_KEY, WATCH_KEYS
+from logmq.wire.protocol import PROTOCOL
 from logmq.wire.topic_versions import GET_TOPIC_VERSION
 
 # The keys of the APIs that code outside the table treats specially.
@@ -173,7 +174,7 @@ APIS: Mapping[int, Api] = {api.key: api for api in _TABLE}
 """By key."""
 
 OWN_APIS: Mapping[int, Api] = {
-    key: Api(key, name, 0, 0, 1, f"{module}.{name}_frame", rights)
+    key: Api(key, name, 0, PROTOCOL, PROTOCOL + 1, f"{module}.{name}_frame", rights)
     for key, module, name, rights in (
         (TAKE_JOBS, "jobs", "take_jobs", needs("read group", "read topic")),
         (ACKNOWLEDGE_JOBS, "jobs", "acknowledge_jobs", needs("read group", "read topic")),
@@ -186,4 +187,7 @@ OWN_APIS: Mapping[int, Api] = {
         (GET_TOPIC_VERSION, "topic_versions", "get_topic_version", needs("describe topic")),
     )
 }
-"""LogMQ's own requests for its Python API, which `wire/` describes. They are not advertised."""
+"""LogMQ's own requests for its Python API, which `wire/` describes. They are not advertised.
+
+The version of a request is its client's protocol number, or 0 from a client that sends none.
+"""

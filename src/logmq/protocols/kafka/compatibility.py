@@ -59,8 +59,8 @@ REMARKS: Mapping[str, str] = {
     "list_transactions": "Lists only the transactions that this broker coordinates. A pattern for transactional ids"
     " has RE2 syntax, but cannot use `\\b` or Unicode classes.",
     "api_versions": "Java's client is also told the feature levels of Kafka 4.4: `metadata.version`, `group.version`,"
-    " `share.version` and `transaction.version`. LogMQ's Python API is told [LogMQ's own features](http.md#features)"
-    " instead. Other clients are told no features, because librdkafka before 2.1 cannot parse them.",
+    " `share.version` and `transaction.version`."
+    " Other clients are told no feature levels, because librdkafka before 2.1 cannot parse them.",
     "offset_for_leader_epoch": "Clients use leader epochs to notice that a broker has lost records. A single broker"
     " begins a new epoch when it starts. A cluster begins a new epoch only after a possible loss of data, not when a"
     " partition gets another leader.",

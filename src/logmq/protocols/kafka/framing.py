@@ -22,6 +22,7 @@ from logmq.errors import LogMQError
 from logmq.limits import KAFKA_TAGGED_FIELDS_MAX, KIB, MIB, TRANSIT_SMALL_SIZE
 from logmq.protocols.kafka.api import API_VERSIONS, APIS, OWN_APIS, PRODUCE
 from logmq.wire.kafka_reader import KafkaReader, MalformedMessage
+from logmq.wire.kafka_writer import uvarint
 
 _SIZE = struct.Struct(">i")
 _PREFIX = struct.Struct(">ih")
@@ -287,6 +288,12 @@ def respond(frame: Frame, body: bytes) -> bytes:
     if frame.key in OWN_APIS:
         return _RESPONSE.pack(len(body) + 4, frame.correlation_id) + body
     return response_header(frame, len(body)) + body
+
+
+def respond_with_tag(frame: Frame, body: bytes, tag: int, value: bytes) -> bytes:
+    """The whole response to a flexible request, with one tagged field in its header."""
+    tags = uvarint(1) + uvarint(tag) + uvarint(len(value)) + value
+    return _RESPONSE.pack(len(tags) + len(body) + 4, frame.correlation_id) + tags + body
 
 
 def response_to(frame: Frame, other: bytes) -> bytes:

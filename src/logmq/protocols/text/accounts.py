@@ -22,13 +22,14 @@ from logmq.protocols.text.requests import (
     Invalid,
     ListTokens,
     ListUsers,
+    NameProtocol,
     Ping,
     Quit,
     SetPassword,
 )
 from logmq.wire.login_method import Method
 
-BEFORE_LOGIN = frozenset({Authenticate, Blank, Help, Invalid, Ping, Quit})
+BEFORE_LOGIN = frozenset({Authenticate, Blank, Help, Invalid, NameProtocol, Ping, Quit})
 """The requests that are answered before the client has logged in, on a broker that requires it."""
 
 

@@ -21,6 +21,7 @@ from logmq.records.compression import CannotDecompress, ExpandsTooMuch
 from logmq.records.records import MalformedRecord
 from logmq.wire.fencing import TokenRevoked
 from logmq.wire.key_layouts import KeysMoved
+from logmq.wire.protocol import MISMATCH_CODE
 from logmq.wire.refusal_causes import BrokerReplaced
 
 REASON_SIZE_MAX = 512
@@ -128,6 +129,7 @@ CODES: Mapping[type[LogMQError], str] = {
     errors.InvalidConfig: "INTERNAL",
     errors.UnreadableDirectory: "INTERNAL",
     text.CommandError: "BAD_REQUEST",
+    text.ProtocolMismatch: MISMATCH_CODE,
     text.UnknownCommand: "UNKNOWN_COMMAND",
     text.MissingArgument: "MISSING_ARGUMENT",
     text.UnexpectedArgument: "UNEXPECTED_ARGUMENT",

@@ -61,6 +61,7 @@ from logmq.protocols.text.requests import (
     ListTokens,
     ListTopics,
     ListUsers,
+    NameProtocol,
     Ping,
     ProduceMessages,
     Quit,
@@ -69,6 +70,7 @@ from logmq.protocols.text.requests import (
 )
 from logmq.security.access import Access
 from logmq.wire.acl import CLUSTER_NAME, ResourceType, parse_rule
+from logmq.wire.protocol import PROTOCOL
 
 Parsed: TypeAlias = Request | AnnouncedWrite
 
@@ -348,6 +350,8 @@ _TABLE = (
         _words(DropToken, user=parse_user, name=parse_user),
         needs(remark="alter cluster, except for one's own"), "token.delete"),
     Command("PING", "", "checks that the broker responds", "PONG", "PING", _words(Ping), needs()),
+    Command("PROTOCOL", "<number>", "checks that the broker serves this protocol number, or closes the connection",
+        "OK", f"PROTOCOL {PROTOCOL}", _words(NameProtocol, number=parse_count), needs()),
     Command("HELP", "", "lists the commands", "a HELP line for each, then END", "HELP",
         _words(Help), needs()),
     Command("QUIT", "", "closes the connection", "BYE", "QUIT", _words(Quit), needs()),

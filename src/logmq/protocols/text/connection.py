@@ -44,7 +44,7 @@ from logmq.protocols.text.answers import BYE, UNEXPECTED, error_line
 from logmq.protocols.text.auditing import audit_done
 from logmq.protocols.text.commands import check_rights
 from logmq.protocols.text.context import TextContext
-from logmq.protocols.text.errors import IdleTooLong, LoginTooSlow, RequestTooSlow
+from logmq.protocols.text.errors import IdleTooLong, LoginTooSlow, ProtocolMismatch, RequestTooSlow
 from logmq.protocols.text.gathering import Gatherer
 from logmq.protocols.text.handlers import AWAITED, IMMEDIATE
 from logmq.protocols.text.output import TextOutput
@@ -328,6 +328,9 @@ class TextConnection(ClientConnection, asyncio.Protocol):
             if access.limited:
                 check_rights(access, request)
             self._execute(request, access)
+        except ProtocolMismatch as error:
+            self._admission.refuse(request, error)
+            self._ending = _Ending.CLOSE  # the client has sent its first request without waiting for this answer
         except LogMQError as error:
             self._admission.refuse(request, error)
         except Exception:

@@ -7,7 +7,8 @@
         ├── BadOffset, BadPartition, BadCount, BadLength, BadTime, BadDuration
         ├── LineTooLong, MessageLineTooLong
         ├── UnfinishedLine
-        ├── MissingNewline, RequestTooSlow, IdleTooLong, LoginTooSlow     the connection is closed after these
+        ├── MissingNewline, ProtocolMismatch              the connection is closed after these
+        ├── RequestTooSlow, IdleTooLong, LoginTooSlow     and after these
         └── TopicReplaced
 
 `answers.py` has their codes.
@@ -158,6 +159,10 @@ class LoginTooSlow(CommandError):
 
     def __init__(self, time_s: float) -> None:
         super().__init__(f"no successful AUTH within {time_s:g} seconds; closing the connection")
+
+
+class ProtocolMismatch(CommandError):
+    """The broker does not serve clients with the protocol number that this one has named."""
 
 
 class TopicReplaced(CommandError):

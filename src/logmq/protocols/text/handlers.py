@@ -17,6 +17,7 @@ from logmq.protocols.text import accounts
 from logmq.protocols.text.answers import END, NONE, OK, PONG, end
 from logmq.protocols.text.commands import COMMANDS
 from logmq.protocols.text.context import TextContext
+from logmq.protocols.text.errors import ProtocolMismatch
 from logmq.protocols.text.requests import (
     AlterTopic,
     Cancel,
@@ -33,6 +34,7 @@ from logmq.protocols.text.requests import (
     ListGroups,
     ListRules,
     ListTopics,
+    NameProtocol,
     Ping,
     Reject,
     Retry,
@@ -40,6 +42,7 @@ from logmq.protocols.text.requests import (
 from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
 from logmq.security.rule_filter import exactly
+from logmq.wire.protocol import mismatch_of
 
 if TYPE_CHECKING:
     from logmq.broker.groups.reports import GroupOverview, MemberReport
@@ -48,6 +51,13 @@ if TYPE_CHECKING:
 def ping(_context: TextContext, _request: Ping) -> bytes:
     """Answer `PONG`."""
     return PONG
+
+
+def check_protocol(context: TextContext, request: NameProtocol) -> bytes:
+    """Answer `OK` if the cluster serves clients with this protocol number. Raises: ProtocolMismatch."""
+    if reason := mismatch_of(request.number, context.broker.cluster.membership.protocol):
+        raise ProtocolMismatch(reason)
+    return OK
 
 
 def show_help(_context: TextContext, _request: Help) -> bytes:
@@ -205,6 +215,7 @@ IMMEDIATE: Mapping[type, Callable[[TextContext, Any], bytes]] = {
     Help: show_help,
     ListRules: list_rules,
     ListTopics: list_topics,
+    NameProtocol: check_protocol,
     Ping: ping,
     **accounts.IMMEDIATE,
 }

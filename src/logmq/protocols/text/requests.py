@@ -318,6 +318,13 @@ class Ping(Request, frozen=True):
     command = "PING"
 
 
+class NameProtocol(Request, frozen=True):
+    """Check that the broker serves clients with this protocol number."""
+
+    command = "PROTOCOL"
+    number: int
+
+
 class Help(Request, frozen=True):
     """List the commands."""
 

@@ -5,6 +5,6 @@ are generated in turn. The Python clients and the command line build their reque
 
     topic = await link.call(DESCRIBE_TOPIC(topic="orders"))        # a TopicAnswer
 
-`call.py` says what a call is, and `decoding.py` reads the responses of older and newer brokers. The other modules have
+`call.py` says what a call is, and `decoding.py` reads the responses of this and newer brokers. The other modules have
 the calls, by subject. The names and docstrings of their types are published in the OpenAPI document.
 """

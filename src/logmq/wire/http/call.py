@@ -44,7 +44,7 @@ class Call(Struct, Generic[A], frozen=True):
     def __call__(self, *inputs: Struct, **path: str | int) -> HttpRequest[A]:
         """Build a request from its query, its body and the variable parts of its path. Raises: InvalidTopicName.
 
-        Fields with their default values are left out, because an older broker rejects those that it does not know.
+        Fields with their default values are left out.
         """
         if "topic" in path:
             check_topic_name(str(path["topic"]))

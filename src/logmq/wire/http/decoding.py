@@ -1,13 +1,7 @@
-"""Decodes the responses of the HTTP API, also those of older and newer brokers.
+"""Decodes the responses of the HTTP API, also those of a newer broker.
 
 The types describe what this version sends. A newer broker may add fields, which are ignored, and values of
-enumerations, which are kept as strings. An older broker lacks some fields. They are filled in:
-
-- a field that had another name gets the value that it has under that name;
-- a field such as `lag_records_exact` is true, because older brokers report no estimates;
-- any other field is None if it can be, and otherwise zero or empty.
-
-So a field can be added to a response without any change to the clients.
+enumerations, which are kept as strings.
 """
 
 from __future__ import annotations
@@ -22,7 +16,6 @@ from msgspec import Raw, Struct, UnsetType
 
 A = TypeVar("A")
 
-_FORMER_NAMES = {"last_stable_offset": "high_watermark", "log_end_offset": "high_watermark"}
 _fields_of = cache(msgspec.structs.fields)
 
 
@@ -44,30 +37,19 @@ def _adapted(data: bytes | Raw, kind: Any) -> Any:
     if get_origin(kind) is list:
         return [decode_answer(item, get_args(kind)[0]) for item in msgspec.json.decode(data, type=list[Raw])]
     if _is_struct(kind):
-        given = msgspec.json.decode(data, type=dict[str, Raw])
-        return None if given.keys().isdisjoint(kind.__struct_encode_fields__) else _struct(kind, given)
+        return _struct(kind, msgspec.json.decode(data, type=dict[str, Raw]))
     return None
 
 
 def _struct(kind: Any, given: dict[str, Raw]) -> Any:
+    """Decode an object field by field. Returns None if it lacks a required field."""
     values = {}
     for field in _fields_of(kind):
-        name = field.encode_name if field.encode_name in given else _FORMER_NAMES.get(field.encode_name)
-        if name in given:
-            values[field.name] = decode_answer(given[name], field.type)
+        if field.encode_name in given:
+            values[field.name] = decode_answer(given[field.encode_name], field.type)
         elif field.required:
-            values[field.name] = True if field.name.endswith("_exact") else _empty(field.type)
+            return None
     return kind(**values)
-
-
-def _empty(kind: Any) -> Any:
-    """The value of a missing field."""
-    if kind is Any or NoneType in get_args(kind):
-        return None
-    kind = _essence(kind)
-    if _is_struct(kind):
-        return _struct(kind, {})
-    return "" if _is_choice(kind) else kind()
 
 
 def _essence(kind: Any) -> Any:

@@ -33,7 +33,7 @@ class GroupJobs(Struct, frozen=True):
     dead: int
     worker_count: int
     problem_count: int
-    waiting: Annotated[int | None, Meta(description="brokers up to 0.13.0 lack it")]
+    waiting: int
 
 
 class GroupLine(Struct, frozen=True):

@@ -357,11 +357,6 @@ class Tasks(WithBroker, SimpleTestCase):
         result.refresh()
         self.assertEqual((result.status, result.finished_at), ("FAILED", self.queue.job(result.id).ended.finished))
 
-    def test_a_task_without_the_id_of_its_job_is_ready_while_a_cluster_is_upgraded(self):
-        with mock.patch.object(JobKeys, "save_first_job", side_effect=logmq.TimedOut("an outage")):
-            result = jobs.echo.enqueue()
-        with mock.patch.object(SoleMember, "features", ALL_FEATURES - {"keeps_records"}):
-            self.assertEqual(jobs.echo.get_result(result.id).status, "READY")
 
     def test_a_task_that_has_failed_without_a_dead_letter_was_not_cancelled(self):
         result = jobs.echo.enqueue()

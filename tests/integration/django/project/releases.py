@@ -1,4 +1,4 @@
-"""Today's code beside the broker and the workers of the last release, whose sources are in `$EARLIER`."""
+"""Today's code beside the web processes and the workers of the last release, whose sources are in `$EARLIER`."""
 
 import itertools
 import os
@@ -12,7 +12,6 @@ from django.core.management import call_command
 from django.test import SimpleTestCase
 
 import logmq.testing
-from logmq.django.job_keys import JobKeys
 
 NUMBERS = itertools.count()
 EARLIER = {**os.environ, "PYTHONPATH": f"{os.environ['EARLIER']}{os.pathsep}{os.environ['PYTHONPATH']}"}
@@ -27,12 +26,6 @@ from django.tasks import default_task_backend as backend
 def work():
     call_command("logmq_worker", timeout=0, verbosity=0)
 {code}
-"""
-OLD_BROKER = """
-import sys, logmq.testing
-with logmq.testing.Broker() as broker:
-    print(broker.address, flush=True)
-    sys.stdin.read()
 """
 
 
@@ -49,11 +42,6 @@ class Releases(SimpleTestCase):
         )
         self.log = self.enterContext(logmq.Client(address))
         self.queue = self.log.queue(name, f"{name}.queue.default")
-
-    def use_old_broker(self, **options):
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-        broker = self.enterContext(subprocess.Popen([sys.executable, "-c", OLD_BROKER], env=EARLIER, **pipes))
-        self.use(broker.stdout.readline().strip(), **options)
 
     def old_program(self, code):
         command = [sys.executable, "-c", OLD_PROGRAM.format(options=self.options, code=code)]
@@ -87,24 +75,3 @@ class Releases(SimpleTestCase):
         work()
         code = f"print(*[backend.get_result(id).status for id in {[cancelled.id, done.id]}])"
         self.assertEqual(self.old_program(code), "FAILED SUCCESSFUL")
-
-    def test_an_old_broker_is_asked_by_the_id_of_a_job(self):
-        self.use_old_broker()
-        result = jobs.double.enqueue(1)
-        with mock.patch.object(JobKeys, "save_first_job", side_effect=logmq.TimedOut("an outage")):
-            without_id = jobs.double.enqueue(2)
-        self.queue.cancel("0-0")
-        self.assertEqual([jobs.double.get_result(one.id).status for one in (result, without_id)], ["FAILED", "READY"])
-
-    def test_at_an_old_broker_a_task_is_sent_again_instead_of_snoozed(self):
-        self.use_old_broker(PERIODIC={"jobs.urgent": {"every": 86_400}})
-        self.queue.configure(max_attempts=1)
-        result = jobs.double.enqueue(4)
-        self.work_without_double()
-        result.refresh()
-        self.assertEqual((result.status, self.queue.job("0-0").state), ("READY", "finished"))
-
-        self.queue.retry_all("delayed")
-        work()
-        result.refresh()
-        self.assertEqual((result.return_value, result.attempts), (8, 1))

@@ -10,10 +10,6 @@ import httpx
 import pytest
 
 import logmq
-from logmq.protocols.kafka.api import OWN_APIS
-from logmq.storage.member_features import ALL_FEATURES
-from logmq.storage.sole_member import SoleMember
-from logmq.wire.conditions import APPEND_IF
 from logmq.wire.partitioner import partition_of
 
 
@@ -205,17 +201,3 @@ def test_a_long_history_comes_in_pages(log, name):
     sent = [str(number) * 300_000 for number in range(9)]
     topic.send_many(sent, key="k")
     assert values(topic.read(key="k")) == sent
-
-
-def test_an_older_broker_stores_nothing(broker, name, monkeypatch):
-    monkeypatch.delitem(OWN_APIS, APPEND_IF)
-    with logmq.Client(broker.address) as mq, pytest.raises(logmq.RequestError, match="too old to check if_last"):
-        mq.topic(name).send(b"x", key="k", if_last=None)
-    assert list(broker.topic(name).read()) == []
-
-
-def test_a_cluster_with_an_older_broker_stores_nothing(broker, name, monkeypatch):
-    monkeypatch.setattr(SoleMember, "features", ALL_FEATURES - {"checks_conditions"})
-    with pytest.raises(logmq.RequestError, match="on all brokers"):
-        broker.topic(name).send(b"x", key="k", if_last=None)
-    assert list(broker.topic(name).read()) == []

@@ -11,9 +11,7 @@ from tests.integration.python import direct_calls
 from tests.support.ports import free_ports
 
 import logmq
-from logmq.protocols.kafka.api import OWN_APIS
 from logmq.testing import Broker
-from logmq.wire.key_messages import LOOK_UP_KEY
 
 handovers = direct_calls.handovers
 lasting_links = direct_calls.lasting_links
@@ -62,11 +60,6 @@ def test_errors_are_raised(broker: Broker, prices: logmq.Topic[bytes]) -> None:
 def test_a_lost_connection_is_hidden(broker: Broker, prices: logmq.Topic[bytes]) -> None:
     broker.cut_connections()
     assert prices.get("tea").value == b"\xff new"
-
-
-def test_an_older_broker_is_asked_over_http(prices: logmq.Topic[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(OWN_APIS, LOOK_UP_KEY)
-    assert [prices.get("tea").value for _ in range(2)] == [b"\xff new"] * 2
 
 
 @pytest.mark.usefixtures("lasting_links")

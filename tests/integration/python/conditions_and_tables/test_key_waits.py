@@ -9,6 +9,7 @@ import threading
 from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
+import msgspec
 import pytest
 from tests.support.waiting import eventually, until
 
@@ -17,9 +18,7 @@ from logmq.api.reading import key_watches
 from logmq.api.reading.key_watches import KeyWait
 from logmq.broker.consuming import key_feeds, key_watcher
 from logmq.broker.consuming.chunks import read
-from logmq.protocols.kafka.api import OWN_APIS
 from logmq.testing import Broker
-from logmq.wire.key_messages import WATCH_KEYS
 
 COMPACTED = {"cleanup.policy": "compact"}
 WAIT_S = 60
@@ -44,9 +43,9 @@ def responses(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
     received = []
     receive = key_watches.KeyWatches._receive
 
-    def noting(watches: key_watches.KeyWatches, link: object, request: object, data: bytes) -> None:
-        received.append(data)
-        receive(watches, link, request, data)
+    def noting(watches: key_watches.KeyWatches, response: object) -> None:
+        received.append(msgspec.msgpack.encode(response))
+        receive(watches, response)
 
     monkeypatch.setattr(key_watches.KeyWatches, "_receive", noting)
     return received
@@ -173,38 +172,16 @@ async def test_a_client_that_falls_behind_gets_the_newest_record(
     assert await values(wait, 2) == [b"first", b"newest"]
 
 
-@pytest.mark.parametrize("reason", ["an older broker", "too many waiters"])
 async def test_a_key_that_the_broker_does_not_watch_is_looked_up(
-    broker: Broker, log: logmq.AsyncClient, monkeypatch: pytest.MonkeyPatch, responses: list[bytes], reason: str
+    broker: Broker, log: logmq.AsyncClient, monkeypatch: pytest.MonkeyPatch, responses: list[bytes]
 ) -> None:
-    if reason == "an older broker":
-        monkeypatch.delitem(OWN_APIS, WATCH_KEYS)
-    else:
-        monkeypatch.setattr(key_feeds, "AWAITED_KEYS_SIZE_MAX", 0)
+    monkeypatch.setattr(key_feeds, "AWAITED_KEYS_SIZE_MAX", 0)
     wait = KeyWait(log._session().key_watches, "t", [b"k"])
     assert await values(wait, 1) == [None]
 
     await log.topic("t").send(b"value", key="k")
     assert await values(wait, 1) == [b"value"]
     assert b"value" not in b"".join(responses)
-    assert len(responses) == 1 or reason != "an older broker"  # which logs each request that it does not know
-
-
-async def test_no_record_is_skipped_at_an_older_broker(log: logmq.AsyncClient, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(OWN_APIS, WATCH_KEYS)
-    watches = log._session().key_watches
-    wait = KeyWait(watches, "t", [b"k"])
-    assert await values(wait, 1) == [None]
-    await eventually(lambda: watches._watches[0].tail is not None and not watches._dropped)
-
-    sent = [b"%d" % number for number in range(50)]
-    await log.topic("t").send(b"other", key="other")
-    await log.topic("t").send_many(sent, key=lambda _: "k")
-    assert await values(wait, 50) == sent
-
-    await log.delete_topic("t")
-    with pytest.raises(logmq.UnknownTopic):
-        await wait.next(WAIT_S)
 
 
 @pytest.mark.slow

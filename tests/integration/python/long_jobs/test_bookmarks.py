@@ -15,8 +15,6 @@ from tests.support.ports import refusing_address
 from tests.support.waiting import until
 
 import logmq
-from logmq.storage.member_features import ALL_FEATURES
-from logmq.storage.sole_member import SoleMember
 from logmq.testing import FakeJob
 
 mq = logmq.Client(refusing_address())
@@ -182,12 +180,6 @@ def test_a_fake_job_that_swallows_its_stop_is_released():
     with FakeJob(is_stopping=True) as fake, suppress(BaseException):
         logmq.current_job().save_bookmark(1)
     assert fake.decision == "release"
-
-
-def test_an_older_broker_is_not_sent_a_save(monkeypatch, request):
-    monkeypatch.setattr(SoleMember, "features", ALL_FEATURES - {"keeps_bookmarks"})
-    with pytest.raises(logmq.ServerError, match="too old to save a bookmark"):
-        request.getfixturevalue("job").save_bookmark(1)
 
 
 def test_a_bookmark_has_its_type(job):

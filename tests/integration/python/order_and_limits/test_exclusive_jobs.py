@@ -11,11 +11,8 @@ from tests.integration.outbox.shop import new_shop, relay_batch
 import logmq
 from logmq.limits import JOBS_PER_KEY_MAX
 from logmq.records.job_headers import EXCLUSIVE, MAX_PER_KEY
-from logmq.storage.member_features import ALL_FEATURES
-from logmq.storage.sole_member import SoleMember
 
 TOPIC = "tasks.queue.default"
-TOO_OLD = "the broker is too old to run jobs with max_per_key="
 
 
 @pytest.fixture
@@ -65,25 +62,6 @@ def test_a_wrong_max_per_key_is_refused(options, error, text):
             mq.task(name="sync", **options)(lambda: None)
         with pytest.raises(error, match=text):
             mq.remote_task("sync").using(**options)
-
-
-def test_a_broker_that_would_ignore_max_per_key_gets_only_the_other_jobs(broker, shop, monkeypatch, caplog):
-    monkeypatch.setattr(SoleMember, "features", ALL_FEATURES - {"knows_max_per_key"})
-    one_at_a_time = shop.ship.using(exclusive="all")
-    limited = one_at_a_time.using(max_per_key=2)
-    with pytest.raises(logmq.RequestError, match=TOO_OLD):
-        limited.enqueue(1)
-    with pytest.raises(logmq.RequestError, match=TOO_OLD):
-        broker.enqueue_many([one_at_a_time.bind(2), limited.bind(3)])
-
-    with shop.engine.begin() as connection:
-        shop.outbox.enqueue_many(connection, [limited.bind(4), one_at_a_time.bind(5)])
-    relay_batch(shop)
-    assert (TOO_OLD in caplog.text, shop.row_count(), limits_in(broker)) == (True, 1, [None])
-
-    broker.task(name="sweep", every=60, exclusive="all", max_per_key=2)(lambda: None)
-    with pytest.raises(logmq.RequestError, match=TOO_OLD):
-        broker.work(timeout=0)
 
 
 def test_the_jobs_of_an_exclusive_key_share_a_partition_however_they_are_sent(broker, shop):

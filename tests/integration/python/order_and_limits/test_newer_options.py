@@ -1,19 +1,15 @@
-"""How `rate_per_key` and `debounce` become headers on each way to the broker, and never reach an older broker."""
+"""How `rate_per_key` and `debounce` become headers on each way to the broker."""
 
 import asyncio
 
 import pytest
 import sqlalchemy as sa
-from tests.compatibility.releases import sources_of
-from tests.integration.broker import BrokerProcess
-from tests.integration.outbox.shop import new_shop, relay_batch
+from tests.integration.outbox.shop import new_shop
 
 import logmq
 from logmq.records.job_headers import DEBOUNCE, DUE, MAX_DEBOUNCE, RATE_PER_KEY, UNIQUE
 
 TOPIC = "tasks.queue.default"
-RELEASE_WITHOUT_THEM = "2392a93e"
-"""0.13.0"""
 
 
 @pytest.fixture
@@ -103,35 +99,3 @@ def test_the_calls_of_several_transactions_are_debounced_from_when_they_are_rela
     assert shop.work() == [7]
     assert [job.status().state for job in jobs] == ["done"] * 3
     assert values_of(RATE_PER_KEY, broker) == ["5"] * 3
-
-
-@pytest.fixture(scope="module")
-def older_broker(tmp_path_factory):
-    """The address of a real broker of an earlier release."""
-    directory = tmp_path_factory.mktemp("older")
-    sources = sources_of(RELEASE_WITHOUT_THEM, directory)
-    with BrokerProcess(directory / "data", variables={"PYTHONPATH": str(sources)}) as older:
-        yield f"127.0.0.1:{older.port}"
-
-
-@pytest.mark.slow
-@pytest.mark.needs("git-history")
-@pytest.mark.parametrize("option", ["rate_per_key", "debounce"])
-def test_an_older_broker_gets_only_the_other_jobs(older_broker, engine, caplog, option):
-    too_old = f"the broker is too old to run jobs with {option}="
-    with logmq.Client(older_broker) as mq:
-        shop = new_shop(mq, engine)
-        known = shop.ship.using(exclusive="all")
-        newer = known.using(**{option: 2})
-        with pytest.raises(logmq.RequestError, match=too_old):
-            newer.enqueue(1)
-        with pytest.raises(logmq.RequestError, match=too_old):
-            asyncio.run(newer.aenqueue(1))
-        with pytest.raises(logmq.RequestError, match=too_old):
-            mq.enqueue_many([known.bind(2), newer.bind(3)])
-
-        with engine.begin() as connection:
-            shop.outbox.enqueue_many(connection, [newer.bind(4), known.bind(5)])
-        relay_batch(shop)
-        assert (too_old in caplog.text, shop.row_count()) == (True, 1)
-        assert shop.work() == [5]

@@ -8,9 +8,7 @@ import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict
-from datetime import timedelta
 from pathlib import Path
-from unittest.mock import patch
 
 import pytest
 from tests.integration.broker import run
@@ -20,7 +18,6 @@ from tests.support.moved_time import ClientLoops
 from tests.support.waiting import until
 
 import logmq
-from logmq.api.admin import queues as queue_admin
 from logmq.api.admin import restoring
 from logmq.api.task_queue import declared
 from logmq.celery.bindings import Binding, Bindings
@@ -276,14 +273,10 @@ def test_a_worker_repairs_a_topic_that_somebody_else_has_created_again(
     assert local.describe_topic("tasks.queue.default").settings["retention.ms"] == "1d"
 
 
-def test_settings_can_be_copied_at_a_broker_that_lacks_the_newest(local: Broker) -> None:
-    """Only a value that such a broker would have to ignore is refused."""
+def test_settings_can_be_copied_to_another_group(local: Broker) -> None:
     blue, green = local.queue("blue", "t"), local.queue("green", "t")
     blue.configure(max_attempts=3)
-    with patch.dict(queue_admin.SETTINGS, result_retention=("queue.of.a.later.release.ms", timedelta)):
-        green.configure(**asdict(blue.settings()))
-        with pytest.raises(logmq.InvalidSetting):
-            green.configure(result_retention=60)
+    green.configure(**asdict(blue.settings()))
     assert green.settings().max_attempts == 3
 
 

@@ -16,9 +16,7 @@ from logmq.api.reading import direct_watch
 from logmq.broker.queues.lookup import by_id
 from logmq.broker.queues.operations import queues
 from logmq.broker.queues.tools import waiting
-from logmq.protocols.kafka.api import OWN_APIS
 from logmq.testing import Broker
-from logmq.wire.key_messages import WATCH_KEYS
 
 handovers = direct_calls.handovers
 lasting_links = direct_calls.lasting_links
@@ -179,14 +177,6 @@ def test_a_slow_job_leaves_no_watch_behind_and_the_next_waits_go_to_the_loop(
         handovers.clear()
         assert job.result() == result
         assert (handovers == []) == is_direct
-
-
-def test_a_broker_without_watches_is_asked_over_http(task, take, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(OWN_APIS, WATCH_KEYS)
-    for result in range(2):
-        job = task.enqueue()
-        finish(take(), result)
-        assert job.result() == result
 
 
 def test_a_wait_outlasts_its_connection(broker: Broker, task) -> None:

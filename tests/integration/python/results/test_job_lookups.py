@@ -9,9 +9,7 @@ from tests.integration.python import direct_calls
 
 import logmq
 from logmq.api.admin.topics import Admin
-from logmq.protocols.kafka.api import OWN_APIS
 from logmq.testing import Broker
-from logmq.wire.job_lookups import LOOK_UP_JOB
 
 lasting_links = direct_calls.lasting_links
 
@@ -89,13 +87,9 @@ def test_errors_are_raised(mq):
         task.job("\ud800").status()
 
 
-@pytest.mark.parametrize("fault", ["older broker", "lost connection"])
-async def test_http_takes_over(broker, mq, monkeypatch, fault):
+async def test_http_takes_over_after_a_lost_connection(broker, mq):
     task = mq.task(invert)
     blocking, awaited = task.enqueue(1), await task.aenqueue(1)
-    if fault == "older broker":
-        monkeypatch.delitem(OWN_APIS, LOOK_UP_JOB)
-    else:
-        broker.cut_connections()
+    broker.cut_connections()
     for _ in range(2):
         assert blocking.status().state == (await awaited.status()).state == "ready"

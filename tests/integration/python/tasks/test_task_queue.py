@@ -18,8 +18,6 @@ from tests.support.type_checkers import check_types, with_each_checker
 from tests.support.waiting import until
 
 import logmq
-from logmq.storage.member_features import ALL_FEATURES
-from logmq.storage.sole_member import SoleMember
 
 
 @dataclass
@@ -45,19 +43,6 @@ def test_the_types_and_constraints_of_pydantic_are_checked(own):
     job = fetch.enqueue([url], 1)
     own.work(timeout=0)
     assert job.result() == url
-
-
-def test_a_broker_without_results_is_reported_once(own, monkeypatch, caplog):
-    monkeypatch.setattr(SoleMember, "features", ALL_FEATURES - {"keeps_results"})
-
-    @own.task
-    def answer() -> int:
-        return 42
-
-    answer.enqueue()
-    answer.enqueue()
-    own.work(timeout=0)
-    assert caplog.text.count("answer are dropped") == 1
 
 
 def test_both_kinds_of_function_get_typed_arguments_in_order_of_priority(own):

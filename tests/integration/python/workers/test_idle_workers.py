@@ -45,11 +45,8 @@ def test_a_check_is_at_most_two_requests_without_an_error_for_any_number_of_queu
     assert not [kind for kind in added if "key" in kind.lower() or kind == "errors"]
 
 
-@pytest.mark.parametrize("is_broker_old", [False, True])
 @pytest.mark.parametrize("timing", [{}, {"cron": "@yearly"}], ids=["no schedules", "schedules"])
-def test_a_settled_worker_takes_over_once_the_other_has_gone(logmq_own_broker, monkeypatch, timing, is_broker_old):
-    if is_broker_old:
-        monkeypatch.delitem(OWN_APIS, GET_TOPIC_VERSION)
+def test_a_settled_worker_takes_over_once_the_other_has_gone(logmq_own_broker, timing):
     with logmq.Client(logmq_own_broker.address) as new, logmq.Client(logmq_own_broker.address) as old:
         check_new = started(new, 1, **timing)
         check_new()

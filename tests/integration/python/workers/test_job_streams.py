@@ -16,9 +16,9 @@ from tests.support.waiting import until
 
 import logmq
 from logmq.api.worker.sources import stream
-from logmq.protocols.kafka.api import OWN_APIS
 from logmq.testing import Broker
 from logmq.wire.job_messages import STREAM_JOBS
+from logmq.wire.protocol import PROTOCOL
 
 
 @pytest.fixture
@@ -82,7 +82,7 @@ def test_outcomes_that_arrive_while_a_request_is_under_way_share_the_next_one(
     with logmq.Client(network.address) as log, working(log.topic(name), handle, concurrency=20):
         until(lambda: len(started) == 20)
         before = stream_request_count(broker)
-        network.hold(STREAM_JOBS.to_bytes(2) + bytes(2), 1)  # its key and version
+        network.hold(STREAM_JOBS.to_bytes(2) + PROTOCOL.to_bytes(2), 1)  # its key and version
         for _ in range(20):
             turns.release()
             assert ended.acquire(timeout=60)
@@ -90,17 +90,3 @@ def test_outcomes_that_arrive_while_a_request_is_under_way_share_the_next_one(
         network.deliver()
         until(lambda: counts(queue) == (0, 0, 0, 0))
         assert stream_request_count(broker) - before <= 5
-
-
-@pytest.mark.parametrize("concurrency", [1, 4])
-def test_a_worker_polls_a_broker_without_streams(
-    broker: Broker, name: str, monkeypatch: pytest.MonkeyPatch, concurrency: int
-) -> None:
-    monkeypatch.delitem(OWN_APIS, STREAM_JOBS)
-    topic, queue = filled(broker, name, *[b"old"] * 10)
-    seen: list[Any] = []
-    with working(topic, seen.append, concurrency=concurrency):
-        until(lambda: len(seen) == 10 and counts(queue) == (0, 0, 0, 0))
-        topic.send(b"new")
-        until(lambda: len(seen) == 11)
-    assert counts(queue) == (0, 0, 0, 0)

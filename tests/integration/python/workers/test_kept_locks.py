@@ -13,7 +13,6 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-import msgspec
 import pytest
 from tests.integration.broker import run
 from tests.integration.python.programs import program
@@ -23,8 +22,6 @@ from tests.support.waiting import until
 import logmq
 from logmq.api.kafka.job_links import JobLinks
 from logmq.testing import Broker
-from logmq.wire.job_messages import JobsRequest
-from logmq.wire.jobs import Ack, TakeRequest
 
 LOCK_MS = 600
 
@@ -96,16 +93,6 @@ def test_a_job_may_hold_the_gil_of_the_broker_s_own_process(name: str) -> None:
         job = next(topic.jobs(name, lock_time=0.3))
         ctypes.PyDLL(None).usleep(700_000)
         job.done()
-
-
-def test_earlier_brokers_can_read_the_requests() -> None:
-    class EarlierRequest(msgspec.Struct, array_like=True):
-        group: str
-        acks: list[Ack]
-        take: TakeRequest | None
-
-    data = msgspec.msgpack.encode(JobsRequest("group", [], None, keeps_locks=True))
-    assert msgspec.msgpack.decode(data, type=EarlierRequest) == EarlierRequest("group", [], None)
 
 
 def test_a_job_whose_acknowledgement_has_failed_is_not_kept(name: str, monkeypatch: pytest.MonkeyPatch) -> None:

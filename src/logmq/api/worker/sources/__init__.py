@@ -1,7 +1,7 @@
 """Where a worker's jobs come from, and where their outcomes go.
 
 contract.py  what the driver and a source expect of each other
-kafka.py     the source in Kafka's protocol: a stream, or long polls if the broker is too old for that
+kafka.py     the source in Kafka's protocol, which keeps a stream open
 stream.py    one stream, which gets jobs without asking for each
 absence.py   how long its deliveries may have lain unread
 

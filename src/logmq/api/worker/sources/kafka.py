@@ -1,4 +1,4 @@
-"""The source in Kafka's protocol: keeps a stream open, or makes long polls if the broker is too old for streams."""
+"""The source in Kafka's protocol: keeps a stream of jobs open."""
 
 from __future__ import annotations
 
@@ -10,16 +10,13 @@ from functools import partial
 from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.handles import JobHandle, WorkerHandle
 from logmq.api.jobs.worker import POLL_MIN_S, retry_pause_s
-from logmq.api.kafka.job_links import UnknownRequest
 from logmq.api.kafka.link import KafkaLink
 from logmq.api.kafka.retry import Retry
-from logmq.api.waiting import resolve
 from logmq.api.worker.sources.contract import SourceListener
 from logmq.api.worker.sources.stream import JobStream
 from logmq.api.worker.sources.unknown_tasks import UnknownTaskWarnings
 from logmq.diagnostics.log_relay import logger
-from logmq.errors import InvalidJobRequest, LogMQError
-from logmq.runtime.liveness import POLL_S
+from logmq.errors import LogMQError
 from logmq.wire.job_messages import JobsResponse
 
 _log = logger("logmq.jobs")
@@ -60,12 +57,8 @@ class KafkaSource:
         self._looking_for_deleted: asyncio.Task[None] | None = None
         self._was_told_to_stop = False
         self._stream: JobStream | None = None
-        self._streamless_at: int | None = None
-        """The links' `loss_count` when the broker was found to be too old for streams."""
         self._streams_when_busy = False
         """Whether a lost stream is started again while no slot is free, so that the broker knows the worker."""
-        self._poll: asyncio.Future[None] | None = None
-        """Ends the long poll that takes the place of a stream."""
 
     def attach(self, listener: SourceListener) -> None:
         """Set the listener that is told of deliveries, cancellations and the end of the worker."""
@@ -105,13 +98,13 @@ class KafkaSource:
     @property
     def expects_jobs(self) -> bool:
         """Whether jobs may be on their way."""
-        return self._poll is not None or (self._stream is not None and self._stream.expects_jobs)
+        return self._stream is not None and self._stream.expects_jobs
 
     @property
     def is_asking(self) -> bool:
         """Whether a broker that is within reach has yet to answer the outcomes so far, or to accept a stream."""
         if self._stream is None:
-            return self._has_streams() and not (self.worker.topics.may_be_lost or self.worker.topics.deleted)
+            return not (self.worker.topics.may_be_lost or self.worker.topics.deleted)
         return bool(self.worker.state.pending) or not self._stream.has_started
 
     @property
@@ -122,14 +115,12 @@ class KafkaSource:
     # -- taking ------------------------------------------------------------------------------------------------------
 
     def set_credit(self, count: int) -> None:
-        """Set how many jobs the broker may send, and update the stream. Without credit, a long poll is ended."""
+        """Set how many jobs the broker may send, and update the stream."""
         self.credit = count
         if self._stream is not None:
             self._stream.update_soon()
-        elif self._poll is None:
+        else:
             self.worker.changes.notify()
-        elif not count:
-            resolve(self._poll)
 
     async def supply(self, *, outlasts_outages: bool) -> None:
         """Get jobs from the broker for the worker, until the worker is interrupted.
@@ -150,10 +141,6 @@ class KafkaSource:
         self.listener.on_delivered(attempts)
         return bool(attempts)
 
-    def _has_streams(self) -> bool:
-        """Whether to try a stream. False if the broker was too old for that, and no connection has been lost since."""
-        return self._streamless_at != self.worker.links.loss_count
-
     def _wants_jobs(self) -> bool:
         """Whether to ask for jobs: the worker is running, and has credit, topics and no outcomes to send.
 
@@ -166,7 +153,7 @@ class KafkaSource:
         return self._wants_jobs() or (self._streams_when_busy and self.worker.state.is_idle and bool(self.topics))
 
     async def _supply(self, outlasts_outages: bool, stop: asyncio.Future[None]) -> list[Attempt]:
-        """Ask the broker for jobs until `stop` is done, by a stream or by long polls, and pause after a failure."""
+        """Run one stream after another until `stop` is done, and pause after a failure."""
         worker = self.worker
         topics = worker.topics
         now_s = asyncio.get_running_loop().time
@@ -176,8 +163,7 @@ class KafkaSource:
         while not stop.done():
             if topics.deleted and (self._looking_for_deleted is None or self._looking_for_deleted.done()):
                 self._looking_for_deleted = asyncio.create_task(self._look_for_deleted())
-            has_streams = self._has_streams()
-            if not (self._wants_stream() if has_streams and outlasts_outages else self._wants_jobs()):
+            if not (self._wants_stream() if outlasts_outages else self._wants_jobs()):
                 await worker.changes.wait(None if outlasts_outages else _OUTAGE_CHECK_S)
                 if not (outlasts_outages or stop.done()):
                     await worker.flush()
@@ -185,14 +171,14 @@ class KafkaSource:
 
             began_s = now_s()
             timeout_s = retry.attempt_s if outlasts_outages and topics.has_connected else retry.attempt_in_time_s
-            ask = partial(self._stream_once if has_streams else self._poll_once, retry, timeout_s, stop)
+            ask = partial(self._stream_once, retry, timeout_s, stop)
             try:
-                has_jobs = await topics.create_and_ask(worker.plan.topics, timeout_s, ask)
+                await topics.create_and_ask(worker.plan.topics, timeout_s, ask)
             except LogMQError as error:
                 pause_s = retry_pause_s(retry, error, is_endless=outlasts_outages and topics.has_connected)
                 await asyncio.wait([stop], timeout=pause_s)
                 continue
-            if has_asked and not has_jobs and now_s() < began_s + POLL_MIN_S:
+            if has_asked and now_s() < began_s + POLL_MIN_S:
                 await asyncio.wait([stop], timeout=POLL_MIN_S)
             has_asked = True
         return []
@@ -220,14 +206,11 @@ class KafkaSource:
 
         if self._stream is not None:
             self._stream.stop()
-        if self._poll is not None:
-            resolve(self._poll)
         self.worker.changes.notify()
 
-    async def _stream_once(self, retry: Retry, timeout_s: float, stop: asyncio.Future[None]) -> bool:
-        """Run a stream until it ends. Returns whether to ask again at once. Raises: LogMQError."""
+    async def _stream_once(self, retry: Retry, timeout_s: float, stop: asyncio.Future[None]) -> None:
+        """Run a stream until it ends. Raises: LogMQError."""
         worker = self.worker
-        is_busy = False
 
         def on_start() -> None:
             """Note that the broker has accepted the stream, so that earlier failures no longer count."""
@@ -237,10 +220,8 @@ class KafkaSource:
 
         async def run(link: KafkaLink) -> JobsResponse:
             """Run a stream on this connection, and let it carry the worker's outcomes and renewals meanwhile."""
-            nonlocal is_busy
             if stop.done() or not self._wants_stream():  # that has changed while the connection was opened
                 return JobsResponse()
-            is_busy = not self._wants_jobs()
             stream = self._stream = JobStream(self, link, on_start, max(timeout_s, retry.attempt_s))
             worker.leave_outcomes_to(stream.update_soon)
             worker.renew_on_stream = stream.renew
@@ -251,38 +232,7 @@ class KafkaSource:
                 worker.renew_on_stream = None
                 worker.resume_sending()
 
-        try:
-            await worker.links.stream(self.group, timeout_s, run)
-        except UnknownRequest:
-            self._streamless_at = worker.links.loss_count
-            return True
-        except InvalidJobRequest:
-            if not is_busy:
-                raise
-            self._streams_when_busy = False  # the broker is too old for that
-        return False
-
-    async def _poll_once(self, retry: Retry, timeout_s: float, stop: asyncio.Future[None]) -> bool:
-        """Make one long poll. Returns whether it got jobs. Raises: LogMQError."""
-        worker = self.worker
-        if not self._wants_jobs():
-            return True
-        ended = self._poll = asyncio.get_running_loop().create_future()
-
-        def end(_: object) -> None:
-            resolve(ended)
-
-        stop.add_done_callback(end)
-        try:
-            take = worker.state.new_take(self.topics, self.credit, POLL_S)
-            attempts = await worker.ask([], take, timeout_s + POLL_S, ended)
-            worker.state.add_to_buffer(attempts or [])
-        finally:
-            stop.remove_done_callback(end)
-            self._poll = None
-            worker.advance()
-        retry.restart()
-        return bool(attempts)
+        await worker.links.stream(self.group, timeout_s, run)
 
     # -- outcomes, and the end ---------------------------------------------------------------------------------------
 

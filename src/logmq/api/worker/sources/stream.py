@@ -18,8 +18,8 @@ from msgspec.structs import replace
 from logmq.api.jobs.attempt import CONCLUDED, Attempt
 from logmq.api.jobs.worker import JobWorker
 from logmq.api.jobs.worker_state import UNSTORABLE, Exchange
-from logmq.api.kafka.job_links import decoded, encoded
-from logmq.api.kafka.link import KafkaLink
+from logmq.api.kafka.job_links import RESPONSE_DECODER, encoded
+from logmq.api.kafka.link import KafkaLink, decoded
 from logmq.api.worker.machine import QUICK_JOB_S
 from logmq.api.worker.sources.absence import Absence
 from logmq.api.worker.sources.contract import SourceListener
@@ -31,6 +31,7 @@ from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import POLL_S
 from logmq.wire.job_messages import END_OF_STREAM, STREAM_JOBS, JobsRequest, JobsResponse
 from logmq.wire.jobs import Ack, credit_used
+from logmq.wire.protocol import PROTOCOL
 
 HEARTBEAT_S = POLL_S
 """How often a request is sent in any case. Either side gives the stream up if the other one falls silent."""
@@ -269,7 +270,9 @@ class JobStream:
             return None
         request = JobsRequest(self._state.plan.group, acks, None, keeps_locks=True, limit=self._limit)
         try:
-            response = self._decoded(await self._link.exchange(STREAM_JOBS, 0, encoded(request), self._timeout_s))
+            response = self._decoded(
+                await self._link.exchange(STREAM_JOBS, PROTOCOL, encoded(request), self._timeout_s)
+            )
         except ClientError:
             return None
         if response is not None and response.error is not None:  # the broker has ended the stream
@@ -293,7 +296,7 @@ class JobStream:
         self._absence.check()
         self._unanswered.append(exchange)
         try:
-            self._link.post(STREAM_JOBS, 0, encoded(exchange.request), self._timeout_s, None, self._answers)
+            self._link.post(STREAM_JOBS, PROTOCOL, encoded(exchange.request), self._timeout_s, None, self._answers)
         except ClientError as error:
             self._on_loss(error)
 
@@ -376,7 +379,7 @@ class JobStream:
     def _decoded(self, data: bytes) -> JobsResponse | None:
         """Decode a response. Returns None if the stream has ended, or ends because the data are not a response."""
         try:
-            return None if self._ended.done() else decoded(data, self._link.address)
+            return None if self._ended.done() else decoded(RESPONSE_DECODER, data, self._link.address)
         except LogMQError as error:
             self._on_loss(error)
             return None

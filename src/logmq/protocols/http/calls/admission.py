@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 
 from starlette.requests import Request
@@ -13,19 +14,22 @@ from logmq.protocols.administration import catch_up
 from logmq.protocols.http.access.sessions import access_of, session_of
 from logmq.protocols.http.calls.api_route import ApiRoute, Endpoint
 from logmq.protocols.http.context import context_of
-from logmq.protocols.http.problems import UnsupportedMediaType
+from logmq.protocols.http.problems import ProtocolMismatch, UnsupportedMediaType
 from logmq.protocols.http.requests.bodies import JSON, media_type_of, query_of
 from logmq.protocols.http.requests.negotiation import negotiate_type
 from logmq.protocols.rights import Rights
 from logmq.wire.acl import CLUSTER_NAME, ResourceType
 from logmq.wire.http.call import Query
 from logmq.wire.login_method import Method
+from logmq.wire.protocol import HTTP_PARAMETER, mismatch_of
 
 _TAKEN_FOR_JSON = frozenset({"", JSON, "application/x-www-form-urlencoded"})
 """`curl -d` declares its body a form. A form sent by another site's page cannot contain JSON, unless it is declared as
 `text/plain`, which is refused."""
 _PROBES = frozenset({"/healthz", "/readyz"})
 """Load balancers accept all sorts of types and only look at the status."""
+_PROTOCOL = re.compile(HTTP_PARAMETER.encode() + rb"=([0-9]{1,9})(?:&|\Z)")
+"""Our clients put this parameter before those of the call."""
 _NO_CONTENT = 204
 _PARTS = {ResourceType.TOPIC: "topic", ResourceType.GROUP: "group"}
 """The part of a path that names a resource of this type."""
@@ -38,6 +42,9 @@ def admitted(route: ApiRoute, endpoint: Endpoint) -> Endpoint:
     offered = () if route.status == _NO_CONTENT or route.call.path in _PROBES else route.answer_types
 
     async def admitting(request: Request) -> Response:
+        if named := _PROTOCOL.match(request.scope["query_string"]):
+            _check_protocol(request, int(named[1]))
+            request.scope["query_string"] = named.string[named.end() :]
         if route.action is not None or route.reads_metadata:
             await catch_up_for(request)
         _check_rights(request, route.rights)
@@ -54,6 +61,12 @@ def admitted(route: ApiRoute, endpoint: Endpoint) -> Endpoint:
         return await endpoint(request)
 
     return admitting
+
+
+def _check_protocol(request: Request, number: int) -> None:
+    """Raise ProtocolMismatch unless the cluster serves clients with this protocol number."""
+    if reason := mismatch_of(number, context_of(request).broker.cluster.membership.protocol):
+        raise ProtocolMismatch(reason)
 
 
 async def catch_up_for(request: Request) -> None:

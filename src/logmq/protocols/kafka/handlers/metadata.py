@@ -33,11 +33,12 @@ from logmq.protocols.kafka.context import TOPICS_CREATED_MAX, KafkaContext
 from logmq.protocols.kafka.counting import count_error
 from logmq.protocols.kafka.dispatch import read
 from logmq.protocols.kafka.errors import code_of
-from logmq.protocols.kafka.framing import Frame, respond
+from logmq.protocols.kafka.framing import Frame, respond, respond_with_tag
 from logmq.protocols.kafka.named_topics import is_unknown
 from logmq.protocols.kafka.topic_ids import NO_ID, find_name, topic_id
 from logmq.security.access import Operation, ResourceType
-from logmq.wire.kafka_writer import count_of, string_of
+from logmq.wire.kafka_writer import count_of, string_of, uvarint
+from logmq.wire.protocol import KAFKA_CLIENT_ID, METADATA_TAG
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests
@@ -70,7 +71,11 @@ async def handle_frame(frame: Frame, context: KafkaContext) -> bytes:
         topics = [_described(topic) for topic in context.access.visible_of(context.broker.topics, attrgetter("name"))]
     else:
         topics = await _TopicLookup(request, context).answer()
-    return respond(frame, await _pack(frame.version, topics, request, context))
+
+    body = await _pack(frame.version, topics, request, context)
+    if frame.client_id == KAFKA_CLIENT_ID and frame.version >= _FLEXIBLE:
+        return respond_with_tag(frame, body, METADATA_TAG, uvarint(context.broker.cluster.membership.protocol))
+    return respond(frame, body)
 
 
 class _TopicLookup:

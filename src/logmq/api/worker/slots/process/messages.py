@@ -208,8 +208,8 @@ def message_for(attempt: Attempt, *, as_tuple: bool, with_bookmark: bool = False
         attempt.group,
         attempt.handler,
     )
-    if with_bookmark and attempt.keeps_bookmarks:
-        progress = (attempt.counts_progress, attempt.forgiven, attempt.is_resumable)
+    if with_bookmark:
+        progress = (True, attempt.forgiven, attempt.is_resumable)
         return *fields, progress, attempt.bookmark, SAVES
     return fields if as_tuple else Hold(*fields)
 
@@ -223,7 +223,7 @@ def attempt_in(message: tuple[Any, ...] | Hold | Batch, default_group: str) -> A
     topic, partition, token, lock_ms, number, attempts_max, is_plain, record, is_suspect, result_size_max = fields[:10]
     keeps_bookmarks = fields[-1] == SAVES  # some earlier releases have other fields at the end
     has_progress = keeps_bookmarks and isinstance(fields[_PROGRESS], tuple)  # release 0.10.0 has the bookmark there
-    counts_progress, forgiven, is_resumable = fields[_PROGRESS] if has_progress else (False, 0, False)
+    _, forgiven, is_resumable = fields[_PROGRESS] if has_progress else (False, 0, False)
     return Attempt(
         topic,
         partition,
@@ -238,9 +238,7 @@ def attempt_in(message: tuple[Any, ...] | Hold | Batch, default_group: str) -> A
         group=fields[_GROUP] or default_group,
         policy=fields[_POLICY] and RetryPolicy(*fields[_POLICY]),
         handler=fields[_HANDLER] or "",
-        keeps_bookmarks=keeps_bookmarks,
         bookmark=fields[-2] if keeps_bookmarks else None,
-        counts_progress=counts_progress,
         forgiven=forgiven,
         is_resumable=is_resumable,
     )

@@ -6,14 +6,20 @@ import re
 import sys
 
 import pytest
+from tests.compatibility.releases import sources_of
 from tests.integration.broker import run
-from tests.integration.cluster import releases
 from tests.needs import ROOT
 
 from logmq.testing import Broker
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("git-history")]
-earlier = releases.earlier
+
+
+@pytest.fixture
+def earlier(request, tmp_path_factory):
+    """The variables with which a process runs the release whose commit is the parameter."""
+    return {"PYTHONPATH": str(sources_of(request.param, tmp_path_factory.getbasetemp()))}
+
 
 APP = """
 import multiprocessing, os, sys, threading, logmq

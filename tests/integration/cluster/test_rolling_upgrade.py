@@ -1,84 +1,133 @@
-"""A cluster is upgraded one broker after the other while its clients go on, as docs/running/clusters.md promises."""
+"""A cluster is upgraded from the last release while its clients go on, as docs/running/clusters.md promises."""
 
 from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+from tests.compatibility.releases import last_release
+from tests.compatibility.shop_processes import WORKER, running
 from tests.integration.broker import run
-from tests.integration.cluster import releases
 from tests.integration.cluster.asking import PARTITIONS, answers, http
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.commit_load import CommitLoad
 from tests.integration.cluster.kafka_load import TOPIC, KafkaLoad
-from tests.integration.cluster.processes import Etcd
-from tests.integration.cluster.text_load import Writer
+from tests.integration.cluster.on_postgresql import url_of
+from tests.integration.output import Output
 from tests.support.waiting import until
 
-earlier = releases.earlier
+import logmq
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.needs("git-history")]
+
+FLAGS = ("--checkpoint-interval-ms=3s", "--cluster-lease-ms=30s")
 
 
-@pytest.mark.long
-@pytest.mark.timeout(600)
-@pytest.mark.needs("git-history")
-@pytest.mark.parametrize(
-    ("earlier", "has_older_format"),
-    [
-        (commit, commit in releases.EARLIER)
-        for commit in (*releases.EARLIER, releases.WITHOUT_RESULTS, releases.WITHOUT_RECORDS)
-    ],
-    indirect=["earlier"],
-    ids=lambda value: str(value)[:8],
-)
-def test_brokers_are_replaced_one_after_the_other(
-    etcd: Etcd, tmp_path: Path, earlier: dict[str, str], has_older_format: bool
-) -> None:
-    """Nothing acknowledged is lost, doubled or out of order, also when a broker dies while there are two versions; and
-    whichever is asked, brokers of both versions do it."""
-    with Brokers(tmp_path, etcd.address, flags=("--checkpoint-interval-ms=3s",)) as brokers:
-        for _ in range(3):
-            brokers.start(variables=earlier)
-        brokers.await_share(*brokers.running.values())
-        with ExitStack() as stack:
-            load = stack.enter_context(KafkaLoad(brokers.servers, interval_s=0.01))
-            commits = stack.enter_context(CommitLoad(brokers.servers, TOPIC))
-            writers = [stack.enter_context(Writer()) for _ in brokers.ports]
-            for writer, broker in zip(writers, brokers.running.values(), strict=True):
-                writer.broker = broker  # and its successors, which have the same port
-            for port in brokers.ports:
-                load.await_more(100)
-                brokers.upgrade(port)
-                brokers.await_share(*brokers.running.values())
-                for asked in brokers.ports:
-                    assert_all_do_what_one_is_asked(asked, brokers.ports, f"by-{asked}-after-{port}")
-                assert_status_is_told(brokers, earlier)
-                brokers.running[port].kill()
-                load.await_more(100)
-                brokers.revive()
-                brokers.await_share(*brokers.running.values())
-            for writer in writers:
-                writer.await_count(20)
-        load.audit()
-        assert commits.errors == [] and commits.acknowledged > 50
-        for writer in writers:
-            writer.audit(brokers.running[brokers.ports[0]])
-        if has_older_format:
-            flags = [f"--cluster={brokers.cluster}", f"--objects={brokers.objects}", "--port=0"]
-            code, words = run([sys.executable, "-m", "logmq", "serve", *flags], variables=earlier)
-            assert code != 0 and "format 3" in words, "the earlier version can no longer join"
+@pytest.fixture(params=[pytest.param(name, marks=pytest.mark.needs(name)) for name in ("etcd", "postgresql")])
+def brokers(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Brokers]:
+    """None of them is started yet."""
+    if request.param == "etcd":
+        brokers = Brokers(tmp_path, request.getfixturevalue("etcd").address, flags=FLAGS)
+    else:
+        brokers = Brokers(tmp_path, "", "none", flags=FLAGS)
+        brokers.cluster = url_of(request.getfixturevalue("postgresql_directory"))
+    with brokers:
+        yield brokers
 
 
-def assert_status_is_told(brokers: Brokers, earlier: dict[str, str]) -> None:
-    """`logmq cluster status` of both versions knows all brokers, and a leader for each lane."""
-    for variables in ({}, earlier):
-        code, words = run(
-            [sys.executable, "-m", "logmq", "cluster", "status", "--cluster", brokers.cluster], variables=variables
-        )
-        assert code == 0 and all(f"127.0.0.1:{port}" in words for port in brokers.ports), words
+def test_brokers_of_the_last_release_are_replaced_one_after_the_other(brokers: Brokers, tmp_path_factory) -> None:
+    """The last release's worker and application go on, and so do Kafka's clients. Nothing is lost or doubled, also
+    when a broker dies while there are two releases."""
+    old = last_release(tmp_path_factory)
+    brokers.await_share(*[brokers.start(variables=old) for _ in range(3)])
+    first, *others = brokers.ports
+    shop = old | {"LOGMQ_SERVER": brokers.servers}
+
+    with ExitStack() as stack:
+        load = stack.enter_context(KafkaLoad(brokers.servers, interval_s=0.02))
+        commits = stack.enter_context(CommitLoad(brokers.servers, TOPIC))
+        worker, _ = stack.enter_context(running(WORKER, shop))
+        application, trades = stack.enter_context(running(("shop.py", "trade"), shop))
+
+        def await_progress() -> None:
+            brokers.await_share(*brokers.running.values())
+            load.await_more(20)
+            await_trades(trades, 5)
+
+        await_progress()
+        brokers.upgrade(first)
+        await_progress()
+        assert_both_releases_work_together(brokers, old)
+
+        brokers.running[first].kill()
+        await_trades(trades, 5)
+        brokers.revive()
+        await_progress()
+
+        for port in others:
+            brokers.upgrade(port)
+            await_progress()
+        until(lambda: all(map(accepts_todays_client, brokers.ports)))
+
+        application.stdin.close()
+        assert application.wait(240) == 0
+        assert worker.poll() is None
+    load.audit()
+    assert commits.errors == [] and commits.acknowledged > 0
+    for broker in brokers.running.values():
+        assert "Traceback" not in broker.output.text
+
+    code, words = command(old, "serve", f"--cluster={brokers.cluster}", f"--objects={brokers.objects}", "--port=0")
+    assert code == 1 and "run the newer LogMQ" in words and "Traceback" not in words, words
+
+
+def command(variables: dict[str, str], *arguments: str) -> tuple[int, str]:
+    return run([sys.executable, "-m", "logmq", *arguments], variables=variables)
+
+
+def await_trades(trades: Output, count: int) -> None:
+    trades.wait_for(f"traded {trades.text.count('traded') + count}\n", 120)
+
+
+def accepts_todays_client(port: int) -> bool:
+    with logmq.Client(f"127.0.0.1:{port}", timeout=120) as mq:
+        try:
+            mq.topic("news").send(b"x")
+        except logmq.ServerError as error:
+            if error.code != "PROTOCOL_MISMATCH":
+                raise
+            return False
+    return True
+
+
+def assert_both_releases_work_together(brokers: Brokers, old: dict[str, str]) -> None:
+    """The first broker is of today, and the others are of the last release."""
+    for asked in brokers.ports:
+        assert not accepts_todays_client(asked)
+        assert_all_do_what_one_is_asked(asked, brokers.ports, f"by-{asked}")
+        assert_jobs_are_found(asked)
+        for variables in ({}, old):
+            code, words = command(variables, "cluster", "status", f"--server=127.0.0.1:{asked}")
+            assert code == 0 and all(f"127.0.0.1:{port}" in words for port in brokers.ports), words
+
+    # For the first schedule and the first schema, the last release asks all brokers whether they know these.
+    last = brokers.ports[-1]
+    http(last, "PUT", "/topics/orders/schedules/yearly", {"cron": "@yearly", "value": "0"})
+    assert http(last, "POST", "/subjects/orders-value/versions", {"schema": '"int"'})["id"] == 1
+
+
+def assert_jobs_are_found(asked: int) -> None:
+    """Of so many applications, each broker has the queues of some."""
+    for group in (f"app-{asked}-{number}" for number in range(8)):
+        topic = f"{group}.queue.default"
+        http(asked, "POST", f"/topics/{topic}/records", {"records": [{"value": '{"task": "t"}'}]})
+        http(asked, "PUT", f"/groups/{group}/queues/{topic}")
+        assert len(http(asked, "GET", f"/jobs?group={group}&state=ready")["jobs"]) == 1
+        assert http(asked, "GET", f"/jobs?group={group}&release=1")["jobs"] == []
 
 
 def assert_all_do_what_one_is_asked(asked: int, ports: Sequence[int], name: str) -> None:

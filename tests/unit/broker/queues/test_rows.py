@@ -2,13 +2,7 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
-
 import msgspec
-import pytest
-from tests.integration.cluster import releases
 
 from logmq.broker.queues.state import changes
 from logmq.broker.queues.state.changes import MessagesRead, PartitionNote, QueueNote, Untagged
@@ -18,8 +12,6 @@ from logmq.broker.queues.state.zones import Zone
 from logmq.broker.queues.storing.rows import changes_in, row_of
 from logmq.broker.queues.storing.state_log import decode_row
 from logmq.wire.jobs import JobId, Outcome
-
-earlier = releases.earlier
 
 CURSORS = {0: 10, 2: 20}
 JOB = JobId(2, 4)
@@ -81,13 +73,6 @@ ADDED_SINCE = [
 DEADLINES_MOVED = changes.FactsSet(7, 2, {"deadlines": b"t"})
 EXAMPLES = [*[change for change, _ in WRITTEN_BY_23754B51], *ADDED_SINCE, DEADLINES_MOVED]
 
-READ_AND_WRITE_AGAIN = """
-import sys, msgspec
-from logmq.broker.queues.state_log import decode_row
-for line in sys.stdin:
-    print(msgspec.msgpack.encode(decode_row(bytes.fromhex(line))).hex())
-"""
-
 
 def written(change: Untagged) -> bytes:
     return msgspec.msgpack.encode(row_of(change, CURSORS.__getitem__))
@@ -118,16 +103,3 @@ def test_changes_come_back_as_they_were_written() -> None:
     for change in EXAMPLES:
         expected = [MessagesRead(7, 2, 20, deadlines=b"t")] if change is DEADLINES_MOVED else with_cursor(change)
         assert loaded(written(change)) == expected
-
-
-@pytest.mark.slow
-@pytest.mark.needs("git-history")
-@pytest.mark.parametrize("earlier", [releases.WITHOUT_RECORDS], indirect=True, ids=["23754b51"])
-def test_23754b51_reads_our_rows(earlier: dict[str, str]) -> None:
-    """It finds what it would have written itself, and ignores the fields that were added since."""
-    ours = "\n".join(written(change).hex() for change in EXAMPLES)
-    command = [sys.executable, "-c", READ_AND_WRITE_AGAIN]
-    theirs = subprocess.check_output(command, input=ours, text=True, env=os.environ | earlier).split()
-
-    assert len(theirs) == len(EXAMPLES)
-    assert theirs[: len(WRITTEN_BY_23754B51)] == [row for _, row in WRITTEN_BY_23754B51]

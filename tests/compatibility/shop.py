@@ -1,0 +1,86 @@
+"""An application that follows the manual of the last release, and runs on that release. `LOGMQ_SERVER` is its broker.
+
+logmq worker shop:mq     its worker
+python shop.py tour      uses each feature once, and prints what its user would see
+python shop.py trade     enqueues jobs and sends events until its standard input ends, and then checks them
+"""
+
+import itertools
+import select
+import sys
+
+import logmq
+
+WAIT_S = 120
+
+mq = logmq.Client(application="shop", timeout=WAIT_S)
+
+
+@mq.task(name="double")
+def double(number: int) -> int:
+    logmq.current_job().set_progress(0.5)
+    return 2 * number
+
+
+@mq.task(name="fail", max_attempts=1)
+def fail() -> None:
+    raise ValueError("no")
+
+
+@mq.task(name="count", resumable=True, max_attempts=2, backoff=0)
+def count(end: int) -> int:
+    """It needs more attempts than it has, unless the broker counts them from its last bookmark."""
+    job = logmq.current_job()
+    reached = job.bookmark(int, 0) + 1
+    if reached < end:
+        job.save_bookmark(reached)
+        raise OSError("try again")
+    return reached
+
+
+def tour() -> None:
+    first = double.enqueue(1)
+    print("result:", first.result(WAIT_S), first.status().state)
+    print("after:", double.using(after=first).enqueue(2).result(WAIT_S))
+    print("limits:", double.using(exclusive="key", max_per_key=2, rate_per_key=100).enqueue(3).result(WAIT_S))
+    print("debounce:", double.using(unique=True, debounce=0.01).enqueue(4).result(WAIT_S))
+    print("bookmarks:", count.enqueue(4).result(WAIT_S))
+
+    failed = fail.enqueue()
+    try:
+        failed.result(WAIT_S)
+    except logmq.TaskFailed:
+        print("failed:", failed.status().state, [job.task for job in mq.search_jobs(state="failed")])
+
+    later = double.using(delay=3600).enqueue(5)
+    child = double.using(after=later).enqueue(6)
+    queue = mq.queue("shop", "shop.queue.default")
+    print("states:", later.status().state, child.status().state, queue.info().delayed, queue.info().dead)
+    print("listed:", [[job.state for job in queue.list_jobs(state)] for state in ("delayed", "dead")])
+    print("ended:", queue.wait(first.id, WAIT_S).state, queue.wait(failed.id, WAIT_S).state)
+    print("cancelled:", child.cancel(), queue.cancel_all("delayed"), later.status().state)
+
+    mq.create_topic("prices", 2, {"cleanup.policy": "compact"})
+    prices = mq.topic("prices", int)
+    receipt = prices.send(1, key="tea", if_last=None)
+    prices.send(2, key="tea", if_last=receipt)
+    print("events:", prices.get("tea").value, [one.value for one in prices.subscribe(group="readers", timeout=0)])
+
+
+def trade() -> None:
+    orders = mq.topic("orders", int)
+    for number in itertools.count():
+        orders.send(number, key="all")
+        assert double.using(exclusive="key", rate_per_key=1000).enqueue(number).result(WAIT_S) == 2 * number
+        print("traded", number, flush=True)
+        has_input_ended = select.select([sys.stdin], [], [], 0.05)[0]
+        if has_input_ended:
+            break
+
+    assert [order.value for order in orders.read()] == list(range(number + 1))
+    assert count.enqueue(4).result(WAIT_S) == 4
+
+
+if __name__ == "__main__":
+    with mq:
+        {"tour": tour, "trade": trade}[sys.argv[1]]()

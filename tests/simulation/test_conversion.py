@@ -22,9 +22,8 @@ from tests.unit.storage.cluster.brokers import Broker, brokers, settled
 from logmq.broker.consuming.records import records_in
 from logmq.broker.topics import Topics
 from logmq.config import Config, SyncMode
-from logmq.errors import Damaged, DiskFull, InvalidSetting, LogMQError, UnknownTopic
+from logmq.errors import Damaged, DiskFull, LogMQError, UnknownTopic
 from logmq.model import Format, TopicMetadata, TopicPartition
-from logmq.storage.cluster.formats import BROKERS
 from logmq.storage.conversion import specs_with_copies
 from logmq.storage.engine import Append, Appended, LogStore, ProducerBatch
 from logmq.storage.local import switching
@@ -375,17 +374,3 @@ def test_each_leader_converts_its_partitions(seeds: range) -> None:
     for seed in seeds:
         print(f"seed {seed}")
         run(convert_in_a_cluster(seed))
-
-
-def test_conversion_is_refused_while_the_cluster_has_an_older_broker() -> None:
-    """That broker would continue to append to the replaced logs."""
-
-    async def refuse() -> None:
-        async with brokers("a") as (a,):
-            topics = await topics_of(a)
-            await topics.create("orders", format=None)
-            await a.link.announce(BROKERS + "old", b'{"node_id": 9, "reads_compacted": true}', 1e9)
-            with pytest.raises(InvalidSetting, match="once all brokers of the cluster have been upgraded"):
-                await topics.conversions.convert("orders")
-
-    run(refuse())

@@ -23,13 +23,13 @@ from logmq.broker.topics import Topics
 from logmq.config import topic_settings
 from logmq.config.topics import altered_overrides
 from logmq.diagnostics.log_relay import logger
-from logmq.errors import LogMQError, RequestError, Throttled
+from logmq.errors import LogMQError, Throttled
 from logmq.limits import BOUNDARY_ENDS_MAX, KEY_PAUSE_MAX_S
 from logmq.model import Boundary, Format, KeyLayout, SettingValue, TopicMetadata, TopicPartition
 from logmq.runtime.background import Tasks
 from logmq.runtime.sources import RANDOM
 from logmq.runtime.turns import uninterrupted
-from logmq.storage.engine import LogStore, Node, ReviseLayout
+from logmq.storage.engine import LogStore, ReviseLayout
 from logmq.storage.guards import wait_for_commits
 from logmq.wire.key_layouts import KeysMoved
 
@@ -87,7 +87,6 @@ class KeyLayouts:
         self._store = store
         self._topics = topics
         self._router = cluster.router
-        self._routed = cluster.routed
         self._compressor = compressor
         self._hold_counts: dict[str, int] = {}
         self._own_pauses: set[int] = set()
@@ -243,18 +242,11 @@ class KeyLayouts:
         return tuple([ends[index] for index in range(topic.partition_count)])
 
     async def _ends_at_leader(self, partition: TopicPartition) -> dict[int, int]:
-        router, routed = self._router, self._routed
-        if router is None or routed is None:
+        router = self._router
+        if router is None:
             return await self.led_ends(partition)
-
-        async def there(node: Node) -> dict[int, int]:
-            try:
-                return await router.call(node, self.led_ends, partition)
-            except RequestError:  # a broker before 0.8 does not pause, so this is as near as one can get
-                await routed.refresh_bounds([partition])
-                return {partition.index: routed.bounds(partition).high_watermark}
-
-        return await router.at_leader(partition, partial(self.led_ends, partition), there)
+        here = partial(self.led_ends, partition)
+        return await router.at_leader(partition, here, lambda node: router.call(node, self.led_ends, partition))
 
     @served("layouts.refresh")
     async def refresh(self) -> None:

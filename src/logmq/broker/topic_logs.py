@@ -69,9 +69,9 @@ class TopicLogs:
     def epoch_for_event_ids(self) -> int | None:
         """The epoch that live streams add to their ids, if any.
 
-        A cluster is in epoch 0 until it loses data. It says so once no broker is left that would refuse such an id.
+        A cluster is in epoch 0 until it loses data.
         """
-        if self.epochs.current or (not self.alone and self.cluster.membership.is_upgraded):
+        if self.epochs.current or not self.alone:
             return self.epochs.current
         return None
 

@@ -134,10 +134,6 @@ class HeaderRule(NamedTuple):
     """Another header, without which this header is an error."""
     is_ignored_alone: bool = False
     """Whether this header is ignored instead, if the header that it needs is missing."""
-    feature: str = ""
-    """What a broker announces if it follows the header (`wire/features.py`). Empty if all brokers do."""
-    option: str = ""
-    """The option of a task that an error names if the broker lacks that feature."""
     is_copied: bool = False
     """Whether a job that is run again keeps the header. It loses its unique key, so that it replaces no newer call."""
     is_key: bool = False
@@ -424,31 +420,17 @@ RULES: dict[str, HeaderRule] = {
     DEDUP_ID: HeaderRule(),
     PRIORITY: HeaderRule(is_copied=True),
     ARRIVED: HeaderRule(),
-    AFTER: HeaderRule("after", _parse_uuids, feature="job_conditions", option="after"),
-    EVEN_IF_FAILED: HeaderRule("even_if_failed", _parse_flag, feature="job_conditions"),
-    UNIQUE: HeaderRule("unique", _parse_key, feature="job_conditions", option="unique", is_key=True),
-    EXCLUSIVE: HeaderRule(
-        "exclusive", _parse_key, feature="job_conditions", option="exclusive", is_copied=True, is_key=True
-    ),
-    LINE: HeaderRule(
-        "line",
-        _parse_key,
-        needs=EXCLUSIVE,
-        is_ignored_alone=True,
-        feature="job_conditions",
-        is_copied=True,
-        is_key=True,
-    ),
-    EXPIRES: HeaderRule("expires_ms", _parse_expiry, feature="job_conditions", option="expires"),
-    MAX_PER_KEY: HeaderRule(
-        "max_per_key", _parse_max_per_key, needs=EXCLUSIVE, feature="max_per_key", option="max_per_key", is_copied=True
-    ),
-    RATE_PER_KEY: HeaderRule(
-        "rate_per_key", _parse_rate, needs=EXCLUSIVE, feature="rate_per_key", option="rate_per_key", is_copied=True
-    ),
-    DEBOUNCE: HeaderRule("debounce_ms", _parse_duration, needs=UNIQUE, feature="debounce", option="debounce"),
-    MAX_DEBOUNCE: HeaderRule("max_debounce_ms", _parse_duration, needs=DEBOUNCE, feature="debounce"),
+    AFTER: HeaderRule("after", _parse_uuids),
+    EVEN_IF_FAILED: HeaderRule("even_if_failed", _parse_flag),
+    UNIQUE: HeaderRule("unique", _parse_key, is_key=True),
+    EXCLUSIVE: HeaderRule("exclusive", _parse_key, is_copied=True, is_key=True),
+    LINE: HeaderRule("line", _parse_key, needs=EXCLUSIVE, is_ignored_alone=True, is_copied=True, is_key=True),
+    EXPIRES: HeaderRule("expires_ms", _parse_expiry),
+    MAX_PER_KEY: HeaderRule("max_per_key", _parse_max_per_key, needs=EXCLUSIVE, is_copied=True),
+    RATE_PER_KEY: HeaderRule("rate_per_key", _parse_rate, needs=EXCLUSIVE, is_copied=True),
+    DEBOUNCE: HeaderRule("debounce_ms", _parse_duration, needs=UNIQUE),
+    MAX_DEBOUNCE: HeaderRule("max_debounce_ms", _parse_duration, needs=DEBOUNCE),
 }
-"""Every job header, with the oldest features first. `read_job_headers` reads the headers that set no condition."""
+"""Every job header. `read_job_headers` reads the headers that set no condition."""
 
 _CONDITIONS = {name: (rule.field, rule.parse, rule.needs) for name, rule in RULES.items() if rule.parse is not None}

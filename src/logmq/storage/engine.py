@@ -617,9 +617,7 @@ class Meta(Protocol):
     ) -> TopicMetadata:
         """Add a topic, with log ids that were never used before. Without a format it is plain, and `format_is_open`.
 
-        Raises:
-            TopicExists: there is such a topic, or its drop is not finished.
-            InvalidSetting: another broker, of an earlier version, could not read it.
+        Raises: TopicExists: there is such a topic, or its drop is not finished.
         """
         ...
 
@@ -770,11 +768,6 @@ class Membership(Protocol):
         The number rises within seconds after the last older member has left, once no such broker can join again. It
         never falls.
         """
-        ...
-
-    @property
-    def is_upgraded(self) -> bool:
-        """Whether all brokers know this version's formats, and earlier ones can no longer join."""
         ...
 
     @property

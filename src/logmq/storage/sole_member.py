@@ -41,11 +41,6 @@ class SoleMember:
     def suspect(self, node: Node) -> None:
         """Do nothing, since there is no other broker to suspect."""
 
-    @property
-    def is_upgraded(self) -> bool:
-        """True: no broker of an earlier version shares the data."""
-        return True
-
     def on_change(self, callback: Callable[[], None]) -> None:
         """Ignore the callback, since no other broker can change anything."""
 

@@ -155,7 +155,7 @@ class TakeRequest(Struct, frozen=True, array_like=True):
     worker: str
     """Shown beside its running jobs. For a Kafka client, its member id."""
     count_max: int = 1
-    """A worker that names its slots can ask for 0, to start a stream while it is busy. Older brokers refuse that."""
+    """A worker that names its slots can ask for 0, to start a stream while it is busy."""
     wait_ms: int = 0
     """How long to wait if no job is ready."""
     lock_ms: int | None = None
@@ -180,7 +180,7 @@ class TakeRequest(Struct, frozen=True, array_like=True):
     prefetch: Prefetch | None = None
     """Set by the broker, for the takes of a stream."""
     batching: Annotated[dict[str, Batching], Meta(max_length=QUEUE_COUNT_MAX)] = {}
-    """The topics whose jobs it wants in batches, each of which counts as one job. An older broker sends single jobs."""
+    """The topics whose jobs it wants in batches, each of which counts as one job."""
 
     @property
     def names_unanswered(self) -> bool:
@@ -272,19 +272,19 @@ class Taken(Struct, frozen=True, array_like=True):
     is_suspect: bool = False
     """Whether this is one job that has failed repeatedly, the last time by losing its worker. It should run alone."""
     result_size_max: int = 0
-    """The limit for results. It is 0 at a broker that is too old for results, progress and a RETURN with a delay."""
+    """The limit for results."""
     is_prefetched: bool = False
     """Whether they answer a `Prefetch`. If their lock expires, they keep their attempts."""
     after: dict[int, int] = {}
     """For some of those, the offset of a job with the same key that has to succeed first, at the same worker."""
     is_ordered: bool = False
     """Whether the jobs with the same message key run one at a time."""
-    keeps_bookmarks: bool = False
-    """Whether all brokers know SAVE and `Ack.is_interrupted`."""
+    keeps_bookmarks: bool = True
+    """Always true; see `protocol_3.py`."""
     bookmarks: dict[int, bytes] | None = None
     """The JSON that some of the jobs have saved, by offset."""
-    counts_progress: bool = False
-    """Whether all brokers know `Ack.is_resumable`."""
+    counts_progress: bool = True
+    """Always true; see `protocol_3.py`."""
     forgiven: dict[int, int] | None = None
     """For some of the jobs, how many of their attempts do not count towards a limit or the back-off."""
     is_batch: bool = False

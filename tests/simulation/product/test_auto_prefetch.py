@@ -12,8 +12,6 @@ import pytest
 from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
 
 import logmq
-from logmq.storage.member_features import ALL_FEATURES
-from logmq.storage.sole_member import SoleMember
 
 ROUND_TRIP_S = 0.04
 SHORT_S = 0.002
@@ -140,16 +138,6 @@ async def test_no_limit_is_weakened(simulation: Simulation, options, settings) -
     shop = Shop(simulation, **options)
     await shop.enqueue(20)
     await shop.queue.configure(**settings)
-    shop.start(**TASKS)
-    await shop.until_started(20)
-    assert shop.jobs_per_round_trip() < 1
-
-
-@on_one_broker
-async def test_nothing_is_prefetched_beside_an_older_broker(simulation: Simulation, monkeypatch) -> None:
-    monkeypatch.setattr(SoleMember, "features", ALL_FEATURES - {"knows_prefetch"})
-    shop = Shop(simulation)
-    await shop.enqueue(20)
     shop.start(**TASKS)
     await shop.until_started(20)
     assert shop.jobs_per_round_trip() < 1

@@ -1,4 +1,4 @@
-"""Sends to topics with strays, with fewer partitions than before, and beside brokers of an earlier release."""
+"""Sends to topics with strays, and with fewer partitions than before."""
 
 from __future__ import annotations
 
@@ -7,14 +7,11 @@ import asyncio
 import pytest
 from tests.simulation.product.foreign import send_by_crc32
 from tests.simulation.product.simulation import on_both_engines, on_one_broker
-from tests.simulation.product.test_key_order import KEYS, MOVING, history, send_all
+from tests.simulation.product.test_key_order import KEYS, history, send_all
 
 import logmq
 from logmq.broker.consuming.index.partition import PartitionIndex
 from logmq.broker.consuming.key_index import KeyIndex
-from logmq.storage.cluster.metadata import view
-from logmq.storage.member_features import ALL_FEATURES
-from logmq.storage.sole_member import SoleMember
 
 
 async def with_strays(simulation):
@@ -83,39 +80,6 @@ async def test_keys_are_placed_again_if_their_partition_is_gone(simulation):
         assert await history(topic, key) == [number, number + 12, number + 24]
     with pytest.raises(logmq.UnknownPartition):
         await topic.send(0, partition=5)
-
-
-async def roll_back_one_broker(simulation, monkeypatch) -> None:
-    monkeypatch.setattr(SoleMember, "features", ALL_FEATURES - {"orders_events"})
-    monkeypatch.setattr(view, "ALL_FEATURES", SoleMember.features)
-    await simulation.hosts[-1].restart()
-    await asyncio.sleep(5)
-
-
-@on_both_engines
-async def test_never_skip_is_refused_beside_an_older_broker(simulation, monkeypatch):
-    mq = simulation.client()
-    await mq.create_topic("t", 1)
-
-    @mq.topic("t", int).handler("g", never_skip=True)
-    async def handle(event: int) -> None: ...
-
-    await roll_back_one_broker(simulation, monkeypatch)
-    with pytest.raises(logmq.InvalidSetting, match="or later on all brokers"):
-        await asyncio.wait_for(simulation.work(mq), 10)
-
-
-@on_both_engines
-async def test_a_condition_moves_no_key_beside_an_older_broker(simulation, monkeypatch):
-    await roll_back_one_broker(simulation, monkeypatch)
-    mq = simulation.client()
-    await mq.create_topic("t", 2, settings={"key.hash": "murmur2"})
-    topic = mq.topic("t", int)
-    first = await topic.send(0, key=MOVING)
-    await mq.alter_topic("t", 3)
-
-    assert (await topic.send(1, key=MOVING, if_last=first)).partition == first.partition
-    assert (await topic.send(2, key=MOVING)).partition == first.partition
 
 
 @on_one_broker

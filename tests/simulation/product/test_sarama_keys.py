@@ -6,11 +6,8 @@ import asyncio
 from base64 import b64encode
 
 import pytest
-from tests.simulation.product.simulation import on_a_cluster, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import on_both_engines, on_one_broker
 
-import logmq
-from logmq.storage.cluster.metadata import view
-from logmq.storage.member_features import ALL_FEATURES
 from logmq.wire.partitioner import PARTITIONERS, fnv1a_partition_of
 
 KEYS = [f"customer-{number}" for number in range(200)]
@@ -97,22 +94,3 @@ async def test_existing_keys_stay_when_auto_replaces_the_hash(simulation):
 
     assert await send_from_python(simulation.client()) == homes("fnv1a")
     assert (await simulation.http("GET", "/topics/t/partitioner")).json["partitioner"] == "crc32"
-
-
-@on_a_cluster
-async def test_the_hash_is_refused_until_every_broker_knows_it(simulation, monkeypatch):
-    mq = simulation.client()
-    await mq.create_topic("t", 4)
-    with monkeypatch.context() as older:
-        older.setattr(view, "ALL_FEATURES", ALL_FEATURES - {"knows_fnv1a"})
-        await simulation.hosts[-1].restart()
-        await asyncio.sleep(5)
-        with pytest.raises(logmq.InvalidSetting, match="all brokers"):
-            await mq.alter_topic("t", settings={"key.hash": "fnv1a"})
-        with pytest.raises(logmq.InvalidSetting, match="all brokers"):
-            await mq.create_topic("u", 4, {"key.hash": "fnv1a"})
-
-    await simulation.hosts[-1].restart()
-    await asyncio.sleep(5)
-    await mq.alter_topic("t", settings={"key.hash": "fnv1a"})
-    assert await send_from_python(mq) == homes("fnv1a")

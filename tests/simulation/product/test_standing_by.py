@@ -15,12 +15,10 @@ import logmq
 from logmq.config import Config
 from logmq.storage.cluster import engine
 from logmq.storage.cluster.formats import BROKERS
-from logmq.storage.cluster.metadata import view
 from logmq.storage.cluster.metadata.applicants import JOINING, TURN
 from logmq.storage.cluster.metadata.doubts import DOUBTS
 from logmq.storage.cluster.monitoring.overview import overview
 from logmq.storage.life import Phase
-from logmq.storage.member_features import ALL_FEATURES, MemberFeature
 
 DATABASE = "postgresql://database/app"
 FOR_GOOD_S = 10_000
@@ -245,16 +243,6 @@ def test_a_container_of_the_same_host_name_is_replaced_only_if_it_is_dead(on_pla
         assert new.life.phase is (Phase.SERVING if is_dead else Phase.STANDING_BY)
 
     monkeypatch.setattr(engine, "this_machine", lambda: "boot/same")
-    on_platform(scenario)
-
-
-def test_beside_an_older_member_everybody_joins(on_platform, monkeypatch):
-    async def scenario(platform: Platform) -> None:
-        with monkeypatch.context() as older:
-            older.setattr(view, "ALL_FEATURES", ALL_FEATURES - {MemberFeature.REACHES_APPLICANTS})
-            await platform.started(Phase.SERVING, None)
-        await platform.started(Phase.SERVING, "nowhere")
-
     on_platform(scenario)
 
 

@@ -220,17 +220,6 @@ async def test_a_history_downloads_little_more_than_its_batches(simulation, monk
             assert 0 < sum(sizes) < 5_000
 
 
-@on_a_cluster
-async def test_keys_are_found_behind_a_leader_of_an_earlier_release(simulation):
-    await fill(simulation, "abab", "a")
-    for host in simulation.hosts:
-        handlers = host.broker.cluster.router._peering.service._handlers
-        del handlers["keys.find"], handlers["keys.fetch"]
-    for host in simulation.hosts:
-        async with logmq.AsyncClient(f"{host.name}:8080") as mq:
-            assert await offsets(mq.topic("t", str), "a") == [0, 2, 4]
-
-
 @pytest.mark.slow
 @on_both_engines(**BROKER)
 async def test_keys_that_are_deleted_after_a_growth_leave_the_files(simulation):

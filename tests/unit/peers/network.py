@@ -91,7 +91,6 @@ class Membership:
     """The membership as one broker knows it."""
 
     outage = None
-    is_upgraded = True
     features = ALL_FEATURES
     protocol = PROTOCOL
 

@@ -33,10 +33,10 @@ def test_every_header_has_a_row_and_a_line_in_the_docstring():
     assert all(f"\n{name} " in job_headers.__doc__ for name in names)
 
 
-def test_every_condition_comes_from_one_header_and_needs_a_feature():
+def test_every_condition_comes_from_one_header():
     rules = [rule for rule in RULES.values() if rule.field]
     assert sorted(rule.field for rule in rules) == sorted(Conditions._fields)
-    assert all(rule.parse and rule.feature for rule in rules)
+    assert all(rule.parse for rule in rules)
 
 
 def test_a_copy_that_keeps_a_header_also_keeps_the_header_that_it_needs():

@@ -21,7 +21,7 @@ from logmq.broker.consuming.index.runs import RunName
 from logmq.broker.consuming.index.upkeep import Upkeep
 from logmq.broker.tables.routing import served
 from logmq.broker.topic_logs import TopicLogs
-from logmq.errors import LogMQError, RequestError
+from logmq.errors import LogMQError, UnknownPartition, UnknownTopic
 from logmq.limits import MIB, PLACED_KEYS_MAX, READ_SIZE
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.runtime.background import Tasks
@@ -103,7 +103,7 @@ class KeyIndex:
             yield READ_SIZE
 
     async def _at_leader(self, method: Callable[..., Awaitable[T]], partition: TopicPartition, *rest: Any) -> T | None:
-        """None if the leader refuses the call, as releases before 0.8 do. Reading the log shows any other reason."""
+        """None if the leader has not heard of the partition yet. If it is really gone, reading the log shows that."""
         router = self._logs.cluster.router
         if router is None:
             return await method(partition, *rest)
@@ -111,7 +111,7 @@ class KeyIndex:
             return await router.at_leader(
                 partition, lambda: method(partition, *rest), lambda node: router.call(node, method, partition, *rest)
             )
-        except RequestError:
+        except (UnknownTopic, UnknownPartition):
             return None
 
 

@@ -133,7 +133,7 @@ class KeyPath:
 
     async def contested_lasts(self) -> SeenOffsets:
         """The last offsets of the key, if it was written to several partitions after its first boundary."""
-        if not self._generations.boundaries or not self._late_writes.are_detected:
+        if not self._generations.boundaries:
             return ()
         try:
             places = [(index, record.offset) for index, record in (await self.lasts()).items()]
@@ -144,7 +144,7 @@ class KeyPath:
 
     async def check_seen(self, last: LastIs) -> None:
         """Raise Conflict if a record that the client may not have seen sorts before this one."""
-        if not self._generations.boundaries or not self._late_writes.are_detected:
+        if not self._generations.boundaries:
             return
         seen = dict(last.seen or ())
         for stage in self._generations.stages(self._key, Place(last.partition, last.offset))[:1]:

@@ -7,7 +7,6 @@ from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind
 from logmq.model import TopicMetadata
 from logmq.runtime.clock import Clock
-from logmq.storage.member_features import MemberFeature
 
 _log = logger(__name__)
 
@@ -23,11 +22,6 @@ class LateWrites:
         self._clock = clock
         self._logged_versions: dict[int, int] = {}
         """By the id of the topic."""
-
-    @property
-    def are_detected(self) -> bool:
-        """Whether all brokers tell readers what they have seen. Before that, a conflict could not be resolved."""
-        return MemberFeature.DETECTS_LATE_WRITES in self._logs.cluster.membership.features
 
     def report(self, topic: TopicMetadata, partitions: list[int], time_ms: int) -> None:
         """Note that a key was written to these partitions within one generation, at about this time."""

@@ -12,7 +12,7 @@ from operator import itemgetter
 from logmq.broker.groups.groups import Groups
 from logmq.broker.groups.reports import GroupOverview, GroupReport, OffsetList, Offsets
 from logmq.broker.tables.routing import routed, served
-from logmq.errors import CoordinatorLoading, Damaged, GroupHasMembers, InvalidGroupName, RequestError, TableIncomplete
+from logmq.errors import CoordinatorLoading, Damaged, GroupHasMembers, TableIncomplete
 from logmq.limits import ROUTE_TIME_MAX_S
 from logmq.model import TopicPartition
 from logmq.storage.engine import Node
@@ -80,12 +80,7 @@ class GroupAdmin:
 
     async def damage(self, name: str) -> Damaged | None:
         """The damage in the log of a group's offsets, if there is any: an offset that it lacks may then be lost."""
-        try:
-            damaged = await self._damaged_range(name)
-        except InvalidGroupName:
-            raise
-        except RequestError:  # a broker of an earlier version does not know this call
-            return None
+        damaged = await self._damaged_range(name)
         return None if damaged is None else Damaged(*damaged)
 
     @routed("groups.damage")

@@ -52,7 +52,6 @@ from logmq.runtime.clock import Clock
 from logmq.runtime.turns import in_turns, uninterrupted
 from logmq.storage.engine import Append, Appended, Guard, Node, ProducerBatch
 from logmq.storage.guards import Overtaken, refusing
-from logmq.storage.member_features import MemberFeature
 from logmq.wire.conditions import Condition, ConditionalAppend, EndsAt, HasValue, KeyCondition, LastIs, Stored
 from logmq.wire.key_layouts import unseen_write
 
@@ -97,9 +96,6 @@ class ConditionalAppends:
         Durability: as any append.
         Raises: Conflict; Throttled: it cannot be judged yet; Unavailable: the outcome is unknown; and as any append.
         """
-        cluster = self._logs.cluster
-        if MemberFeature.CHECKS_CONDITIONS not in cluster.membership.features:
-            raise RequestError("conditional appends need LogMQ 0.4 or later on all brokers of the cluster")
         topic = self._logs.topics.get(request.topic)
         condition = request.condition
         if topic.format is Format.PLAIN and not isinstance(condition, EndsAt):
@@ -163,8 +159,7 @@ class ConditionalAppends:
             return topic, place(key)
 
         layout = topic.key_layout
-        features = self._logs.cluster.membership.features
-        if layout.is_fixed and MemberFeature.ORDERS_EVENTS in features:  # an older leader refuses a key that moves
+        if layout.is_fixed:
             return topic, newest.partition if generations.is_current(newest) else home_of(topic, key)
         if layout.has_strays or generations.is_current(newest) or newest.partition == home_of(topic, key):
             return topic, newest.partition
@@ -183,9 +178,8 @@ class ConditionalAppends:
             return None
         others = _others(topic, TopicPartition(topic.name, index))
         for other in await self._find(self._lookup(topic, condition.key), others, is_final=False):
-            with suppress(RequestError):  # a broker before 0.8 cannot tell
-                if stored := await self._at_leader(self.find_attempt, request, other):
-                    return stored
+            if stored := await self._at_leader(self.find_attempt, request, other):
+                return stored
         return None
 
     @served("conditions.find_attempt")
@@ -377,7 +371,7 @@ class ConditionalAppends:
         except KeyInSeveralPartitions as error:
             return replace(guard, refusal=error)
         refusal = _refusal(condition, partition, lasts, index, generations)
-        if refusal is None and self._late_writes.are_detected:
+        if refusal is None:
             refusal = _conflict_with_unseen(condition, lasts, generations)
         return replace(guard, refusal=refusal)
 

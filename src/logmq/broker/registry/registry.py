@@ -6,7 +6,6 @@ Durability of changes: as an append, when they return.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -19,16 +18,16 @@ from logmq.broker.registry.table import GLOBAL, WRITING, RegistryTable, Setting,
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed, served
 from logmq.broker.topic_logs import TopicLogs
-from logmq.errors import RegistryError, RequestError, RetriableError, UnknownTopic
+from logmq.errors import RegistryError, UnknownTopic
 from logmq.limits import REGISTRY_CACHE_S, REGISTRY_CACHE_SIZE, REGISTRY_ROW_SIZE
 from logmq.model import SCHEMAS_TOPIC, TopicPartition
 from logmq.runtime.clock import Clock
 from logmq.runtime.turns import in_turns
 from logmq.storage.engine import LogStore, Meta
+from logmq.wire import protocol_3
 from logmq.wire.http.registry import LATEST
 
 _PARTITION = TopicPartition(SCHEMAS_TOPIC, 0)
-_TOO_OLD = "a broker of the cluster is too old for the schema registry; finish the upgrade first"
 
 
 def _only_partition(_: object) -> int:
@@ -92,19 +91,14 @@ class Registry:
         return self if await self.exists() else _Unused(self)
 
     async def writing(self) -> Registry:
-        """The registry, with a table. A broker of an earlier version could not serve it, so there must be none."""
+        """The registry, with a table."""
         if not await self.exists():
-            if (router := self.coordinators.router) is not None:
-                try:
-                    await asyncio.gather(*[router.call(node, self._supported) for node in router.membership.nodes()])
-                except RequestError as error:
-                    raise RetriableError(_TOO_OLD) from error
             await self.coordinators.create_topic()
         return self
 
-    @served("registry.supported")
+    @served(protocol_3.CHECK_REGISTRY)
     async def _supported(self) -> None:
-        """Brokers of earlier versions do not know this call."""
+        """Confirm that this broker has a registry."""
 
     def counts_here(self) -> list[tuple[int, int, int, int]]:
         """The numbers of subjects, versions, schemas and bytes, if this broker has the table loaded."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -19,12 +18,13 @@ from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed, served
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind
-from logmq.errors import RequestError, RetriableError, TooManySchedules, UnknownSchedule, UnknownTopic
+from logmq.errors import TooManySchedules, UnknownSchedule, UnknownTopic
 from logmq.limits import MIB, SCHEDULES_SIZE_PER_THOUSAND
 from logmq.model import SCHEDULES_TOPIC, TopicPartition
 from logmq.records.records import BatchRecord
 from logmq.runtime.turns import in_turns
 from logmq.storage.engine import LogStore
+from logmq.wire import protocol_3
 from logmq.wire.http.records import HeaderAnswer, field_of
 from logmq.wire.http.schedules import TASK_SCHEDULE_PREFIX, ScheduleAnswer, ScheduleMessage
 from logmq.wire.job_records import task_in
@@ -100,21 +100,12 @@ class Schedules:
         """
         topic = self._logs.check_producible(TopicPartition(definition.topic, 0), keyed=True)
         checked_size(topic, message_of(definition, self._services.clock.now_ms()))
-        if not await self._exists():
-            await self._check_versions()
         await self.coordinators.open()
-        with _needing_upgrade():
-            return await self._set(definition)
+        return await self._set(definition)
 
-    async def _check_versions(self) -> None:
-        """A broker of an earlier version would treat the table as an ordinary topic, and send no ticks if it led it."""
-        if (router := self.coordinators.router) is not None:
-            with _needing_upgrade():
-                await asyncio.gather(*[router.call(node, self._supported) for node in router.membership.nodes()])
-
-    @served("schedules.supported")
+    @served(protocol_3.CHECK_SCHEDULES)
     async def _supported(self) -> None:
-        """Brokers of earlier versions do not know this call."""
+        """Confirm that this broker has schedules."""
 
     @routed("schedules.set", key=_only_partition)
     async def _set(self, definition: Definition) -> ScheduleAnswer:
@@ -196,15 +187,13 @@ class Schedules:
 
     async def delete(self, topic: str, name: str) -> None:
         """Delete a schedule. Durability: as an append. Raises: UnknownSchedule, RetriableError, Unavailable."""
-        with _needing_upgrade():
-            if not await self._exists() or not await self._delete(topic, name):
-                raise UnknownSchedule(topic, name)
+        if not await self._exists() or not await self._delete(topic, name):
+            raise UnknownSchedule(topic, name)
 
     async def forget_topic(self, topic: str) -> None:
         """Delete the schedules of a topic that was deleted. Raises: RetriableError, Unavailable."""
-        with _needing_upgrade():
-            if count := await self._delete(topic, None):
-                _log.warning("deleted the schedules of a deleted topic", extra={"topic": topic, "count": count})
+        if count := await self._delete(topic, None):
+            _log.warning("deleted the schedules of a deleted topic", extra={"topic": topic, "count": count})
 
     @routed("schedules.delete", once=True, key=_only_partition)
     async def _delete(self, topic: str, name: str | None) -> int:
@@ -236,8 +225,7 @@ class Schedules:
 
     async def message_now(self, topic: str, name: str) -> Content:
         """The message that a tick would have now. Raises: UnknownSchedule, RetriableError, Unavailable."""
-        with _needing_upgrade():
-            definition = await self._definition(topic, name) if await self._exists() else None
+        definition = await self._definition(topic, name) if await self._exists() else None
         if definition is None or not has_topic(self._logs, topic, definition.topic_id):
             raise UnknownSchedule(topic, name)
         if definition.uuid_key is not None:  # two runs in one millisecond are still two jobs
@@ -257,14 +245,13 @@ class Schedules:
     async def version(self, partition: int) -> int:
         """A number that changes when a schedule is set or deleted, or the table is loaded again, but not with a tick.
 
-        Raises: RetriableError, Unavailable; RequestError from an older broker.
+        Raises: RetriableError, Unavailable.
         """
         return (await self.coordinators.wait_for(partition)).table.version
 
     async def topics(self) -> list[str]:
         """The names of the topics that have schedules, sorted. Raises: RetriableError, Unavailable."""
-        with _needing_upgrade():
-            return await self._topics(0) if await self._exists() else []
+        return await self._topics(0) if await self._exists() else []
 
     @routed("schedules.topics")
     async def _topics(self, partition: int) -> list[str]:
@@ -297,7 +284,7 @@ class Schedules:
     async def tasks_in(self, topics: list[str]) -> list[ScheduledTask]:
         """The tasks that the schedules of these topics call.
 
-        Raises: RetriableError, Unavailable; RequestError from an older broker.
+        Raises: RetriableError, Unavailable.
         """
         return await self._tasks_in(topics) if await self._exists() else []
 
@@ -346,14 +333,3 @@ def _message(definition: Definition) -> ScheduleMessage:
     shown = masked(BatchRecord(0, 0, definition.key, definition.value, definition.headers), in_doubt=False)
     headers = [HeaderAnswer(name, field_of(value)) for name, value in shown.headers]
     return ScheduleMessage(field_of(shown.key), field_of(shown.value), headers)
-
-
-@contextmanager
-def _needing_upgrade() -> Iterator[None]:
-    """Explain the error with which a broker of an earlier version answers a call that it does not know."""
-    try:
-        yield
-    except RequestError as error:
-        if type(error) is not RequestError:
-            raise
-        raise RetriableError("a broker of the cluster is too old for schedules; finish the upgrade first") from error

@@ -73,13 +73,12 @@ class TransactionCoordinator:
         clock: Clock,
         config: Config,
         *,
-        may_archive: Callable[[], bool],
         share: int = 1,
         is_alone: bool = False,
     ) -> None:
         """`is_abandoned` tells whether the producer of an id is known to be gone, so that nobody need wait for the
         timeout. The number of transactional ids is limited to a `share` of the limit. `is_alone` is for a single
-        broker, whose table may be a restored copy. `may_archive` tells whether all brokers can read an archive.
+        broker, whose table may be a restored copy.
         """
         self.table = table
         self._endings = endings
@@ -88,7 +87,6 @@ class TransactionCoordinator:
         self._clock = clock
         self._is_alone = is_alone
         self._config = config
-        self._may_archive = may_archive
         self.count_max = TRANSACTIONAL_ID_COUNT_MAX // share
         self.archive_size_max = TRANSACTION_ARCHIVE_SIZE_MAX // share
         self._idle_count_max = TRANSACTIONAL_IDS_IDLE_MAX // share
@@ -297,7 +295,7 @@ class TransactionCoordinator:
     def _is_archiving_due(self) -> bool:
         table = self.table
         has_surplus = table.idle_count >= self._idle_count_max + TRANSACTION_ARCHIVE_BLOCK_COUNT
-        return has_surplus and table.archive.size < self.archive_size_max and not table.closed and self._may_archive()
+        return has_surplus and table.archive.size < self.archive_size_max and not table.closed
 
     async def _forget_unused(self) -> None:
         expiration_ms = self._config.transactional_id_expiration_ms

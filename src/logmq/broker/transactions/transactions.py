@@ -23,7 +23,6 @@ from logmq.model import TRANSACTIONS_TOPIC, Format, TopicPartition
 from logmq.runtime.clock import Clock
 from logmq.runtime.turns import in_turns
 from logmq.storage.engine import LogStore, RecordStore
-from logmq.storage.member_features import MemberFeature
 
 if TYPE_CHECKING:
     from logmq.broker.transactions.coordinator import TransactionCoordinator
@@ -99,16 +98,11 @@ class Transactions:
             self._is_abandoned,
             self._clock,
             self._topics.config,
-            may_archive=self._may_archive,
             share=self.coordinators.partition_count,
             is_alone=self.coordinators.router is None,
         )
         coordinator.start()
         return coordinator
-
-    def _may_archive(self) -> bool:
-        router = self.coordinators.router
-        return router is None or MemberFeature.ARCHIVES_TRANSACTIONAL_IDS in router.membership.features
 
     # -- on this broker ----------------------------------------------------------------------------------------------
 

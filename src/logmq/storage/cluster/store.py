@@ -573,8 +573,7 @@ class ClusterStore:
                 await self.notes.maintain()
                 await self.maintenance.maintain()
                 self.compaction.begin()
-                if self.compaction.is_allowed:  # it, too, leaves batches that earlier versions cannot read
-                    self.erasure.begin()
+                self.erasure.begin()
             except LogMQError:
                 if self.failure is None:  # else this broker was declared dead, and has reported it
                     raise

@@ -37,7 +37,6 @@ from logmq.records.compression import compress
 from logmq.records.job_headers import PRIORITY, priorities_in, read_job_headers
 from logmq.records.records import BatchRecord, encode
 from logmq.storage.engine import Append
-from logmq.storage.sole_member import SoleMember
 from logmq.wire.jobs import JobId, JobState, Outcome, TakeRequest
 
 USUAL = b"usual".ljust(600)
@@ -282,15 +281,6 @@ async def test_an_urgent_job_waits_for_an_unread_one_with_its_key(rig: Rig, is_o
     assert await rig.values(1) == [b"other"]
     await rig.configure(queue_key_order=True)
     assert await drain(rig) == list(range(302))
-
-
-@pytest.mark.usefixtures("short_read_ahead")
-@on_one_broker
-async def test_nothing_is_skipped_while_a_broker_may_ignore_gaps(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(SoleMember, "is_upgraded", False)
-    await rig.create()
-    await skip_backlog(rig)
-    assert jobs_of(rig).gaps == []
 
 
 @pytest.mark.usefixtures("short_read_ahead")

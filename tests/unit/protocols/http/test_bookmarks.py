@@ -10,8 +10,6 @@ from tests.unit.protocols.http.queue_calls import QUEUE, move, take, tell
 from tests.unit.protocols.http.test_job_results import job, taken
 
 from logmq.broker.queues.core import runs
-from logmq.storage.member_features import ALL_FEATURES
-from logmq.storage.sole_member import SoleMember
 
 
 async def test_only_the_latest_save_of_the_current_run_counts(http: HttpStage) -> None:
@@ -51,12 +49,6 @@ async def test_a_bookmark_takes_room_until_it_is_dropped(http: HttpStage, monkey
         assert (await tell(http, "bookmark", receipt=second, bookmark=1))[0] == 400
         assert await tell(http, f"jobs/{change}", **body) == 1
     assert await tell(http, "bookmark", receipt=second, bookmark=1) is None
-
-
-async def test_a_save_needs_all_brokers_to_be_upgraded(http: HttpStage, monkeypatch) -> None:
-    monkeypatch.setattr(SoleMember, "features", ALL_FEATURES - {"keeps_bookmarks"})
-    answer = await http.client.post(f"{QUEUE}/bookmark", json={"receipt": await taken(http), "bookmark": 1})
-    assert "until all brokers of the cluster have been upgraded" in answer.json()["detail"]
 
 
 async def test_a_stalled_job_is_in_the_metrics_until_it_advances(http: HttpStage) -> None:

@@ -14,8 +14,6 @@ from logmq.broker.consuming.index import indexing
 from logmq.broker.consuming.index import partition as partition_index
 from logmq.errors import Damaged
 from logmq.model import Format, TopicPartition
-from logmq.storage.member_features import ALL_FEATURES
-from logmq.storage.sole_member import SoleMember
 
 T0 = TopicPartition("t", 0)
 NEW = {"If-None-Match": "*"}
@@ -99,13 +97,6 @@ async def test_a_condition_is_never_ignored(http: HttpStage, given: Any, records
     answer = await http.post("t", {"records": [{"value": "v", **record} for record in records]}, **given)
     assert (answer.status_code, answer.json()["field"]) == (400, field)
     assert "t" not in http.broker.topics.names()
-
-
-async def test_no_etag_is_given_while_a_broker_would_ignore_it(http: HttpStage, monkeypatch: Any) -> None:
-    await put(http, "k")
-    monkeypatch.setattr(SoleMember, "features", ALL_FEATURES - {"checks_conditions"})
-    assert "ETag" not in (await http.client.get("/topics/t/keys/k")).headers
-    assert (await http.post("t", {"key": "k", "value": "v"}, headers={"If-Match": '"0-0"'})).status_code == 400
 
 
 async def test_deleted_records_do_not_count(http: HttpStage) -> None:

@@ -57,25 +57,6 @@ def test_nothing_is_removed_until_a_doubtful_recovery_is_confirmed() -> None:
     run(live())
 
 
-def test_nothing_is_replaced_until_all_brokers_can_read_it() -> None:
-    """Every record stays where it is for as long as compaction is not allowed, and then only those that count."""
-
-    async def live() -> None:
-        bench = compacted_bench(delete_retention_ms=100_000)
-        writer = Writer(1, bench)
-        async with leading(World(), bench, "broker", stops=True) as store:
-            store.compaction.is_allowed = False
-            await writer.write(store, 240)
-            await compact(store, bench)
-            assert len(await records_in(store)) == len(writer.written)
-            store.compaction.is_allowed = True
-            await compact(store, bench)
-            writer.check(found := await records_in(store))
-            assert len(found) < len(writer.written)
-
-    run(live())
-
-
 @pytest.mark.parametrize("seed", more_at_length(8, 30))
 @pytest.mark.slow
 def test_a_leader_may_die_at_any_time(seed: int) -> None:

@@ -11,11 +11,11 @@ from tests.simulation.cluster.world import World
 from tests.support.waiting import eventually
 from tests.unit.storage.cluster.brokers import Broker, brokers, leader_of, settled
 
-from logmq.errors import InvalidSetting, NotLeader, PartitionUnreadable, UnknownTopic
-from logmq.model import Format, TopicPartition
+from logmq.errors import NotLeader, PartitionUnreadable, UnknownTopic
+from logmq.model import TopicPartition
 from logmq.records import frames
 from logmq.storage.cluster import store as store_module
-from logmq.storage.cluster.formats import BROKERS, DRAINS, LANE_COUNT, Head, encode_head, head_key, lane_of
+from logmq.storage.cluster.formats import DRAINS, LANE_COUNT, Head, encode_head, head_key, lane_of
 from logmq.storage.cluster.log import pipeline as pipeline_module
 from logmq.storage.engine import Appended, ProducerBatch
 
@@ -405,25 +405,3 @@ def test_an_idle_cluster_writes_nothing() -> None:
             assert a.world.revision == revision
 
     run(idle())
-
-
-def test_brokers_of_an_earlier_version_get_nothing_that_they_cannot_read() -> None:
-    """They are known by what they announce. Until they have gone, no log is compacted, nor has a topic no policy."""
-    earlier = b'{"node_id": 7, "host": "127.0.0.1", "port": 9000, "version": "0.1.0"}'
-
-    async def live() -> None:
-        async with brokers("a", "b") as (one, other):
-            compactions = [broker.member.store.compaction for broker in (one, other)]
-            assert all(compaction.is_allowed for compaction in compactions)
-            presence = await one.link.announce(BROKERS + "earlier", earlier, 1e9)
-            await eventually(lambda: not any(compaction.is_allowed for compaction in compactions))
-            await one.member.meta.create_topic("t", Format.PLAIN, 1, {"cleanup.policy": "compact"})
-            with pytest.raises(InvalidSetting, match="once all brokers"):
-                await one.member.meta.alter_topic("t", {"cleanup.policy": ""})
-            with pytest.raises(InvalidSetting, match="once all brokers"):
-                await one.member.meta.create_topic("u", Format.PLAIN, 1, {"cleanup.policy": ""})
-            await presence.withdraw()
-            await eventually(lambda: all(compaction.is_allowed for compaction in compactions))
-            await one.member.meta.alter_topic("t", {"cleanup.policy": ""})
-
-    run(live())

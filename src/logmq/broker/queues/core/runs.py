@@ -18,7 +18,6 @@ from logmq.errors import InvalidJobRequest, Throttled
 from logmq.limits import JOB_STALLED_RETURNS, QUEUE_BOOKMARKS_SIZE_MAX, STALLED_JOBS_MAX
 from logmq.records.compression import CannotDecompress
 from logmq.records.records import MalformedRecord
-from logmq.storage.member_features import MemberFeature
 from logmq.wire.job_records import task_in
 from logmq.wire.job_state import StalledTask
 from logmq.wire.jobs import Ack, JobId, records_of
@@ -63,8 +62,6 @@ class Runs:
 
     def save(self, lock: Lock, ack: Ack) -> None:
         """Replace the bookmark of a job that this lock holds. Raises: InvalidJobRequest, Throttled."""
-        if MemberFeature.KEEPS_BOOKMARKS not in self._context.logs.cluster.membership.features:
-            raise InvalidJobRequest("cannot save a bookmark until all brokers of the cluster have been upgraded")
         if ack.json is None:
             raise InvalidJobRequest("the request has no bookmark to save")
         (offset,) = ack.offsets

@@ -7,7 +7,7 @@
 The two changes store the decisions. A job that has been cleared needs neither its message nor the records of its
 parents again, also after a restart.
 
-A new condition needs a header in `logmq.records.job_headers`, a `Feature` for clients to ask for, a field of `Job`,
+A new condition needs a header in `logmq.records.job_headers`, a new protocol number, a field of `Job`,
 and a module like the three above. All jobs meet in `_clear` once their parents have ended. A step that keeps jobs
 waiting also has its part in `remove`, `due_ms`, `advance` and `close`, and in `Gate.follow` and `Gate.waits_for`.
 """

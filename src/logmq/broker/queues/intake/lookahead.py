@@ -123,6 +123,5 @@ class Lookahead:
         queue = self._queue
         if queue.settings.is_ordered:
             return False  # any of them may have the key of the urgent job
-        if self._partitions[index].cancelled.first_offset() < offset:
-            return False  # the state forgets a cancellation when the cursor passes it
-        return queue.context.logs.cluster.membership.is_upgraded  # the first version with queues ignores gaps
+        # The state forgets a cancellation when the cursor passes it.
+        return self._partitions[index].cancelled.first_offset() >= offset

@@ -185,7 +185,6 @@ class JobWatcher:
             return
         is_alone = len(self._watches) == 1 and self._lookup_count == 1
         try:
-            self._queues.preconditions.require_upgraded("wait for a job")
             job = await self._queues.job(*watch.queue, watch.job, _POLL_MS if is_alone else 0)
         except LogMQError as error:
             self._fail([watch], error)

@@ -40,10 +40,10 @@ from logmq.broker.queues.tools.search_records import Ended
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
-from logmq.errors import InvalidJobRequest, RequestError, UnknownQueue, UnknownTopic
+from logmq.errors import InvalidJobRequest, UnknownQueue, UnknownTopic
 from logmq.limits import JOB_SEARCH_EXAMINED_MAX, JOB_SEARCH_LOGS_MAX, JOB_SEARCH_TIME_S, JOB_SEARCHES_MAX
 from logmq.runtime.turns import in_turns
-from logmq.storage.member_features import MemberFeature
+from logmq.wire import protocol_3
 from logmq.wire.http.tasks import ChangedJobs, FoundJob, FoundJobs
 from logmq.wire.jobs import JobFilter, JobId, JobState
 
@@ -125,18 +125,11 @@ class JobSearch:
 
     async def page(self, group: str, topics: list[str], wanted: JobFilter, cursor: str, count_max: int) -> FoundJobs:
         """The next jobs of a group's queues for `topics`, the newest first. `cursor` is empty, or an earlier `next`."""
-        self._require_upgraded()
         return await self._page(group, topics, JobSelection.of(wanted), cursor, count_max, True)
 
     async def preview(self, group: str, topics: Sequence[str], wanted: JobSelection) -> ChangedJobs:
         """Count the jobs that `change` would change, and return the preview for it."""
-        self._require_upgraded()
-        try:
-            time_ms = await self._time_ms(group)
-        except RequestError:  # a coordinator of an earlier release can count the jobs, but has no previews
-            wanted = replace(wanted, skips_records=True)
-            counts = [len(jobs) for topic in topics async for jobs in self._pages(group, topic, wanted, "")]
-            return ChangedJobs(sum(counts))
+        time_ms = await self._time_ms(group)
         wanted = replace(wanted, skips_records=True, failed_by_ms=time_ms)
         first_pages = [await self._page(group, [topic], wanted, "", 0, False) for topic in topics]
         cursor = "".join([page.next or "" for page in first_pages])
@@ -158,42 +151,28 @@ class JobSearch:
         is_fresh: bool = False,
     ) -> int:
         """Make the jobs that match ready, or drop them. Returns their number. Durability: when it returns."""
-        self._require_upgraded()
         seen = None if preview is None else _Preview.parse(preview)
         if seen is not None and not seen.job_count:
             return 0
         wanted = replace(wanted, skips_records=True, failed_by_ms=None if seen is None else seen.time_ms)
         return await self._change_all(group, topics, wanted, seen, is_retry=is_retry, is_fresh=is_fresh)
 
-    def _require_upgraded(self) -> None:
-        if MemberFeature.KEEPS_RECORDS not in self._context.logs.cluster.membership.features:
-            raise InvalidJobRequest("cannot search for jobs until all brokers of the cluster have been upgraded")
-
     # -- searching -----------------------------------------------------------------------------------------------------
 
-    async def _page(
-        self, group: str, topics: list[str], wanted: JobSelection, cursor: str, count_max: int, with_reasons: bool
-    ) -> FoundJobs:
-        """Uses the call that earlier brokers know whenever it can."""
-        if wanted.needs_second_version:
-            return await self._selected_page_2(group, topics, wanted, cursor, count_max, with_reasons)
-        page = self._filtered_page if wanted.is_plain else self._selected_page
-        return await page(group, topics, wanted, cursor, count_max, with_reasons)
-
-    @routed("queues.search")
+    @routed(protocol_3.FILTER_JOBS)
     async def _filtered_page(
         self, group: str, topics: list[str], wanted: JobFilter, cursor: str, count_max: int, with_reasons: bool
     ) -> FoundJobs:
-        return await self._selected_page(group, topics, JobSelection.of(wanted), cursor, count_max, with_reasons)
+        return await self._page(group, topics, JobSelection.of(wanted), cursor, count_max, with_reasons)
 
-    @routed("queues.select_2")
-    async def _selected_page_2(
+    @routed(protocol_3.SELECT_JOBS)
+    async def _selected_page(
         self, group: str, topics: list[str], wanted: JobSelection, cursor: str, count_max: int, with_reasons: bool
     ) -> FoundJobs:
-        return await self._selected_page(group, topics, wanted, cursor, count_max, with_reasons)
+        return await self._page(group, topics, wanted, cursor, count_max, with_reasons)
 
-    @routed("queues.select")
-    async def _selected_page(
+    @routed("queues.select_2")
+    async def _page(
         self, group: str, topics: list[str], wanted: JobSelection, cursor: str, count_max: int, with_reasons: bool
     ) -> FoundJobs:
         queues = existing_queues(self.coordinators.of(group), group, topics)
@@ -294,10 +273,9 @@ class JobSearch:
 
     async def _dependencies_of(self, group: str, topic: str, jobs: list[FoundJob]) -> _Dependencies:
         waiting = [job.id for job in jobs if job.waits_for]
-        if jobs:
-            with suppress(RequestError):  # a coordinator of an earlier release cannot tell
-                return await self._dependencies(group, topic, waiting)
-        return _Dependencies(bool(waiting), waiting)
+        if not jobs:
+            return _Dependencies(False, [])
+        return await self._dependencies(group, topic, waiting)
 
     @routed("queues.ties")
     async def _dependencies(self, group: str, topic: str, waiting: list[str]) -> _Dependencies:

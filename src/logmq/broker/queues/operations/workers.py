@@ -26,7 +26,6 @@ from logmq.model import TopicPartition
 from logmq.runtime.background import Tasks
 from logmq.runtime.sources import RANDOM
 from logmq.storage.engine import LogStore
-from logmq.storage.member_features import MemberFeature
 from logmq.wire.failures import EncodedError, error_of, failure_of
 from logmq.wire.jobs import (
     Ack,
@@ -283,9 +282,7 @@ class WorkerOperations:
         check_worker(report.worker)
         check_release(report.release)
         await self._preconditions.check_exists(group)
-        features = self._logs.cluster.membership.features
-        if MemberFeature.KEEPS_RECORDS in features:  # otherwise the coordinator may not know this call
-            await self._report_runs(group, report)
+        await self._report_runs(group, report)
 
     @routed("queues.report_runs", once=True)
     async def _report_runs(self, group: str, report: RunReport) -> None:

@@ -1,4 +1,4 @@
-"""Which jobs a search finds, with the criteria that brokers of earlier releases do not know."""
+"""Which jobs a search finds."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from logmq.wire.jobs import JobFilter, JobState
 
 
 class JobSelection(JobFilter, frozen=True, array_like=True):
-    """An earlier broker would ignore these fields and select too many jobs, so they are sent in a call of their own."""
+    """A `JobFilter` with further criteria, such as how and when a job has failed."""
 
     release: str | None = None
     """The release of the worker that made the last attempt of a job that has ended."""
@@ -33,17 +33,6 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
     def of(cls, wanted: JobFilter) -> JobSelection:
         """A selection that finds the same jobs as this filter."""
         return cls(*astuple(wanted))
-
-    @property
-    def is_plain(self) -> bool:
-        """Whether a `JobFilter` says the same."""
-        criteria = self.release, self.failures, self.schedule, self.failed_by_ms
-        return criteria == (None, None, None, None) and not self.needs_second_version
-
-    @property
-    def needs_second_version(self) -> bool:
-        """Whether it has criteria that a broker before 0.8.0 would ignore."""
-        return self.argument is not None or self.retrying is not None
 
     @property
     def needs_failures(self) -> bool:

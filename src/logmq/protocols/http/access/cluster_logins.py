@@ -14,7 +14,7 @@ from msgspec import Struct
 from starlette.requests import HTTPConnection
 
 from logmq.broker.cluster import ClusterAccess
-from logmq.errors import LogMQError, RequestError
+from logmq.errors import LogMQError
 from logmq.peers.link import Procedure
 from logmq.peers.service import Reply
 from logmq.protocols.http.access.logins import BrowserLogin, Logins, hash_of
@@ -107,10 +107,7 @@ class ClusterLogins(Logins):
         return next((node for node in others if name.startswith(f"{node.node_id}.")), None)
 
     async def _ask(self, node: Node, call: Procedure[bytes, _Found], name: str) -> _Found:
-        try:
-            return (await self._peer_client.ask(node, call, hash_of(name), timeout_s=_TIMEOUT_S)).fields
-        except RequestError:  # a broker of an earlier release has got that id
-            return _Found()
+        return (await self._peer_client.ask(node, call, hash_of(name), timeout_s=_TIMEOUT_S)).fields
 
     async def _find_for_peer(self, hash: bytes, _: bytes) -> Reply:
         login = self._find_here(hash)

@@ -11,7 +11,6 @@ from starlette.responses import Response
 from logmq.broker.broker import BrokerCore
 from logmq.config import SETTINGS, Config, Setting, show_address
 from logmq.diagnostics.metrics import Histogram
-from logmq.protocols.features import features_of
 from logmq.protocols.http.access.guard import UNKNOWN_HOST
 from logmq.protocols.http.access.sessions import access_of
 from logmq.protocols.http.context import HttpContext, context_of
@@ -19,6 +18,7 @@ from logmq.protocols.http.metrics.scrape import scrape
 from logmq.protocols.http.requests.bodies import answer_json
 from logmq.security.access import NOTHING, Operation, ResourceType
 from logmq.version import __version__
+from logmq.wire import protocol_3
 from logmq.wire.http.broker import (
     BrokerAnswer,
     Disk,
@@ -77,7 +77,7 @@ async def describe_broker(request: Request) -> Response:
             cluster=None if held.cluster is None else InCluster(held.cluster.lanes_led),
             backup=held.backup if is_operator else None,
             problems=broker.metrics.storage.problems.messages() if is_operator else [],
-            features=list(features_of(broker.cluster.membership)),
+            features=list(protocol_3.CLIENT_FEATURES),
         )
     )
 

@@ -174,8 +174,6 @@ async def list_jobs(request: Request) -> Response:
         jobs = await queues.jobs(*queue, query.state, after, query.limit, are_waiting=query.waiting)
         last = jobs[-1].id if jobs else None
     has_more = last is not None and await queues.jobs(*queue, query.state, last, 1, are_waiting=query.waiting)
-    if query.waiting is not None:  # a coordinator of an earlier release has listed all delayed jobs
-        jobs = [job for job in jobs if bool(job.waits_for) == query.waiting]
     answers = await _job_answers(context_of(request), queue[1], jobs, view, with_secrets=query.secrets)
     return answer_json(JobPage(answers, str(last) if has_more else None))
 

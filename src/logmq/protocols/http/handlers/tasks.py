@@ -17,9 +17,8 @@ from logmq.broker.queues.operations.failures import TasksWithJobs
 from logmq.broker.queues.records.task_names import QueuedJobs
 from logmq.broker.queues.tools.failures import task_history
 from logmq.broker.queues.tools.selection import JobSelection
-from logmq.broker.schedules.schedules import ScheduledTask
 from logmq.config.groups import is_task_queue
-from logmq.errors import InvalidJobRequest, RequestError, UnknownGroup, UnknownQueue
+from logmq.errors import InvalidJobRequest, UnknownGroup, UnknownQueue
 from logmq.protocols.http.access.sessions import access_of
 from logmq.protocols.http.calls.auditing import about
 from logmq.protocols.http.context import context_of
@@ -74,10 +73,11 @@ async def list_tasks(request: Request) -> Response:
 
     is_counted = True
     with_jobs = TasksWithJobs({}, is_complete=True)
-    with suppress(RequestError):  # a coordinator of an earlier release knows one of these calls, or neither
+    with suppress(UnknownGroup):  # its last queue has just been deleted
         is_counted = await broker.queues.failures.count_stored(query.group, topics)
         with_jobs = await broker.queues.failures.task_names(query.group, topics)
-    scheduled = await _scheduled_tasks(request, [one for one in topics if is_task_queue(query.group, one)])
+    task_queues = [one for one in topics if is_task_queue(query.group, one)]
+    scheduled = await broker.schedules.tasks_in(task_queues) if task_queues else []
 
     by_task: defaultdict[str, dict[str, _TaskInQueue]] = defaultdict(dict)
     announced: defaultdict[str, dict[str, _TaskInQueue]] = defaultdict(dict)
@@ -111,14 +111,6 @@ def _tasks_in(report: QueueReport, queued: dict[str, QueuedJobs], with_schedule:
         lacks_worker = needs_worker and not any(worker.profile.can_run(task) for worker in report.workers)
         found[task] = _TaskInQueue(report.tasks.get(task, _NO_ATTEMPTS), jobs, lacks_worker)
     return found
-
-
-async def _scheduled_tasks(request: Request, topics: list[str]) -> list[ScheduledTask]:
-    """The tasks that the schedules of these topics call; none if the schedules are led by an earlier release."""
-    try:
-        return await context_of(request).broker.schedules.tasks_in(topics) if topics else []
-    except RequestError:
-        return []
 
 
 def _task_line(task: str, by_queue: dict[str, _TaskInQueue], schedule: TaskSchedule | None) -> TaskLine:

@@ -32,7 +32,6 @@ from logmq.protocols.http.requests.body_memory import mark_as_outcome
 from logmq.protocols.http.requests.long_poll import input_ended, wait_for_client
 from logmq.protocols.http.requests.negotiation import negotiate_type
 from logmq.protocols.jobs import ack_of, give_back, returns_of, sync_for_take, take_for
-from logmq.storage.member_features import MemberFeature
 from logmq.wire.http.workers import (
     Completion,
     Extension,
@@ -115,8 +114,6 @@ async def finish_jobs(request: Request) -> Response:
     # A result is limited by its size, so its values do not count towards the limit for a body.
     result = decoded(utf8_of(await hold_body(_urgent(request))), _RESULT_ALONE).result
     body = await json_of(request, _COMPLETION, HTTP_ITEMS_MAX + bytes(result).count(b","))
-    if body.result:
-        _require_upgraded(request, "store a result")
     return await _acknowledge(request, body, Outcome.DONE, json=_json_of_one_job(body, body.result, "result"))
 
 
@@ -135,8 +132,6 @@ async def reject_jobs(request: Request) -> Response:
 async def release_jobs(request: Request) -> Response:
     """Give jobs back. They are ready at once or after a delay, and the attempt does not count."""
     body = await json_of(_urgent(request), _RELEASE)
-    if body.delay_ms:
-        _require_upgraded(request, "snooze a job")
     return await _acknowledge(request, body, Outcome.RETURN, body.delay_ms or None)
 
 
@@ -149,7 +144,6 @@ async def extend_locks(request: Request) -> Response:
 async def report_progress(request: Request) -> Response:
     """Say how far a job has come. For a job that was cancelled, this is refused with `WRONG_JOB_STATE`."""
     body = await json_of(_urgent(request), _PROGRESS)
-    _require_upgraded(request, "report progress")
     return await _acknowledge(request, body, Outcome.PROGRESS, json=_json_of_one_job(body, body.progress, "progress"))
 
 
@@ -158,9 +152,6 @@ async def save_bookmark(request: Request) -> Response:
     body = await json_of(_urgent(request), _NEW_BOOKMARK)
     group, topic = queue_of(request)
     queues = context_of(request).broker.queues
-    queues.preconditions.require_upgraded("save a bookmark", MemberFeature.KEEPS_BOOKMARKS)
-    if body.resumable:
-        queues.preconditions.require_upgraded("save a resumable job's bookmark", MemberFeature.COUNTS_PROGRESS)
 
     ack = ack_of(topic, _receipt(body.receipt, "receipt"), Outcome.SAVE)
     ack = replace(ack, json=bytes(body.bookmark), sequence=body.sequence, is_resumable=body.resumable)
@@ -168,10 +159,6 @@ async def save_bookmark(request: Request) -> Response:
     if error is not None:
         raise error
     return Response(status_code=204)
-
-
-def _require_upgraded(request: Request, action: str) -> None:
-    context_of(request).broker.queues.preconditions.require_upgraded(action)
 
 
 def _urgent(request: Request) -> Request:

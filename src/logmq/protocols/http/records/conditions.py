@@ -21,7 +21,6 @@ from logmq.broker.generations import Generations, Place
 from logmq.broker.producing.contents import Content
 from logmq.errors import shown
 from logmq.protocols.http.problems import InvalidInput
-from logmq.storage.member_features import MemberFeature
 from logmq.wire.conditions import Condition, EndsAt, HasValue, LastIs
 from logmq.wire.http.producing import NO_RECORD, ProduceQuery
 from logmq.wire.http.records import SEEN_PATTERN, split_seen, tag_of
@@ -90,11 +89,9 @@ def _may_match(tags: str) -> bool:
 
 
 def etag_header(broker: BrokerCore, topic: str, last: LastIs) -> dict[str, str]:
-    """The header with a record's tag. There is none while a broker of the cluster would ignore it in If-Match."""
-    if MemberFeature.CHECKS_CONDITIONS not in broker.cluster.membership.features:
-        return {}
+    """The header with a record's tag."""
     rivals: tuple[Place, ...] = ()
     known = broker.topics.by_name.get(topic)
-    if last.seen and known is not None and known.key_layout.boundaries and broker.late_writes.are_detected:
+    if last.seen and known is not None and known.key_layout.boundaries:
         rivals = Generations(known, broker.epochs).rivals(Place(last.partition, last.offset), sorted(last.seen))
     return {"ETag": f'"{tag_of(replace(last, seen=rivals))}"'}

@@ -8,7 +8,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.broker.registry.table import GLOBAL
-from logmq.errors import RequestError
+from logmq.errors import RegistryError
 from logmq.protocols.http.access.sessions import access_of, session_of
 from logmq.protocols.http.calls.admission import catch_up_for, check_encoding
 from logmq.protocols.http.calls.api_route import ApiRoute, Endpoint
@@ -53,7 +53,7 @@ def checked(route: ApiRoute) -> Endpoint:
 
 
 async def _alias_target(request: Request) -> str:
-    with suppress(RequestError):  # during an upgrade, the registry's leader may not know this call yet
+    with suppress(RegistryError):  # the handler reports an invalid subject
         return unqualified(await (await reading(request)).alias_target(subject_of(request)))
     return ""
 

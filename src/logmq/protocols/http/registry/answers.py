@@ -11,7 +11,6 @@ from starlette.responses import Response
 
 from logmq.broker.registry.lookups import Found
 from logmq.broker.registry.table import Schema, Version
-from logmq.errors import RegistryError, RequestError
 from logmq.protocols.http.access.sessions import access_of
 from logmq.protocols.http.registry.requests import parameter, reading
 from logmq.wire.acl import Operation, ResourceType
@@ -28,13 +27,8 @@ async def formatted(request: Request, schema: Schema) -> Schema:
     content = schema.content
     if not content.references or content.type != "AVRO" or parameter(request, "format").lower() != "resolved":
         return schema
-    try:
-        resolved = await (await reading(request)).resolved(schema.id)
-    except RegistryError:
-        raise
-    except RequestError:  # during an upgrade, the registry's leader may not know this call yet
-        return schema
 
+    resolved = await (await reading(request)).resolved(schema.id)
     for subject in sorted(resolved.subjects):
         access_of(request).require(Operation.READ, ResourceType.SUBJECT, subject)
     return msgspec.structs.replace(schema, content=msgspec.structs.replace(content, text=resolved.text))

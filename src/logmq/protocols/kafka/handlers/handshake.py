@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 from kio.schema.errors import ErrorCode
 
 from logmq.errors import LogMQError
-from logmq.protocols.features import features_of
 from logmq.protocols.kafka.api import API_VERSIONS, APIS, PRODUCE, SASL_HANDSHAKE
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.counting import count_error
@@ -19,7 +18,7 @@ from logmq.protocols.kafka.framing import Frame, respond
 from logmq.protocols.kafka.items import SUCCESS, failure
 from logmq.protocols.kafka.messages import Fields, read_request, write_response
 from logmq.protocols.kafka.sasl import MECHANISMS
-from logmq.wire.features import CLIENT_SOFTWARE, KAFKA_PREFIX, Feature
+from logmq.wire import protocol_3
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests
@@ -63,8 +62,8 @@ def api_versions_frame(frame: Frame, context: KafkaContext) -> Answer:
         return respond(frame, write_response(API_VERSIONS, frame.version, {"error_code": code, "api_keys": ()}))
     client = getattr(request, "client_software_name", "")
     context.software.identify(client, getattr(request, "client_software_version", ""))
-    if client == CLIENT_SOFTWARE:
-        return respond(frame, _own_versions_body(frame.version, features_of(context.broker.cluster.membership)))
+    if client == protocol_3.CLIENT_SOFTWARE:
+        return respond(frame, _versions_body_for_protocol_3(frame.version))
     return respond(frame, _versions_body(frame.version, client == _JAVA))
 
 
@@ -85,9 +84,9 @@ def _versions_body(version: int, with_features: bool) -> bytes:
 
 
 @cache
-def _own_versions_body(version: int, features: tuple[Feature, ...]) -> bytes:
-    levels = {KAFKA_PREFIX + feature: (1, 1) for feature in features}
-    return write_response(API_VERSIONS, version, {**versions_response(ErrorCode.none), **_features(version, levels)})
+def _versions_body_for_protocol_3(version: int) -> bytes:
+    features = _features(version, protocol_3.KAFKA_FEATURES)
+    return write_response(API_VERSIONS, version, {**versions_response(ErrorCode.none), **features})
 
 
 def _features(version: int, levels: Mapping[str, tuple[int, int]]) -> Fields:

@@ -94,13 +94,11 @@ class ClusterCompaction:
         self.task: asyncio.Task[None] | None = None
         """The running task, if any."""
         self.find_moved_keys: FindMovedKeys = find_none
-        self.is_allowed = True
-        """False while the cluster has brokers that cannot read compacted logs."""
 
     def begin(self) -> None:
         """Compact the logs that are due, in the background."""
         now_s = self._clock.monotonic()
-        if not self.is_allowed or self.task is not None or self._pace.is_stopped or now_s < self._next_check_s:
+        if self.task is not None or self._pace.is_stopped or now_s < self._next_check_s:
             return
         self._next_check_s = now_s + _POLL_S
         led = [

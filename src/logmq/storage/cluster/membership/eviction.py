@@ -31,7 +31,6 @@ from logmq.storage.cluster.formats import BROKERS, SUSPECTS
 from logmq.storage.cluster.metadata.leadership import Leadership
 from logmq.storage.cluster.metadata.view import Announcement, announced
 from logmq.storage.cluster.services.services import KVStore, ServiceTimeout, follow
-from logmq.storage.member_features import MemberFeature
 
 _log = logger("logmq.storage.cluster.suspicion")
 _predecessor_log = logger("logmq.storage.cluster.succession")
@@ -69,8 +68,8 @@ class Suspicions:
         await follow(self._kv, key, reply)
 
     def accuse(self, suspect: str, announced: Announcement) -> None:
-        """Evict the broker with this incarnation unless it replies. Earlier versions cannot, and are left alone."""
-        if MemberFeature.ANSWERS_SUSPICION in announced.features and suspect not in self._cases:
+        """Evict the broker with this incarnation unless it replies."""
+        if suspect not in self._cases:
             case = self._cases[suspect] = asyncio.ensure_future(self._pursue(suspect, announced))
             case.add_done_callback(lambda _: self._cases.pop(suspect))
 

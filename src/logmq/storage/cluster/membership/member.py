@@ -2,7 +2,7 @@
 
 It watches the keys of brokers and drains, the key that is written when lanes change hands, and the version of topics
 and entries, and reads the new state as soon as one of them changes. It also polls twice a second, which finds whatever
-a broken watch has missed, and the moves of earlier versions, which do not write that key.
+a broken watch has missed.
 
 A topic that is being dropped keeps its key, with a list of the lanes that may still hold its logs. Each leader drops
 the logs in its lanes and then strikes these lanes off the list; striking the last one removes the key. If a leader
@@ -264,8 +264,6 @@ class ClusterMember:
         self.membership.see(view)
         self._owned = {lane for lane, owner in view.owners.items() if owner == self._leadership.incarnation}
         self.store.history.see(view, self._clock.now_ms())
-        self.meta.has_earlier = view.has_earlier
-        self.store.compaction.is_allowed = not view.has_earlier
         self._others = bool(view.brokers.keys() - view.stopping - {self._leadership.incarnation})
         led = self.store.partitions.lanes.keys() - busy
         moves = self._mover.moves(view, led | busy, self._clock.monotonic())

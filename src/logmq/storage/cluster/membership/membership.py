@@ -104,11 +104,6 @@ class ClusterMembership:
         return self._store.format_gate.protocol
 
     @property
-    def is_upgraded(self) -> bool:
-        """Whether all brokers know this version's formats, and earlier ones can no longer join."""
-        return self._store.format_gate.is_open
-
-    @property
     def outage(self) -> str | None:
         """Why this broker cannot serve: the KV store is silent or full, or the object store unusable. Else None."""
         if self.is_kv_silent:

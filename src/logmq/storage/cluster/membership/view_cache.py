@@ -12,7 +12,6 @@ from collections.abc import Mapping
 from logmq.storage.cluster.formats import BROKERS, CHANGES, COUNTERS, DRAINS, MOVED, head_key
 from logmq.storage.cluster.metadata.view import ClusterView
 from logmq.storage.cluster.services.services import KVStore, StoredValue
-from logmq.storage.member_features import MemberFeature
 
 
 class ViewCache:
@@ -40,9 +39,8 @@ class ViewCache:
 
     def _is_settled(self, view: ClusterView, written: Mapping[int, int]) -> bool:
         """Whether there is no lane to take or to begin, for which the current head would be needed."""
-        are_moves_marked = MemberFeature.ANSWERS_SUSPICION in view.features  # both came with the same release
         owned = {lane for lane, owner in view.owners.items() if owner == self._incarnation}
-        return are_moves_marked and owned == written.keys() and not view.orphans()
+        return owned == written.keys() and not view.orphans()
 
     async def _has_news(self, view: ClusterView, written: Mapping[int, int]) -> bool:
         revision = await self._kv.revision()

@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from logmq.storage.cluster.formats import BROKERS
 from logmq.storage.cluster.metadata.view import Announcement, announced
 from logmq.storage.cluster.services.services import KVStore, StoredValue
-from logmq.storage.member_features import MemberFeature
 
 JOINING = "joining/"
 APPLICANTS = f"{JOINING}applicants/"
@@ -60,9 +59,6 @@ class Applicants:
     def obstacle(self, name: str, brokers: Mapping[str, Announcement]) -> Obstacle | None:
         """Why an applicant may not join these brokers; None if it may."""
         members = {incarnation: one for incarnation, one in brokers.items() if one.node.port}  # a command has none
-        if not all(MemberFeature.REACHES_APPLICANTS in one.features for one in members.values()):
-            return None
-
         address = self.by_name[name].address
         silent = {incarnation: one for incarnation, one in members.items() if self.verdict(name, incarnation) is None}
         for incarnation, member in members.items():

@@ -29,15 +29,14 @@ from msgspec.structs import replace
 from logmq.config import Config, topic_settings
 from logmq.config.topics import altered_overrides
 from logmq.diagnostics.log_relay import logger
-from logmq.errors import InvalidSetting, Throttled, TopicExists, Unavailable, UnknownTopic
+from logmq.errors import Throttled, TopicExists, Unavailable, UnknownTopic
 from logmq.limits import CLUSTER_PLACES_KEPT_MAX, LOG_IDS_PER_MS
 from logmq.model import Format, KeyLayout, SettingValue, TopicMetadata
 from logmq.runtime.clock import Clock
 from logmq.runtime.pacing import Backoff
 from logmq.runtime.sources import uuid4
-from logmq.storage.cluster.formats import BROKERS, CHANGES, COUNTERS, ENTRIES, LANE_COUNT, TOPICS, lane_of
+from logmq.storage.cluster.formats import CHANGES, COUNTERS, ENTRIES, LANE_COUNT, TOPICS, lane_of
 from logmq.storage.cluster.metadata.catalog_writer import CatalogWriter
-from logmq.storage.cluster.metadata.view import announced
 from logmq.storage.cluster.services.services import (
     RETRY_MAX_S,
     RETRY_S,
@@ -49,7 +48,6 @@ from logmq.storage.cluster.services.services import (
 from logmq.storage.conversion import specs_with_copies
 from logmq.storage.engine import LogSpec, ReviseLayout
 from logmq.storage.key_facts import key_facts, other_overrides, with_key_facts
-from logmq.storage.member_features import MemberFeature
 
 _log = logger("logmq.storage.cluster.meta")
 
@@ -112,8 +110,6 @@ class ClusterMeta:
         self._on_change: Callable[[], None] = _nothing
         self._on_drop: Callable[[], None] = _nothing
         self._on_silence: Callable[[str], None] | None = None
-        self.has_earlier = False
-        """Whether there are brokers from before compaction, which fail at a topic whose settings they cannot parse."""
 
     def on_change(self, callback: Callable[[], None]) -> None:
         """Call `callback` after any broker's change of topics or entries, and before this broker's next one."""
@@ -227,9 +223,8 @@ class ClusterMeta:
     ) -> TopicMetadata:
         """Add a topic with new log ids. Without a format it is plain, and its format stays open.
 
-        Raises: TopicExists; InvalidSetting: a broker of an earlier version could not read a setting.
+        Raises: TopicExists.
         """
-        await self._check_readable(overrides)
 
         def create(counters: Fields, topic: Fields | None) -> Fields:
             if topic is not None:
@@ -281,7 +276,6 @@ class ClusterMeta:
 
     async def revise_layout(self, name: str, revise: ReviseLayout) -> TopicMetadata:
         """Replace a topic's key layout by what `revise` makes of it, in one transaction. Raises: UnknownTopic."""
-        await self._check_default_hash()
         fields = await self._change_topic(name, lambda _, topic: self._revised(name, _undropped(name, topic), revise))
         return self._topic(name, fields)
 
@@ -299,9 +293,8 @@ class ClusterMeta:
     ) -> TopicMetadata:
         """Replace a topic's own settings, or with `reset` lose only those, in one transaction with `revise`.
 
-        Raises: UnknownTopic; InvalidSetting: a broker of an earlier version could not read a setting.
+        Raises: UnknownTopic.
         """
-        await self._check_readable(overrides)
 
         def alter(_: Fields, topic: Fields | None) -> Fields:
             known = _undropped(name, topic)
@@ -312,28 +305,11 @@ class ClusterMeta:
 
         return self._topic(name, await self._change_topic(name, alter))
 
-    async def _check_readable(self, overrides: Mapping[str, SettingValue]) -> None:
-        if overrides.get("key.hash") == "fnv1a":
-            await self._require_of_all(MemberFeature.KNOWS_FNV1A, "key.hash", "fnv1a is possible")
-        if self.has_earlier and overrides.get(_POLICY) == "":
-            raise InvalidSetting(_POLICY, "none is possible once all brokers of the cluster have been upgraded")
-
-    async def _check_default_hash(self) -> None:
-        """Refuse to change a key layout if the layout may adopt a default hash that another broker could not read."""
-        await self._check_readable({"key.hash": self._config.key_hash})
-
-    async def _require_of_all(self, feature: MemberFeature, setting: str, what: str) -> None:
-        """Check that all running brokers have a feature. Raises: InvalidSetting."""
-        brokers = await self._persist(lambda: self._kv.under(BROKERS))
-        if not all(feature in announced(one).features for one in brokers.values()):
-            raise InvalidSetting(setting, f"{what} once all brokers of the cluster have been upgraded")
-
     async def begin_conversion(self, name: str) -> TopicMetadata:
         """Give a plain topic the ids of its new logs. Each new log is in the lane of the log that it replaces.
 
-        Raises: UnknownTopic; InvalidSetting: a running broker is too old to convert topics.
+        Raises: UnknownTopic.
         """
-        await self._require_of_all(MemberFeature.CONVERTS_TOPICS, "format", "it can be changed")
 
         def begin(counters: Fields, topic: Fields | None) -> Fields:
             known = _undropped(name, topic)

@@ -19,7 +19,7 @@ from logmq.storage.cluster.formats import (
 )
 from logmq.storage.cluster.services.services import KVStore, StoredValue
 from logmq.storage.engine import Node
-from logmq.storage.member_features import ALL_FEATURES, AnnouncedFeature, MemberFeature
+from logmq.storage.member_features import ALL_FEATURES, AnnouncedFeature
 from logmq.wire import protocol_3
 from logmq.wire.protocol import PROTOCOL
 
@@ -79,11 +79,6 @@ class ClusterView:
     def features(self) -> frozenset[AnnouncedFeature]:
         """The features that all living brokers have."""
         return ALL_FEATURES.intersection(*[one.features for one in self.brokers.values()])
-
-    @property
-    def has_earlier(self) -> bool:
-        """Whether there are brokers from before compaction, which neither know its settings nor read what it leaves."""
-        return MemberFeature.READS_COMPACTED not in self.features
 
     def orphans(self) -> dict[int, StoredValue | None]:
         """The lanes without a living leader, with their heads."""

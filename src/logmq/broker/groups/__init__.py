@@ -16,6 +16,7 @@ group_queues.py  what groups need from the queues
 offsets.py       the table of committed offsets and members; pending.py has those of undecided transactions
 deleted.py       the offsets that were deleted, which a growth must not bring back
 unused.py        for how long groups have been unused, across restarts
+losses.py        what retention has deleted before a group has read it
 admin.py         the administration of groups across all brokers; reports.py has its results
 subscription.py  the topics in the metadata that a member joins with
 refusal.py       the reasons why a group refuses a request; caller.py has the sender of one

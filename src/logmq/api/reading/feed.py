@@ -430,10 +430,10 @@ class RecordFeed:
         for cursor in self._unread() if self._failure is None else ():
             leader = leaders[cursor.partition] if cursor.partition < len(leaders) else None
             by_leader.setdefault(leader, []).append(cursor)
-        selected = {(leader, tuple(cursors)) for leader, cursors in by_leader.items()}
-        for key in self._fetchers.keys() - selected:
+        selected = dict.fromkeys((leader, tuple(cursors)) for leader, cursors in by_leader.items())
+        for key in [key for key in self._fetchers if key not in selected]:
             self._fetchers.pop(key).cancel()
-        for key in selected - self._fetchers.keys():
+        for key in [key for key in selected if key not in self._fetchers]:
             self._fetchers[key] = self._start(self._keep_fetching(key[1]))
 
     # -- fetching ------------------------------------------------------------------------------------------------------

@@ -199,7 +199,16 @@ JOB_PARENT_WAIT_MS = 10 * 60_000
 """How long a job waits for a parent that is in no queue, since that may still be in an outbox."""
 
 DEAD_JOB_PARENTS_KEPT_MS = 14 * 24 * 3_600_000
-"""How long a dead job keeps all results of its group from expiring, if those of its parents cannot be copied."""
+"""How long a dead job keeps all results of its group from expiring, once those of its parents cannot be copied."""
+
+OUTBOX_WAIT_MAX_MS = 24 * 3_600_000
+"""How long after a start a group keeps its expired results for jobs that may be waiting in an outbox."""
+
+PRODUCER_GRACE_MS = 3_600_000
+"""How long after a start a broker forgets no producer, so that a batch from before a long stop can be repeated."""
+
+UNRELEASED_TIME_MAX_MS = 3_600_000
+"""If retention has waited so long for a group's queues, that is reported as a problem."""
 
 STUCK_TIMEOUT_S = 1200
 """How long a worker with too many stuck threads waits for one. Linux gives up a dead connection after 16 minutes."""

@@ -10,7 +10,7 @@ from tests.integration.users_stage import PASSWORD, QUEUE, Stage
 from tests.support.waiting import until
 
 import logmq
-from logmq.broker.queues.records.results import results_topic
+from logmq.broker.queue_topics import results_topic
 from logmq.wire.acl import parse_rule
 
 directory_with_root = users_stage.directory_with_root

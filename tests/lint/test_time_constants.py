@@ -65,8 +65,12 @@ KEPT = {
     },
     "in virtual time, it is the fault: a blocked timer, or a planted bug": {
         "simulation/cluster/test_failover.py": "HEDGE_AFTER_MIN_S",
+        "simulation/product/test_long_stops.py": "_TIDY_INTERVAL_S",
         "simulation/queues/test_frozen_workers.py": "HEARTBEAT_S _REQUEST_INTERVAL_MIN_S",
         "simulation/queues/test_prefetch.py": "_REFRESH_S",
+    },
+    "it counts running time, which cannot be skipped, and hours of that would take minutes": {
+        "simulation/product/test_long_stops.py": "OUTBOX_WAIT_MAX_MS UNRELEASED_TIME_MAX_MS",
     },
     "it is one of the tiny limits with which a random campaign reaches rare cases": {
         "simulation/backup/host.py": "RETRY_S",

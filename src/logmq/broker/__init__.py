@@ -22,7 +22,8 @@ cluster.py         the other brokers
 tables/            state that one broker owns at a time, and calls that are routed to it
 topics.py          creates, changes and drops topics
 conversions.py     changes the format of a topic
-queue_registry.py  which queues exist
+queue_registry.py  which queues exist, and how far retention may delete the topics that they own
+queue_topics.py    the names of a queue's topics for results and dead letters
 producer_ids.py    ids for idempotent producers
 waiting.py         requests that wait for one job or one key
 stalls.py          the clock of locks and sessions, which stops while the broker is stalled

@@ -21,6 +21,7 @@ from logmq.broker.health import Health
 from logmq.broker.migration import MARK
 from logmq.broker.producer_ids import ProducerIds
 from logmq.broker.queue_registry import QueueRegistry
+from logmq.broker.queue_topics import results_topic
 from logmq.broker.stalls import ServingClock
 from logmq.broker.tables.routing import Peering
 from logmq.broker.topic_logs import TopicLogs
@@ -305,6 +306,7 @@ class BrokerCore(TopicLogs):
             new_producer_id=self.producer_ids.next,
             users=self._users,
             drop_topic=self._drop_with_offsets,
+            outbox_ages=lambda group: self.outboxes.ages_ms(group),  # noqa: PLW0108 - loaded on first use
         )
         return Queues(services, self._own_store)
 
@@ -392,8 +394,6 @@ class BrokerCore(TopicLogs):
     async def _drop_automatic_topics(self, topic: str) -> None:
         """Delete the topics in which the queues of a topic keep dead letters and results."""
         if QUEUES_TOPIC in self.topics.names():
-            from logmq.broker.queues.records.results import results_topic  # noqa: PLC0415
-
             await self.refresh_topics()
             results = [results_topic(group, topic) for group in self.queue_registry.of_topic(topic)]
             for name in [*results, *await self.queues.letter_topics_of(topic)]:

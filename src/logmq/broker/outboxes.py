@@ -67,6 +67,13 @@ class _Outbox:
         self._wanted_s.update(dict.fromkeys(ids, now_s))
         return [id for id in ids if id in self._cancelled]
 
+    def age_ms(self, now_s: float) -> int | None:
+        """How old the rows may be that have been neither relayed nor refused; None if no relay has reported."""
+        if self._report is None:
+            return None
+        oldest_age_ms = self._report.oldest_age_ms if self._report.backlog else 0
+        return oldest_age_ms + round((now_s - self._attended_s) * 1000)
+
     def line(self, group: str, name: str, now_s: float) -> OutboxLine:
         unattended_ms = max(0, round((now_s - self._attended_s) * 1000))
         lacks_relay = unattended_ms > UNATTENDED_TIME_MAX_MS
@@ -151,6 +158,19 @@ class Outboxes:
         if group not in self._names:
             await self._refresh()
         return self._lines(group)
+
+    @routed("outboxes.ages")
+    async def ages_ms(self, group: str) -> list[int | None]:
+        """For each outbox of a group, how old its waiting rows may be; None if no relay has reported here.
+
+        Raises: Unavailable, also if the names of the outboxes cannot be read.
+        """
+        self.coordinators.of(group)
+        if group not in self._names:
+            async with self._changing:
+                await self._reload()
+        now_s = self._clock.monotonic()
+        return [self._outbox(group, name).age_ms(now_s) for name in self._names.get(group, ())]
 
     async def here(self) -> list[OutboxLine]:
         """The outboxes of the groups that this broker coordinates."""

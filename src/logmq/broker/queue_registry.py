@@ -3,16 +3,20 @@
     Meta, kind `queue`    key `mailers emails`    value {"topic_id": 7, "version": 1700000000000, "starts": {"0": 12}}
 
 The entry is kept apart from the queue's state, so that a queue whose state is lost is noticed, and starts again from
-where it first started instead of at the end of its topic. It also tells the leaders of a topic to hold retention back.
+where it first started instead of at the end of its topic.
+
+The entry also says which topics the queue owns. Retention deletes nothing from those beyond the queue's release points,
+which are only in memory. See `queues/core/holds.py`.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Container, Iterator, Mapping
 
 import msgspec
 
+from logmq.broker.queue_topics import automatic_letter_topic, results_topic
 from logmq.diagnostics.callbacks import call_each
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.storage.engine import Meta
@@ -33,13 +37,18 @@ class Registration(msgspec.Struct, frozen=True, omit_defaults=True):
     settings_version: int = 0
     """The version of the queue's copy of its group's settings. If the copy is newer, Meta has gone back in time."""
     letters: dict[str, dict[int, int]] = {}
-    """By topic and partition, the first dead letter that may stand in for a job, or result that a job may need."""
+    """Its keys are the topics that the queue owns besides its `automatic_topics`. See `queues/letters/ownership.py`."""
     is_limited: bool = False
     """Whether only readers of its topic have used it, so that its holds are limited. See `queues/core/holds.py`."""
     has_unique_name: bool = False
     """Whether another queue has the usual name of its dead-letter topic. See `queues/letters/letter_topics.py`."""
     is_paused: bool = False
     """A copy of what the state has, so that a queue whose state is lost does not start its jobs."""
+
+
+def automatic_topics(group: str, topic: str, entry: Registration) -> set[str]:
+    """The topics that the broker creates for a queue when they are needed."""
+    return {results_topic(group, topic), automatic_letter_topic(group, topic, is_unique=entry.has_unique_name)}
 
 
 class QueueRegistry:
@@ -49,12 +58,16 @@ class QueueRegistry:
         self._meta = meta
         self._by_group: dict[str, dict[str, Registration]] = {}
         self._by_topic: dict[str, dict[str, Registration]] = {}
-        self._starts: dict[tuple[str, str], Mapping[int, int]] = {}
-        """By group, topic and partition, the offset from which a queue needs its topic."""
+        self._written: dict[tuple[str, str], set[str]] = {}
+        """By group and topic, the topics in which a queue may have results or dead letters."""
+        self._writers: dict[str, dict[str, set[str]]] = {}
+        """By topic and group, the topics of the queues that may have results or dead letters there."""
+        self._released: dict[str, dict[str, Mapping[int, int]]] = {}
+        """The release points, by group, topic and partition."""
+        self._changed: dict[str, int] = {}
+        """By group, the `version` of the last change to any of its entries."""
         self._limits: dict[str, tuple[int, Mapping[int, int]]] = {}
         """By topic, its id and the offsets before which limited queues hold nothing back."""
-        self._letter_holds: dict[str, dict[tuple[str, str], Mapping[int, int]]] = {}
-        """By dead-letter topic and queue. The inner dictionaries are replaced, not changed, as threads read them."""
         self._changing = asyncio.Lock()
         self.version = 0
         """Grows with every change."""
@@ -121,16 +134,11 @@ class QueueRegistry:
         self._enter(group, topic, registration)
 
     def _enter(self, group: str, topic: str, registration: Registration | None) -> None:
-        if (old := self.of_group(group).get(topic)) == registration:
+        if self.of_group(group).get(topic) == registration:
             return
-        letters = {} if registration is None else registration.letters
-        for name in {*letters, *(() if old is None else old.letters)}:
-            holds = {**self._letter_holds.get(name, {}), (group, topic): letters.get(name, {})}
-            self._letter_holds[name] = {queue: offsets for queue, offsets in holds.items() if offsets}
-            if not self._letter_holds[name]:
-                del self._letter_holds[name]
+        self._note_written(group, topic, registration)
         self.version += 1
-        self._starts.pop((group, topic), None)
+        self._changed[group] = self.version
         for index, outer, inner in ((self._by_group, group, topic), (self._by_topic, topic, group)):
             if registration is not None:
                 index.setdefault(outer, {})[inner] = registration
@@ -138,29 +146,74 @@ class QueueRegistry:
                 del index[outer]
         if topic not in self._by_topic:
             self._limits.pop(topic, None)
+        if group not in self._by_group:
+            self._released.pop(group, None)
+            del self._changed[group]
         call_each(self._listeners)
+
+    def _note_written(self, group: str, topic: str, entry: Registration | None) -> None:
+        """Note which topics a queue writes to, and set the release points of all its topics back to 0."""
+        before = self._written.pop((group, topic), set())
+        written = set() if entry is None else automatic_topics(group, topic, entry).union(entry.letters)
+        if written:
+            self._written[group, topic] = written
+        for name in (topic, *before, *written):
+            self._released.get(group, {}).pop(name, None)
+
+        for name in sorted(written - before):
+            self._writers.setdefault(name, {}).setdefault(group, set()).add(topic)
+        for name in before - written:
+            by_group = self._writers[name]
+            by_group[group].remove(topic)
+            if not by_group[group]:
+                del by_group[group]
+            if not by_group:
+                del self._writers[name]
 
     # -- retention ---------------------------------------------------------------------------------------------------
 
-    def held_from(self, partition: TopicPartition) -> int | None:
-        """The offset from which queues need a partition's records; None if none does. For any thread.
+    def owned_topics(self) -> list[str]:
+        """The names of all topics that have an owner. Some of those topics may not exist."""
+        return list(self._by_topic | self._writers)
 
-        It is 0 until the topic's queues have reported, so nothing is deleted in the meantime.
+    def owners_of(self, topic: str) -> list[str]:
+        """The groups that have jobs, results or dead letters in a topic."""
+        return list(self._by_topic.get(topic, {}) | self._writers.get(topic, {}))
+
+    def written_by(self, group: str, topic: str) -> Collection[str]:
+        """The topics in which a queue may have results or dead letters."""
+        return self._written.get((group, topic), ())
+
+    def writes_to(self, group: str, topic: str) -> bool:
+        """Whether a group may have results or dead letters in a topic."""
+        return group in self._writers.get(topic, ())
+
+    def has_changed(self, group: str, *, since: int) -> bool:
+        """Whether a group has no queues, or any of its entries has changed since the registry had this `version`."""
+        return group not in self._changed or self._changed[group] > since
+
+    def held_from(self, partition: TopicPartition) -> int | None:
+        """The lowest release point of a partition's owners; None if it has no owner. For any thread.
+
+        It is 0 until all owners have answered, so nothing is deleted in the meantime.
         """
         topic, index = partition
-        offsets = [one[index] for one in self._letter_holds.get(topic, {}).values() if index in one]
+        points = {group: self._released.get(group, {}).get(topic, {}).get(index, 0) for group in self.owners_of(topic)}
+
         topic_id, limits = self._limits.get(topic, (0, {}))
         for group, entry in dict(self.of_topic(topic)).items():
-            start = self._starts.get((group, topic), {}).get(index, 0)
-            offsets.append(
-                max(start, limits.get(index, 0)) if entry.is_limited and entry.topic_id == topic_id else start
-            )
-        return min(offsets, default=None)
+            if entry.is_limited and entry.topic_id == topic_id and not self.writes_to(group, topic):
+                points[group] = max(points.get(group, 0), limits.get(index, 0))
+        return min(points.values(), default=None)
 
-    def set_start(self, group: str, topic: str, offsets: Mapping[int, int]) -> None:
-        """Record the offsets from which a queue needs the partitions of its topic."""
-        if topic in self.of_group(group):
-            self._starts[group, topic] = offsets
+    def release(self, group: str, topic: str, offsets: Mapping[int, int]) -> None:
+        """Record that a group needs no records of a topic before these offsets, by partition."""
+        self._released.setdefault(group, {})[topic] = offsets
+
+    def forget_releases(self, *, except_for: Container[str]) -> None:
+        """Set the release points of all other topics back to 0, since nobody asks for them and they would go stale."""
+        for group, by_topic in self._released.items():
+            self._released[group] = {topic: offsets for topic, offsets in by_topic.items() if topic in except_for}
 
     def set_limits(self, topic: TopicMetadata, offsets: Mapping[int, int]) -> None:
         """Record the offsets before which the limited queues of a topic hold nothing back."""

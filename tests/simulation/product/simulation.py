@@ -74,6 +74,17 @@ class Simulation:
             raise ValueError(f"a simulation lasts at most {_TIME_MAX_S // 86_400} days")
         self._loop.skip(seconds)
 
+    async def stop_all_brokers(self, seconds: float, how: str = "restart") -> None:
+        """Stop all brokers at once, skip this time, and start them again. `how` names a method of `Host`."""
+        for host in self.hosts:
+            await host.wait_until_listening()
+        restarts = asyncio.gather(*[getattr(host, how)(seconds) for host in self.hosts])
+        while any(host.broker is not None for host in self.hosts):  # noqa: ASYNC110 - in virtual time
+            await asyncio.sleep(0.01)
+        await asyncio.sleep(0.01)  # for their supervisors to begin the pause
+        self.skip(seconds)
+        await restarts
+
     async def pass_minutes(self, count: int) -> None:
         """Cheaper than sleeping: it skips most of the time, in steps that end no session or lock. For one broker."""
         for _ in range(12 * count):

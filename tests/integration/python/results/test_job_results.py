@@ -13,7 +13,7 @@ import pytest
 from tests.support.waiting import until
 
 import logmq
-from logmq.broker.queues.records.results import results_topic
+from logmq.broker.queue_topics import results_topic
 
 
 @pytest.fixture(scope="module")

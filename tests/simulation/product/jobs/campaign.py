@@ -161,7 +161,7 @@ class _Run:
                 self._work_despite_faults(phase),
             )
             if phase.skipped_s:
-                await self._skip(phase.skipped_s)
+                await self._skip(phase.skipped_s, phase.stop)
         self._application.on_failure = id
         await self._finish()
 
@@ -212,10 +212,15 @@ class _Run:
             self._application.start_worker(settings.queues if serves_all else (random.choice(settings.queues),))
         await _follow(phase.deployments, self._application.deploy)
 
-    async def _skip(self, seconds: float) -> None:
-        await asyncio.sleep(self._simulation.random.uniform(0, 5))
+    async def _skip(self, seconds: float, stop: str = "") -> None:
+        """Let days pass. With `stop`, the brokers are off meanwhile, and often stop before their next periodic work."""
+        random = self._simulation.random
+        await asyncio.sleep(random.uniform(0, random.choice([0.1, 5]) if stop else 5))
         with self._faults.during(f"{seconds / 86_400:.0f} days pass", "everyone"):
-            self._simulation.skip(seconds)
+            if stop:
+                await self._simulation.stop_all_brokers(seconds, stop)
+            else:
+                self._simulation.skip(seconds)
         await asyncio.sleep(5)  # for retention
         await self._questions.ask_for_duplicates()
 

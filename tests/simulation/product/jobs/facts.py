@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from tests.simulation.product.jobs.application import topic_of
 from tests.simulation.product.jobs.history import Handout, History, Job, Period, Run
-from tests.simulation.product.jobs.program import DAY_S, GRACE_S, NEW_TASK
+from tests.simulation.product.jobs.program import GRACE_S, NEW_TASK
 from tests.simulation.product.jobs.tiny_limits import PARENT_WAIT_S
 
 ENDS = ("done", "failed", "cancelled", "expired")
@@ -32,7 +32,6 @@ _LOCK_STORED_S = 2
 _TICK_S = 0.001
 """A broker rounds a time of arrival down to whole milliseconds."""
 _NOT_CLIENTS = ("broker", "the object store", "everyone")
-_DEAD_JOB_KEEPS_PARENTS_S = 14 * DAY_S
 
 
 class Prefetch(NamedTuple):
@@ -336,14 +335,10 @@ class Facts:
 
     def _parent_lost_s(self, job: Job) -> float:
         """From when on a job may fail because nothing says how one of its parents has ended."""
-        arrivals_s = [job.confirmed_s]
-        retries = job.operations_of("retry", "hurry")
-        arrivals_s += [one.ended_s for one in retries if one.ended_s > job.sent_s + _DEAD_JOB_KEEPS_PARENTS_S]
-
         times_s = [inf]
         for parent in job.parents:
             times_s += [purge.began_s for one in self.stand_ins(parent) for purge in one.operations_of("purge")]
-            if self.forgotten_s(parent) <= max(arrivals_s):
+            if self.forgotten_s(parent) <= job.confirmed_s:
                 times_s.append(job.sent_s)
         if self._may_wait_for_itself(job):
             times_s.append(job.sent_s + PARENT_WAIT_S - self.settings.skew_s)

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 import pytest
 from msgspec.structs import replace
-from tests.simulation.product.jobs.program import Step
+from tests.simulation.product.jobs.program import DAY_S, Step
 from tests.simulation.product.jobs.scenarios import Scenario, calls, enqueue
 
 from logmq.api.jobs import attempt, locks
@@ -19,6 +19,7 @@ from logmq.api.worker.driver import Driver
 from logmq.api.worker.line import WaitingLine, size_of
 from logmq.api.worker.pace import Pace
 from logmq.api.worker.runner import JobInterrupted, Runner
+from logmq.broker.queue_registry import QueueRegistry
 from logmq.broker.queues.core import acknowledgements
 from logmq.broker.queues.core.chains import Chains
 from logmq.broker.queues.core.key_rates import KeyRates
@@ -38,6 +39,7 @@ from logmq.broker.queues.state.level import Level
 from logmq.broker.queues.storing import snapshots, state_log
 from logmq.broker.queues.storing.rows import Scanned
 from logmq.broker.stalls import ServingClock
+from logmq.model import TopicPartition
 from logmq.protocols.http.handlers import records
 from logmq.wire.jobs import Ack, Outcome
 
@@ -165,6 +167,25 @@ def a_running_job_takes_the_unique_key_at_a_restart(patch: Patch) -> None:
 def a_duplicate_expires_on_its_own(patch: Patch) -> None:
     """Its record lasts no longer than any other."""
     patch.setattr(Original, "outlives", lambda _self, _time_ms: False)
+
+
+@planted(
+    "a_job_can_read_its_parents",
+    enqueue(0, calls()),
+    enqueue(3, calls(parents=(0,), delay_s=4 * DAY_S)),
+    stopped_s=3 * DAY_S,
+    patches={"logmq.broker.queues.operations.queues._TIDY_INTERVAL_S": 2},
+    features=["read parents"],
+)
+def retention_does_not_wait_for_the_owner_of_results(patch: Patch) -> None:
+    """Its first pass after a start comes before the queue has said that a child needs a result."""
+    held_from = QueueRegistry.held_from
+
+    def held_from_once_answered(self: QueueRegistry, partition: TopicPartition) -> int | None:
+        offset = held_from(self, partition)
+        return offset if self.of_topic(partition.topic) or self._released else None
+
+    patch.setattr(QueueRegistry, "held_from", held_from_once_answered)
 
 
 @planted(

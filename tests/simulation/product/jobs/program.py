@@ -205,6 +205,8 @@ class Phase(NamedTuple):
     deployments: list[Step]
     workers_start_s: float
     skipped_s: float
+    stop: str = ""
+    """How all brokers stop for the skipped time, as a method of `Host`. Without it, they are only suspended."""
 
 
 @dataclass(frozen=True)
@@ -254,7 +256,16 @@ def generate(seed: int) -> Program:
     if seed in _LINK_FAULT_SEEDS:
         features.append("link faults")
         _add_link_faults(phases, Random(f"links {seed}"))
+    if "weeks" in features and seed // _CLUSTER_EVERY % 2:
+        features.append("long stops")
+        phases = _with_long_stops(phases, Random(f"stops {seed}"), may_lose_power=seed not in SYNC_SEEDS)
     return Program(features, generator.settings, phases)
+
+
+def _with_long_stops(phases: list[Phase], random: Random, *, may_lose_power: bool) -> list[Phase]:
+    """After each phase, all brokers are off for longer than every retention."""
+    ways = ["restart", "kill", "cut_power"] if may_lose_power else ["restart", "kill"]
+    return [phase._replace(skipped_s=phase.skipped_s or 2 * DAY_S, stop=random.choice(ways)) for phase in phases]
 
 
 def _add_link_faults(phases: list[Phase], random: Random) -> None:

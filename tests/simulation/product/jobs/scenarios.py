@@ -56,6 +56,8 @@ class Scenario:
     operator: Sequence[Step] = ()
     faults: Sequence[Step] = ()
     workers_start_s: float = 0
+    stopped_s: float = 0
+    """For how long the brokers are off after the phase."""
     features: Sequence[str] = ()
     settings: Mapping[str, Any] = field(default_factory=dict)
     patches: Mapping[str, object] = field(default_factory=dict)
@@ -68,7 +70,8 @@ class Scenario:
             step._replace(calls=tuple(replace(call, number=next(numbers)) for call in step.calls))
             for step in self.application
         ]
-        phase = Phase(application, list(self.operator), list(self.faults), [], self.workers_start_s, skipped_s=0)
+        steps = application, list(self.operator), list(self.faults), []
+        phase = Phase(*steps, self.workers_start_s, self.stopped_s, stop="restart")
         settings = replace(
             _SETTINGS,
             auto_prefetch="auto" in self.features,

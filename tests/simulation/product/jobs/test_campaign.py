@@ -55,6 +55,7 @@ def check(seed: int) -> Outcome:
         *(pytest.param(seed, marks=pytest.mark.slow) for seed in BATCH_SEEDS[:_CI_BATCH_COUNT]),
         *(pytest.param(seed, marks=pytest.mark.slow) for seed in TENANT_SEEDS[:_CI_TENANT_COUNT]),
         *(pytest.param(seed, marks=pytest.mark.slow) for seed in SYNC_SEEDS[:_CI_SYNC_COUNT]),
+        pytest.param(81_889, marks=pytest.mark.slow),  # days pass just after a child has arrived
         *fresh(_FRESH_COUNT),
         *at_length(range(_CI_COUNT, _LONG_COUNT)),
         *at_length(BATCH_SEEDS[_CI_BATCH_COUNT:_LONG_BATCH_COUNT]),
@@ -101,7 +102,7 @@ print(run_seed(int(sys.argv[1])).history.whole_story(), end="")
 """
 
 
-@pytest.mark.parametrize("seed", [3, 4, 9], ids=["single", "failing jobs", "cluster"])
+@pytest.mark.parametrize("seed", [3, 4, 9, 81_889], ids=["single", "failing jobs", "cluster", "several leaders"])
 @pytest.mark.slow
 def test_a_seed_gives_the_same_run_in_another_process(seed: int, tmp_path: Path, monkeypatch) -> None:
     """That process has other addresses, hashes of strings, paths and host name, and has run nothing before."""

@@ -69,7 +69,7 @@ _CHOSEN = {
     "broker.queues.records.key_ranges._PART_COUNT": [2],
     "broker.queues.records.results._BATCH_COUNT": [1],
     "broker.queues.records.results._BATCH_SIZE": [1],
-    "broker.queues.records.results._HOLD_STEP_MAX_MS": [1],
+    "broker.queues.records.results._RELEASE_STEP_MAX_MS": [1],
     "broker.queues.records.results._MOVE_COUNT": [1, 3],
     "broker.queues.records.results._MOVE_SIZE": [1],
     "broker.queues.records.results._UNREPORTED_COUNT_MAX": [0],

@@ -17,7 +17,7 @@ from tests.unit.broker.queues.rig import (
 )
 
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues.letters.letter_topics import dead_letter_topic
+from logmq.broker.queue_topics import dead_letter_topic
 from logmq.errors import InvalidSetting
 from logmq.limits import JOB_REASONS_SIZE
 from logmq.model import Format, TopicPartition, check_topic_name
@@ -89,7 +89,6 @@ async def test_retention_can_delete_only_the_letters_of_jobs_that_are_no_longer_
         return [letter.value for letter in await rig.read()]
 
     await rig.broker.queues.open(GROUP, TOPIC)
-    await asyncio.sleep(12)  # in a cluster, the first hold is stored only with the periodic work
     cancelled = await fail(b"cancelled")
     assert await letters_after_retention() == [b"cancelled"]
     await rig.broker.queues.cancel(GROUP, TOPIC, [cancelled])

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines_slowly, on_one_broker
 
-from logmq.broker.queues.records.results import results_topic
+from logmq.broker.queue_topics import results_topic
 from logmq.broker.queues.storing import state_log
 from logmq.errors import JobFinished, UnknownJob
 from logmq.wire.job_records import identity_of
@@ -55,8 +55,8 @@ async def order_of_runs(rig: Rig) -> list[int]:
     return order
 
 
-def is_held(rig: Rig) -> bool:
-    return RESULTS in rig.broker.queue_registry.of_group(GROUP)[TOPIC].letters
+async def has_results(rig: Rig) -> bool:
+    return bool(await rig.read(RESULTS))
 
 
 # -- how long it is known ----------------------------------------------------------------------------------------------
@@ -88,7 +88,7 @@ async def test_a_duplicate_is_known_in_every_state_of_its_original(rig: Rig) -> 
         await original_of(rig, 2)
     assert (await rig.broker.queues.job(GROUP, TOPIC, SECOND)).ended is None
     await rig.maintain(LONG_S)
-    assert not is_held(rig)
+    assert not await has_results(rig)
 
 
 @on_one_broker
@@ -121,7 +121,7 @@ async def test_a_chain_of_merges_without_uuids_is_kept(rig: Rig) -> None:
 
 @pytest.mark.parametrize("has_snapshot", [False, True])
 @on_one_broker
-async def test_results_are_held_only_from_the_first_merge_on(
+async def test_the_first_duplicate_outlasts_a_stop_that_follows_at_once(
     rig: SingleRig, monkeypatch: pytest.MonkeyPatch, has_snapshot: bool
 ) -> None:
     if has_snapshot:
@@ -131,11 +131,9 @@ async def test_results_are_held_only_from_the_first_merge_on(
     await order_of_runs(rig)
     await send(rig, 1, unique="u", delay="1h")
     await rig.restart()
-    assert not is_held(rig)
 
     await send(rig, 2, unique="u", delay="1h")
     await asyncio.sleep(0.3)
-    assert is_held(rig)
     await rig.stop()
     await asyncio.sleep(600)
     await rig.start()

@@ -10,6 +10,7 @@ from tests.unit.broker.queues.held_moves import lock_of_moves
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines, on_one_broker
 
 from logmq.api.jobs.reasons import reason_text
+from logmq.broker.queue_topics import results_topic
 from logmq.broker.queues.operations.search import JobSearch
 from logmq.broker.queues.records import activity, failed_jobs, results
 from logmq.broker.queues.tools.selection import JobSelection
@@ -187,7 +188,7 @@ async def test_a_move_that_is_repeated_counts_once(rig: SingleRig, monkeypatch: 
     assert await outcomes(rig) == {"shop.mail": {"failed": 3}}
     await asyncio.sleep(2)
     await rig.restart()
-    assert len(await rig.read(results.results_topic(GROUP, TOPIC))) == 6
+    assert len(await rig.read(results_topic(GROUP, TOPIC))) == 6
     assert await outcomes(rig) == {"shop.mail": {"failed": 3}}
     assert await counts(rig) == [("KeyError", {None: 3})]
 

@@ -13,10 +13,10 @@ from tests.unit.broker.queues.held_moves import lock_of_moves
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Job, Rig, SingleRig, on_both_engines_slowly, on_one_broker
 
 from logmq.broker.producing.contents import Content, append_of
+from logmq.broker.queue_topics import results_topic
 from logmq.broker.queues.coordination.coordinator import QueueCoordinator
 from logmq.broker.queues.gate import dependencies, parent_watch
 from logmq.broker.queues.lookup import by_id
-from logmq.broker.queues.records import results
 from logmq.broker.queues.tools import changing
 from logmq.model import TopicPartition
 from logmq.wire.jobs import Ack, JobId, JobState, Outcome
@@ -182,7 +182,7 @@ async def test_results_expire_although_some_job_always_has_parents(rig: SingleRi
         for _ in range(2):
             await rig.ack(*await rig.take(100, wait_ms=500))
 
-    bounds = rig.broker.records.bounds(TopicPartition(results.results_topic(GROUP, TOPIC), 0))
+    bounds = rig.broker.records.bounds(TopicPartition(results_topic(GROUP, TOPIC), 0))
     assert bounds.high_watermark > 50
     assert bounds.high_watermark - bounds.log_start_offset <= 14
 
@@ -194,7 +194,7 @@ async def test_a_late_copy_of_an_earlier_record_does_not_hide_the_end_of_a_paren
     await rig.send(call(1))
     await rig.ack(*await rig.take(), outcome=Outcome.RETRY, duration_ms=0)
     await run_all(rig)
-    topic = results.results_topic(GROUP, TOPIC)
+    topic = results_topic(GROUP, TOPIC)
     retried, _ = await rig.read(topic)
     await rig.send(Content(retried.value, retried.key, retried.headers), topic=topic)
     await rig.restart()

@@ -16,8 +16,9 @@ from tests.unit.broker.queues.rig import (
     on_one_broker,
 )
 
+from logmq.broker.queue_topics import results_topic
 from logmq.broker.queues.intake import intake
-from logmq.broker.queues.records.results import Results, results_topic
+from logmq.broker.queues.records.results import Results
 from logmq.broker.queues.storing.stored_ends import stored_end_of
 from logmq.errors import UnknownJob
 from logmq.model import TopicPartition
@@ -198,16 +199,17 @@ async def test_a_child_is_noticed_although_its_full_queue_does_not_watch_the_oth
 
 @on_one_broker
 async def test_a_busy_queue_without_a_backlog_holds_no_results(rig: Rig) -> None:
+    """Its results expire before the first pass, although it has unread messages whenever it is looked at."""
     await prepare(rig)
-    await run(rig)
-    await asyncio.sleep(3)
-    for _ in range(20):
+    await run(rig, b"1")
+    for _ in range(2 * RETENTION_S):
         await enqueue(rig, CHILDREN)
         await enqueue(rig, CHILDREN)
         await rig.broker.queues.tidy()
-        assert not results_of(rig).hold
         await end_child(rig, Outcome.DONE)
         await end_child(rig, Outcome.DONE)
+        await rig.maintain(1)
+    assert b"1" not in await stored_results(rig)
 
 
 @on_one_broker

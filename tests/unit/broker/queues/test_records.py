@@ -21,6 +21,7 @@ from tests.unit.broker.queues.rig import (
 )
 
 from logmq.broker.producing.contents import Content
+from logmq.broker.queue_topics import results_topic
 from logmq.broker.queues.lookup.parents import find_parents
 from logmq.broker.queues.records import activity, job_index, results
 from logmq.broker.queues.serving.served import ServedQueue
@@ -32,7 +33,7 @@ from logmq.storage.local.names import log_name
 from logmq.wire.job_records import new_uuid
 from logmq.wire.jobs import NOT_RUNNING, OTHER_TASKS, JobId, JobReport, JobState, Outcome
 
-RESULTS = results.results_topic(GROUP, TOPIC)
+RESULTS = results_topic(GROUP, TOPIC)
 
 
 async def set_up(rig: Rig, **settings: object) -> None:

@@ -26,7 +26,8 @@ from tests.unit.broker.queues.test_failures import (
 )
 
 from logmq.api.jobs.reasons import reason_text
-from logmq.broker.queues.records import activity, failed_jobs, results, summaries
+from logmq.broker.queue_topics import results_topic
+from logmq.broker.queues.records import activity, failed_jobs, summaries
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.storing import state_log
 from logmq.broker.queues.storing.rows import Scanned
@@ -239,7 +240,7 @@ async def test_a_handler_is_counted_without_records(rig: Rig) -> None:
         ("shop.on_order", 2, 1, 1)
     ]
     assert [one.id for one in await groups(rig)] == [cause_of(None, KEY_ERROR).id]
-    assert results.results_topic(GROUP, TOPIC) not in rig.broker.topics.by_name
+    assert results_topic(GROUP, TOPIC) not in rig.broker.topics.by_name
 
 
 @on_one_broker

@@ -9,7 +9,7 @@ from tests.support.waiting import eventually
 from tests.unit.protocols.http.http_session import HttpStage
 from tests.unit.protocols.http.secured_site import opened
 
-from logmq.broker.queues.records.results import results_topic
+from logmq.broker.queue_topics import results_topic
 
 
 async def roles(client: httpx.AsyncClient) -> dict[str, str | None]:

@@ -27,11 +27,10 @@ from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.demand import Demand
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.gate.gate import Gate
-from logmq.broker.queues.letters.letter_holds import held_letters
+from logmq.broker.queues.letters.ownership import store_ownership
 from logmq.broker.queues.serving.polls import KeptPolls, Poll
 from logmq.broker.queues.serving.served import Handout, ServedQueue
 from logmq.broker.queues.state.changes import Created, Deleted, Paused, RequestsAnswered, SettingsCopied, Sought
-from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.values import SettingsCopy
 from logmq.broker.queues.storing.state_log import StateLog
@@ -60,7 +59,7 @@ from logmq.storage.prefetching import look_up_all
 from logmq.wire.jobs import LOCK_AND_OUTCOME, Ack, Cancellations, JobId, JobState, Outcome, Taken, TakeRequest
 
 _LETTERS_INTERVAL_S = 10.0
-"""How often a queue forgets dead jobs whose letters were deleted, and lets go of the letters that it held."""
+"""How often a queue forgets dead jobs whose letters were deleted, and brings its entry up to date."""
 _LOADED_PER_TURN = 10
 _SERVED_TURN = attrgetter("queue.served_turn")
 
@@ -89,6 +88,7 @@ class QueueCoordinator:
         self._running_takes = KeyedWaiters[tuple[str, int], None]()
         """By group and id. A take is notified if the broker that has forwarded it no longer waits for the answer."""
         self._is_loaded = False
+        self._loaded_s = context.lock_clock.monotonic()
         self._changing = asyncio.Lock()
         """Held while a queue is created, deleted or registered again."""
         self._deleting: Collection[ServedQueue] = ()
@@ -140,7 +140,7 @@ class QueueCoordinator:
         served = self._queues[queue.state.group, queue.state.topic] = ServedQueue(queue)
         self.gate_of(queue.state.group).follow(served)
         queues = partial(self.of_group, queue.state.group)
-        self._duplicate_keepers[served] = DuplicateKeeper(served, queues, partial(self._update_entry, served))
+        self._duplicate_keepers[served] = DuplicateKeeper(served, queues)
         return served
 
     async def _load(
@@ -272,6 +272,7 @@ class QueueCoordinator:
         served = self._serve(Queue(state, self.log, self._context, self.gate_of(group)))
         with suppress(LogMQError):  # it is tried again before the first letter
             await served.dead_letters.choose_name()
+            await store_ownership(served.queue, served.dead_letters.topic_name())
         return served
 
     async def lift_limit(self, group: str, topic: str) -> None:
@@ -425,6 +426,10 @@ class QueueCoordinator:
                 await self._forget_if_stale(*key)
                 served = self.find(*key)
                 served.queue.advance()
+                keeper = tidied_keeper(key[0])
+                if keeper is not None and served.results.has_topic:
+                    await self._release_results(served, keeper.needed_from_ms(served))
+                    served = self.find(*key)  # it may have been deleted meanwhile
                 served.queue.forget_old_endings()
                 served.queue.wake_job_waiters()
                 served.history.sample(served.queue.counters, self._context.clock.now_ms())
@@ -437,23 +442,23 @@ class QueueCoordinator:
                     served.intake.restart()
                 self.gate_of(key[0]).look_for_deadlocks()
                 await self.gate_of(key[0]).reclaim_keys(served.queue)
-                keeper = tidied_keeper(key[0])
-                needed_ms = NEVER if keeper is None else keeper.needed_from_ms(served)
-                if served in self._duplicate_keepers:  # it may have been deleted meanwhile
-                    self._duplicate_keepers[served].tidy(needed_ms)
-                lacks_hold = needed_ms != NEVER and served.results.has_topic and not served.results.hold
                 is_due = self._context.clock.monotonic() >= served.tidied_s + _LETTERS_INTERVAL_S
-                if topic is not None or is_due or lacks_hold:
+                if topic is not None or is_due:
                     served.tidied_s = self._context.clock.monotonic()
                     await served.dead_letters.choose_name()
                     await served.dead_letters.forget_deleted()
                     served.dead_letters.lookup.report()
-                    await served.results.keep_from(needed_ms)
                     await self._update_entry(served)
                     await served.results.adopt_retention()
                     await served.results.tidy_summary()
+                    await served.release_points.release_letters()
                     if keeper is not None:
                         await keeper.refresh(served)
+
+    async def _release_results(self, served: ServedQueue, before_ms: int) -> None:
+        """Let retention delete a queue's results from before this time, except for the duplicates that are needed."""
+        self._duplicate_keepers[served].tidy(before_ms)
+        await served.release_points.release_results(before_ms)
 
     def _tidy_parent_keeper(self, group: str) -> ParentKeeper | None:
         """Returns the group's keeper, which is up to date; None if the group has no results."""
@@ -463,7 +468,7 @@ class QueueCoordinator:
         if not any(served.results.has_topic for served in queues):
             return None
         if group not in self._parent_keepers:
-            self._parent_keepers[group] = ParentKeeper(queues)
+            self._parent_keepers[group] = ParentKeeper(queues, self._loaded_s)
         self._parent_keepers[group].tidy()
         return self._parent_keepers[group]
 
@@ -481,17 +486,13 @@ class QueueCoordinator:
             await self.log.flush()
 
     async def _update_entry(self, served: ServedQueue) -> None:
-        """Bring the copy of the settings and the hold on dead letters up to date. Raises: DiskFull, Unavailable."""
+        """Bring the copy of the settings and the owned topics up to date. Raises: DiskFull, Unavailable."""
         state = served.queue.state
         async with self._changing:
             entry = self._registry.of_group(state.group).get(state.topic)
             if entry is not None and served.queue.closed is None:
                 served.queue.advance()
-                letters = await held_letters(served.queue, served.dead_letters, is_retrying=bool(served.retry_count))
-                if served.results.may_hold:
-                    letters |= await served.results.whole_hold()
-                if letters != entry.letters:
-                    await self._registry.update(state.group, state.topic, letters=letters)
+                await store_ownership(served.queue, served.dead_letters.topic_name())
                 await self._copy_settings(served.queue)
 
     async def _copy_settings(self, queue: Queue) -> None:
@@ -550,12 +551,14 @@ class QueueCoordinator:
         is_fresh: bool,
     ) -> int:
         """The dead letters are held first, as they may have to stand in for their jobs."""
-        served.retry_count += JobState.DEAD in states
+        served.release_points.retry_count += JobState.DEAD in states
         try:
-            await self._update_entry(served)
+            if JobState.DEAD in states:
+                await self._update_entry(served)
+                await self._context.renew_holds(list(served.dead_letters.needed(with_dead=True)))
             return await changing.retry(served, ids, states, skips_others, is_fresh=is_fresh)
         finally:
-            served.retry_count -= JobState.DEAD in states
+            served.release_points.retry_count -= JobState.DEAD in states
 
     async def cancel(
         self,

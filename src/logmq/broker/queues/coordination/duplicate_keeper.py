@@ -1,28 +1,28 @@
 """Keeps the record of a duplicate for as long as the job that does its work is known.
 
-Retention is held back at the first such record in a results topic. Once that has expired, a pass copies the records
-that are still needed to the end of the topic, and the hold moves on to the next one:
+The release point of a results topic stays at the first such record. Once that has expired, a pass copies the records
+that are still needed to the end of the topic, and the release point moves on to the next one:
 
     before    | expired: . . D . . d . | not expired: . . D . |          D: its original is known, d: no longer
-                             ^ hold
+                             ^ release point
     after     | expired: . . D . . d . | not expired: . . D . | D
-                                                          ^ hold
+                                                          ^ release point
 
-So duplicates take no memory, and a queue that has none needs neither a hold nor a pass.
+So duplicates take no memory, and a queue that has none needs no pass.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from contextlib import aclosing, suppress
+from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import aclosing
 
 from logmq.broker.consuming.chunks import read
+from logmq.broker.queue_topics import results_topic
 from logmq.broker.queues.lookup.originals import Reference, find_originals
-from logmq.broker.queues.records.results import results_topic
 from logmq.broker.queues.records.summaries import messages_with
 from logmq.broker.queues.serving.served import ServedQueue
-from logmq.broker.queues.state.changes import Finished, ResultsMoved
+from logmq.broker.queues.state.changes import ResultsMoved
 from logmq.broker.queues.storing.stored_ends import DUPLICATE_MARKER, StoredEnd, stored_end_of
 from logmq.errors import Damaged, LogMQError, OffsetOutOfRange
 from logmq.limits import READ_SIZE
@@ -42,47 +42,26 @@ _PROBLEM = "duplicates"
 class DuplicateKeeper:
     """Keeps the duplicates of one queue. Not thread-safe."""
 
-    def __init__(
-        self,
-        served: ServedQueue,
-        queues: Callable[[], Sequence[ServedQueue]],
-        store_hold: Callable[[], Awaitable[None]],
-    ) -> None:
+    def __init__(self, served: ServedQueue, queues: Callable[[], Sequence[ServedQueue]]) -> None:
         """`queues` returns those of the group."""
         queue = self._queue = served.queue
         self._served = served
         self._queues = queues
-        self._store_hold = store_hold
         self._results = served.results
         self._range = served.results.duplicates
         self._partition = TopicPartition(results_topic(queue.state.group, queue.state.topic), 0)
         self._before_ms = 0
         """What was stored before this time has expired, and no child needs it."""
         self._next_pass_ms = 0
-        self._holding = queue.chore("holding the records of duplicates", self._hold)
         self._passing = queue.chore("copying the records of duplicates", self._pass)
-        queue.owner.after(Finished, self._note_end)
-
-    def _note_end(self, change: Finished) -> None:
-        """Start to hold back the retention of the results topic as soon as the first duplicate has a record.
-
-        The hold must not wait for the periodic work, since the broker may be about to stop for days.
-        """
-        if change.outcome == "duplicate" and change.records and self._range.is_empty:
-            self._holding.start()
-
-    async def _hold(self) -> None:
-        with suppress(LogMQError):  # the periodic work tries again
-            await self._store_hold()
 
     def tidy(self, needed_from_ms: int) -> None:
-        """Start a pass if one is due. The group's children may need any end from `needed_from_ms` on."""
-        results = self._results
-        if self._range.is_empty or self._passing.is_running or not (results.has_topic and results.may_hold):
+        """Start a pass if one is due. Any end from `needed_from_ms` on is unexpired, or a child may need it."""
+        if self._range.is_empty or self._passing.is_running or needed_from_ms <= 0 or not self._queue.may_hold:
             return
         if (now_ms := self._queue.context.clock.now_ms()) >= self._next_pass_ms:
-            self._next_pass_ms = now_ms + max(_INTERVAL_MIN_MS, results.hold_step_ms)
-            self._before_ms = min(needed_from_ms, results.expired_ms()) - _GRACE_MS
+            self._next_pass_ms = now_ms + max(_INTERVAL_MIN_MS, self._results.release_step_ms)
+            self._before_ms = needed_from_ms - _GRACE_MS
             self._passing.start()
 
     async def _pass(self) -> None:

@@ -1,37 +1,40 @@
 """Keeps the results of parents for as long as their children wait, run or are dead, and lets all others expire.
 
-A child may need any end that had not expired when it arrived. So the results topics of its group get a hold that
-reaches back that far. Once a child is older than the retention, a pass copies the expired ends of all parents to the
-end of their topics. The hold can then move on:
+A child may need any end that had not expired when it arrived. So the release points of its group's results topics stay
+that far back. Once a child is older than the retention, a pass copies the expired ends of all parents to the end of
+their topics. The release points can then move on:
 
     before    | expired: . . P . . P . | not expired: . . . . |
-                ^ hold
+                ^ release point
     after     | expired: . . P . . P . | not expired: . . . . | P P
-                                         ^ hold
+                                         ^ release point
 
-Nothing is stored about passes. After a restart, or while passes fail, the hold reaches back from the oldest child
-again, which covers the copies too. An earlier release sets the same hold, and finds parents by their copies.
+A child from an outbox may arrive long after it was enqueued, and so need an end that has expired meanwhile. After a
+start, a group with an outbox therefore releases nothing until its relays have caught up, and a pass has copied the
+parents of the children that they have brought.
+
+Nothing is stored about passes. After a restart, or while passes fail, the release points are derived from the oldest
+child again, which covers the copies too.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
+from functools import partial
 from heapq import merge
 from itertools import islice
 
+from logmq.broker.queues.coordination.outbox_wait import wait_for_outboxes
 from logmq.broker.queues.core.chores import Chore
 from logmq.broker.queues.intake.unread_children import UnreadChildren
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
-from logmq.diagnostics.log_relay import logger
 from logmq.errors import Damaged, LogMQError
-from logmq.limits import DEAD_JOB_PARENTS_KEPT_MS
+from logmq.limits import DEAD_JOB_PARENTS_KEPT_MS, QUEUE_RETRY_S
 from logmq.model import TopicPartition
 from logmq.records.job_headers import read_conditions
 from logmq.wire.job_records import as_uuid
-
-_log = logger(__name__)
 
 _INTERVAL_MIN_MS = 60_000
 _INTERVAL_MAX_MS = 24 * 3_600_000
@@ -40,36 +43,54 @@ _JOBS_PER_TURN = 500
 _GATHERED_COUNT = 50_000
 """Parents that are collected before they are looked up, since many children may have the same ones."""
 _PARENTS_PER_STEP = 200
+_PROBLEM = "parents"
 
 
 class ParentKeeper:
     """Decides which results a group's children need. It is replaced when the group's queues change. Not thread-safe."""
 
-    def __init__(self, queues: Sequence[ServedQueue]) -> None:
-        context = queues[0].queue.context
+    def __init__(self, queues: Sequence[ServedQueue], loaded_s: float) -> None:
+        """`loaded_s` is the time at which the group's coordinator was loaded, by the clock of locks."""
+        context = self._context = queues[0].queue.context
+        self._group = queues[0].queue.state.group
         self._queues = queues
         self._versions = _versions_of(queues)
         self._clock = context.clock
         self._unread = {served: UnreadChildren(served.queue) for served in queues}
         self._oldest_child_ms = 0
+        """No child has arrived earlier, or is still to arrive with an earlier time."""
+        self._may_have_late_children = False
+        """Whether an outbox may have brought children whose parents had expired, and have not been copied yet."""
         self._copied_before_ms: dict[ServedQueue, int] = {}
         """For each queue, the time before which its results topic has nothing that lacks a copy and is needed."""
         self._next_pass_ms = self._clock.now_ms() + _INTERVAL_MIN_MS  # a broker that has just started is busy
-        name = f"keeping the results of parents in group {queues[0].queue.state.group}"
-        self._passing = Chore(name, self._pass, context.logs.store.metrics.problems)
+        self._failing_since_ms = NEVER
+        self._has_failed_for_long = False
+        """Whether passes have failed for so long that dead jobs no longer keep all results."""
+
+        problems = context.logs.store.metrics.problems
+        self._passing = Chore(f"keeping the results of parents in group {self._group}", self._pass, problems)
+        catch_up = partial(self._catch_up, loaded_s)
+        self._catching_up = Chore(f"waiting for the outboxes of group {self._group}", catch_up, problems)
+        self._catching_up.start()
 
     def is_for(self, queues: Sequence[ServedQueue]) -> bool:
-        """Whether these are its queues, and none has had its offsets set, which may bring children back."""
+        """Whether these are its queues, and none has had its offsets or its retention of results set.
+
+        New offsets may bring children back, and a longer retention results.
+        """
         return _versions_of(queues) == self._versions
 
     def close(self) -> None:
-        """Stop a pass that is under way."""
+        """Stop the background work."""
+        self._catching_up.cancel()
         self._passing.cancel()
+        self._queues[0].queue.problems.pop(_PROBLEM, None)
 
     def needed_from_ms(self, served: ServedQueue) -> int:
-        """The time from which a queue's results topic has to be kept; NEVER if no child needs it."""
-        if self._oldest_child_ms == NEVER:
-            return NEVER
+        """The time before which the results of a queue have expired, and no child needs them."""
+        if not served.queue.may_hold:
+            return served.results.expired_ms()
         unexpired_ms = self._oldest_child_ms - served.queue.settings.result_retention_ms
         return max(unexpired_ms, self._copied_before_ms.get(served, 0))
 
@@ -80,12 +101,10 @@ class ParentKeeper:
 
     def tidy(self) -> None:
         """Note the oldest child, and start a pass if one is due. To be called every second or so."""
+        if self._catching_up.is_running:
+            return
         now_ms = self._clock.now_ms()
-        partitions = [jobs for served in self._queues for jobs in served.queue.state.partitions.values()]
-        live_ms = min([jobs.conditional.first_arrival_ms() for jobs in partitions], default=NEVER)
-        dead_ms = min([jobs.dead_conditional.first_arrival_ms() for jobs in partitions], default=NEVER)
-        unread_ms = min([unread.oldest_ms() for unread in self._unread.values()])
-        self._oldest_child_ms = min(live_ms, unread_ms, max(dead_ms, now_ms - DEAD_JOB_PARENTS_KEPT_MS))
+        self._note_oldest_child(now_ms)
 
         retention_ms = min([served.queue.settings.result_retention_ms for served in self._queues])
         interval_ms = min(max(retention_ms, _INTERVAL_MIN_MS), _INTERVAL_MAX_MS)
@@ -93,10 +112,38 @@ class ParentKeeper:
             self._next_pass_ms = now_ms + interval_ms
             self._passing.start()
 
+    async def _catch_up(self, loaded_s: float) -> None:
+        """Wait for the group's outboxes, and learn where the queues' partitions end with the rows of those outboxes."""
+        self._may_have_late_children = await wait_for_outboxes(self._context, self._group, loaded_s)
+        while True:
+            try:
+                partitions = [one for served in self._queues for one in served.queue.topic().partitions()]
+                await self._context.logs.refresh_bounds(partitions)
+            except LogMQError:
+                await asyncio.sleep(QUEUE_RETRY_S)
+            else:
+                return
+
+    def _note_oldest_child(self, now_ms: int) -> None:
+        partitions = [jobs for served in self._queues for jobs in served.queue.state.partitions.values()]
+        live_ms = min([jobs.conditional.first_arrival_ms() for jobs in partitions], default=NEVER)
+        dead_ms = min([jobs.dead_conditional.first_arrival_ms() for jobs in partitions], default=NEVER)
+        unread_ms = min([unread.oldest_ms() for unread in self._unread.values()])
+
+        has_read_outboxes = unread_ms > 0
+        if has_read_outboxes and live_ms == dead_ms == NEVER:
+            self._may_have_late_children = False
+        if self._may_have_late_children:
+            live_ms = NEVER if live_ms == NEVER else 0
+            dead_ms = NEVER if dead_ms == NEVER else 0
+        if self._has_failed_for_long:
+            dead_ms = max(dead_ms, now_ms - DEAD_JOB_PARENTS_KEPT_MS)
+        self._oldest_child_ms = min(live_ms, dead_ms, unread_ms)
+
     # -- a pass --------------------------------------------------------------------------------------------------------
 
     async def _pass(self) -> None:
-        expired_before_ms = {one: one.results.settled_before_ms() for one in self._queues if one.results.may_hold}
+        expired_before_ms = {one: one.results.settled_before_ms() for one in self._queues if one.queue.may_hold}
         if not expired_before_ms:
             return
         have_all_ended = True
@@ -104,13 +151,23 @@ class ParentKeeper:
             async for uuids in self._parents_in_steps():
                 have_all_ended &= await _copy_ends(uuids, expired_before_ms)
         except LogMQError as error:
-            where = {"group": self._queues[0].queue.state.group, "reason": str(error)}
-            _log.warning("keeping expired results, since those of parents cannot be copied", extra=where)
+            self._note_failure(error)
             return
+        self._failing_since_ms = NEVER
+        self._has_failed_for_long = False
+        self._queues[0].queue.problems.pop(_PROBLEM, None)
 
         # A parent that has not been read may turn out to be the duplicate of any job that has ended.
         if have_all_ended or not any(unread.may_have_duplicates for unread in self._unread.values()):
             self._copied_before_ms = expired_before_ms
+            self._may_have_late_children = False
+
+    def _note_failure(self, error: LogMQError) -> None:
+        now_ms = self._clock.now_ms()
+        self._failing_since_ms = min(self._failing_since_ms, now_ms)
+        self._has_failed_for_long = now_ms - self._failing_since_ms >= DEAD_JOB_PARENTS_KEPT_MS
+        problem = f"the group keeps its expired results, since those of parents cannot be copied: {error}"
+        self._queues[0].queue.report_problem(_PROBLEM, problem)
 
     async def _parents_in_steps(self) -> AsyncIterator[list[str]]:
         """Each step has parents of about the same age, so that its lookup reads few blocks."""
@@ -134,9 +191,9 @@ class ParentKeeper:
                     yield uuids
 
 
-def _versions_of(queues: Sequence[ServedQueue]) -> list[tuple[ServedQueue, int]]:
-    """Each queue with its current version."""
-    return [(served, served.queue.state.version) for served in queues]
+def _versions_of(queues: Sequence[ServedQueue]) -> list[tuple[ServedQueue, int, int]]:
+    """Each queue with its current version and its retention of results."""
+    return [(one, one.queue.state.version, one.queue.settings.result_retention_ms) for one in queues]
 
 
 def _in_steps(uuids: set[str]) -> list[list[str]]:

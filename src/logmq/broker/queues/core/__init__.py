@@ -25,7 +25,7 @@ What it keeps beside its state:
     rate.py               limits the jobs that start per second
     key_rates.py          does so for each exclusive key
     chores.py             background work whose failure is noticed
-    holds.py              keeps retention and compaction from deleting unfinished jobs
+    holds.py              keeps retention and compaction from deleting what queues still need
 
 Jobs that share a key:
 

@@ -38,6 +38,8 @@ class QueueServices(Struct, frozen=True):
     """Returns None until the users have been loaded."""
     drop_topic: Callable[[str], Awaitable[None]]
     """Deletes a topic and its committed offsets, but does not wait for its queues. Raises: as `Topics.drop`."""
+    outbox_ages: Callable[[str], Awaitable[list[int | None]]]
+    """For each outbox of a group, the most that its waiting rows may be old. See `Outboxes.ages_ms`."""
 
 
 class QueueContext(QueueServices, frozen=True):
@@ -47,6 +49,8 @@ class QueueContext(QueueServices, frozen=True):
     ends: TopicEnds
     settings_of: Callable[[str, str], QueueSettings]
     """Takes a group and a topic."""
+    renew_holds: Callable[[list[str]], Awaitable[None]]
+    """Has the leaders of these topics ask for their release points now, because an owner needs more than before."""
     index_tables: IndexTables
     progress_budget: ProgressBudget = field(default_factory=ProgressBudget)
     task_name_counts: dict[object, int] = field(default_factory=dict)

@@ -1,15 +1,19 @@
-"""Keeps retention and compaction from deleting unfinished jobs.
+"""Keeps retention and compaction from deleting what queues still need.
 
-The leader of a partition asks the coordinators how far each queue has come, and notes that in the registry, where the
-storage engine looks it up. A queue that only readers of its topic have used holds records back for a limited time.
-Otherwise the right to read a topic would be enough to keep it from ever being erased.
+A queue *owns* its topic, its results topic and its dead-letter topics. The leader of a partition deletes nothing beyond
+the *release point* of any owner. The leader asks the coordinators for those points every second, and notes them in the
+registry, where the storage engine looks them up. The points are never stored, and are 0 until an owner has answered.
+So if a step comes late, too much is kept instead of too little.
+
+A queue that only readers of its topic have used holds records back for a limited time. Otherwise the right to read a
+topic would be enough to keep it from ever being erased.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
-from functools import partial
 from typing import TypeAlias
 
 from logmq.broker.queues.core.context import QueueContext
@@ -17,15 +21,22 @@ from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.config import Config
 from logmq.config.quantities import DAY, show_duration
-from logmq.errors import LogMQError, UnknownTopic
+from logmq.diagnostics.problems import ProblemKind
+from logmq.errors import LogMQError
+from logmq.limits import UNRELEASED_TIME_MAX_MS
 from logmq.model import TopicMetadata
 from logmq.runtime.turns import Turns, in_turns
 from logmq.storage.engine import LogStore
 
 _QUEUES_PER_TURN = 500
 
-Starts: TypeAlias = dict[str, dict[str, dict[int, int]]]
-"""The first offset that each queue needs, by topic, group and partition."""
+PointsByOwner: TypeAlias = dict[str, dict[str, dict[int, int]]]
+"""Release points by topic, group and partition."""
+
+
+def may_delete(topic: TopicMetadata) -> bool:
+    """Whether retention or compaction deletes any records of this topic."""
+    return topic.settings.has_retention or topic.settings.is_compacted
 
 
 def age_max_ms(context: QueueContext, group: str, topic: TopicMetadata) -> int | None:
@@ -37,7 +48,7 @@ def age_max_ms(context: QueueContext, group: str, topic: TopicMetadata) -> int |
 
 def _limited_age_ms(topic: TopicMetadata, config: Config) -> int | None:
     settings = topic.settings
-    if config.queue_hold_max_ms is None or not (settings.has_retention or settings.is_compacted):
+    if config.queue_hold_max_ms is None or not may_delete(topic):
         return None
     return config.queue_hold_max_ms + ((settings.retention_ms or 0) if settings.may_delete else 0)
 
@@ -68,80 +79,90 @@ def problems_of(queue: Queue, topic: TopicMetadata, oldest_ms: int) -> list[str]
     return problems
 
 
-class StoredStarts:
-    """How far a queue has come according to its stored state. Not thread-safe.
-
-    A crash may undo the end of a job that is finished only in memory, and the job then needs its message again. The
-    record of a job also needs the message, for the uuid and the task, until it is in the results topic or has a copy.
-    """
-
-    def __init__(self, queue: Queue) -> None:
-        self._queue = queue
-        self._stored: dict[int, int] | None = None
-
-    def get(self) -> dict[int, int] | None:
-        """The first offset that the queue needs in each partition; None if that is not known yet.
-
-        This does not wait. Changes that have yet to be stored show in a later call.
-        """
-        starts = self._queue.state.unrecorded_starts(except_for=self._queue.records.copies)
-        if starts != self._stored:
-            self._queue.log.when_stored(partial(self._note, starts), may_wait=True)
-        if (stored := self._stored) is None:
-            return None
-        return {index: min(start, stored.get(index, 0)) for index, start in starts.items()}
-
-    def _note(self, starts: dict[int, int], error: LogMQError | None) -> None:
-        """Remember the start offsets of the queue, once the state that they follow from is stored."""
-        # If the disk of a single broker is full, only retention can make room for the state.
-        if error is None or self._queue.context.logs.alone:
-            self._stored = starts
-
-
 class Holds:
     """The holds on the partitions that this broker leads. Belongs to the event loop's thread."""
 
-    def __init__(self, context: QueueContext, store: LogStore, ask: Callable[[list[str]], Awaitable[Starts]]) -> None:
-        """`ask` returns the starts of the queues of some topics, from all coordinators that answer."""
+    def __init__(
+        self, context: QueueContext, store: LogStore, ask: Callable[[list[str]], Awaitable[PointsByOwner]]
+    ) -> None:
+        """`ask` returns the release points of some topics, from all coordinators that answer."""
         self._context = context
         self._config = context.config
         self._logs = context.logs
         self._registry = context.registry
         self._store = store
         self._ask = ask
+        self._asking = asyncio.Lock()
+        """Held until an answer is noted, so that an earlier answer cannot replace a later one."""
         self._limits_due_s = 0.0
+        self._silent_since_s: dict[str, float] = {}
+        """The groups whose coordinators did not answer the last time, by the clock of locks."""
 
-    async def update(self) -> None:
-        """Note how far the queues have come. For a queue that does not answer, the last offsets stay in force."""
-        topics = [topic for name in self._registry.topics() if (topic := self._deletable(name)) is not None]
-        if not topics:
-            return
-        entries = {topic.name: dict(self._registry.of_topic(topic.name)) for topic in topics}
-        starts = await self._ask(list(entries))
-        turns = Turns(_QUEUES_PER_TURN)
-        for topic in topics:
-            async for group, entry in turns.over(entries[topic.name].items()):
-                offsets = starts.get(topic.name, {}).get(group)
-                if not self._context.settings_of(group, topic.name).holds_retention:
-                    offsets = dict.fromkeys(range(topic.partition_count), NEVER)
-                if offsets is not None and self._registry.of_group(group).get(topic.name) is entry:
-                    self._registry.set_start(group, topic.name, offsets)
+    async def update_all(self) -> None:
+        """Ask for the release points of all owned topics, and report the owners that have long been silent."""
+        topics = self._deletable(self._registry.owned_topics())
+        self._registry.forget_releases(except_for={topic.name for topic in topics})
+        self._note_silence(await self._update(topics))
+
         if (now_s := self._context.clock.monotonic()) >= self._limits_due_s:
             self._limits_due_s = now_s + self._config.retention_check_interval_ms / 1000
             async for topic in in_turns(topics):
-                if any(entry.is_limited for entry in entries[topic.name].values()):
+                if any(entry.is_limited for entry in self._registry.of_topic(topic.name).values()):
                     self._registry.set_limits(topic, await self._limits_of(topic))
 
-    def _deletable(self, name: str) -> TopicMetadata | None:
-        """The topic, if this broker may delete any of its records."""
-        try:
-            topic = self._logs.topics.get(name)
-        except UnknownTopic:
-            return None
-        deletes = topic.settings.has_retention or topic.settings.is_compacted
-        if deletes and any(map(self._store.leads, topic.partitions())):
-            return topic
-        return None
+    async def update(self, names: Collection[str]) -> None:
+        """Ask for the release points of these topics."""
+        await self._update(self._deletable(names))
+
+    def _deletable(self, names: Collection[str]) -> list[TopicMetadata]:
+        """The topics among `names` from which this broker may delete any records."""
+        topics = filter(None, map(self._logs.topics.by_name.get, names))
+        return [topic for topic in topics if may_delete(topic) and any(map(self._store.leads, topic.partitions()))]
+
+    async def _update(self, topics: list[TopicMetadata]) -> set[str]:
+        """Note the owners' answers. Returns the groups that have not answered, whose last points stay in force."""
+        silent = set[str]()
+        if not topics:
+            return silent
+
+        async with self._asking:
+            version = self._registry.version
+            answers = await self._ask([topic.name for topic in topics])
+
+            turns = Turns(_QUEUES_PER_TURN)
+            for topic in topics:
+                async for group in turns.over(self._registry.owners_of(topic.name)):
+                    points = answers[topic.name].get(group)
+                    if self._waives_hold(group, topic):
+                        points = dict.fromkeys(range(topic.partition_count), NEVER)
+                    if points is None:
+                        silent.add(group)
+                    elif not self._registry.has_changed(group, since=version):
+                        self._registry.release(group, topic.name, points)
+        return silent
+
+    def _waives_hold(self, group: str, topic: TopicMetadata) -> bool:
+        """Whether a group has only jobs in this topic, and its settings let retention delete those."""
+        has_only_jobs = not self._registry.writes_to(group, topic.name)
+        return has_only_jobs and not self._context.settings_of(group, topic.name).holds_retention
+
+    def _note_silence(self, groups: set[str]) -> None:
+        """Report a problem for each of these groups that has not answered for long."""
+        now_s = self._context.lock_clock.monotonic()
+        self._silent_since_s = {group: self._silent_since_s.get(group, now_s) for group in groups}
+        for group, since_s in self._silent_since_s.items():
+            if 1000 * (now_s - since_s) >= UNRELEASED_TIME_MAX_MS:
+                self._report_silence(group)
+
+    def _report_silence(self, group: str) -> None:
+        self._store.metrics.problems.report(
+            ProblemKind.RETENTION,
+            f"the topics of group {group} grow, since its queues have not said for over"
+            f" {show_duration(UNRELEASED_TIME_MAX_MS)} what may be deleted; see whether `logmq group describe` can load"
+            " the group, and finish any rolling upgrade",
+            f"queues of {group}",
+            lasts=lambda: group in self._silent_since_s,
+        )
 
     async def _limits_of(self, topic: TopicMetadata) -> Mapping[int, int]:
         """For each partition, the first offset that is young enough for a limited hold."""

@@ -92,7 +92,9 @@ _LOCK_WEIGHT = 10
 _PACING_WEIGHT = 4
 """Pacing a job takes as long as making this many jobs ready."""
 _SUSPECT_ATTEMPTS = 2
-_LASTING_PROBLEMS = frozenset({"damage", "dead letters", "lost letters", "results", "conditions"})
+_LASTING_PROBLEMS = frozenset(
+    {"damage", "dead letters", "lost letters", "results", "conditions", "parents", "duplicates"}
+)
 """The problems that end when their cause is removed. The others report an event, and stay until a restart."""
 _RESULTS_SAMPLED = 8
 """Large results alternate with the records of other jobs, so the very last one says too little."""
@@ -308,6 +310,12 @@ class Queue:
             self._checked_topic = topic
             self.chains.follow(self.context.logs.epochs.boundaries_of(topic), is_paused=bool(topic.key_layout.pause_id))
         return topic
+
+    @property
+    def may_hold(self) -> bool:
+        """Whether the queue may keep results and dead letters for longer than their retention."""
+        is_limited = self.context.registry.is_limited(self.state.group, self.state.topic)
+        return self.settings.holds_retention and not is_limited
 
     def report_problem(self, kind: str, message: str) -> None:
         """Log a problem unless it is already known, and show it in the queue's reports.

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from typing import NamedTuple
 
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.messages.reading import Window
 from logmq.broker.queues.messages.scanning import Message, header_names_in, scan
-from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.values import Range
 from logmq.errors import LogMQError, OffsetOutOfRange
 from logmq.limits import READ_SIZE
@@ -40,27 +40,19 @@ class UnreadChildren:
         self._mark = _Mark(0, {})
         self._read_ms = 0
         """All messages that arrived before this time have been read."""
-        self._is_behind = True
         self._childless_ends: dict[int, int] = {}
         """By partition, an offset before which no unread message has parents."""
         self._dedup_ends: dict[int, int] = {}
         """By partition, an offset from which no message that was searched has a deduplication id."""
 
     def oldest_ms(self) -> int:
-        """The earliest time at which any of them may have arrived. To be called every second or so.
-
-        It is NEVER while the queue reads its messages by the next call, so a busy queue needs no hold.
-        """
-        try:
+        """The earliest time at which any unread message may have arrived. To be called every second or so."""
+        with suppress(LogMQError):  # it is unknown where a partition ends
             if self._has_read(self._mark):
-                self._read_ms = self._mark.time_ms
+                read = self._mark
                 self._mark = _Mark(self._queue.context.clock.now_ms(), self._ends())
-                self._is_behind &= not self._has_read(self._mark)
-            else:
-                self._is_behind = True
-        except LogMQError:  # it is unknown where a partition ends
-            self._is_behind = True
-        return self._read_ms if self._is_behind else NEVER
+                self._read_ms = self._mark.time_ms if self._mark.ends == read.ends else read.time_ms
+        return self._read_ms
 
     async def parents(self) -> AsyncIterator[list[str]]:
         """The parents of all that are unread now, even in open transactions. Raises: Damaged, Unavailable."""

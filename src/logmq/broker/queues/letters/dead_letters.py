@@ -21,12 +21,14 @@ from msgspec.structs import replace
 
 from logmq.broker.consuming.records import size_of
 from logmq.broker.producer_ids import OutboxProducer
+from logmq.broker.queue_topics import automatic_letter_topic, dead_letter_topic
 from logmq.broker.queues.core.holds import age_max_ms
 from logmq.broker.queues.core.key_order import Keys
 from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue
 from logmq.broker.queues.intake.damage import Damage
 from logmq.broker.queues.letters.letter_lookup import HEADER_PREFIX, LetterLookup, header, job_headers
-from logmq.broker.queues.letters.letter_topics import dead_letter_topic, is_name_taken, settings_for
+from logmq.broker.queues.letters.letter_topics import is_name_taken, settings_for
+from logmq.broker.queues.letters.ownership import store_ownership
 from logmq.broker.queues.messages.reading import Selection
 from logmq.broker.queues.state.changes import Buried, Failed, MessagesRead, Moving
 from logmq.broker.queues.state.job_list import NEVER, Columns
@@ -111,7 +113,7 @@ class DeadLetters:
         """Take a unique name for the automatic topic if another queue has the usual one. Raises: Unavailable."""
         group = self._state.group
         topic = self._state.topic
-        if not self._has_usual_name and self.topic_name() == dead_letter_topic(group, topic, AUTOMATIC):
+        if not self._has_usual_name and self.topic_name() == automatic_letter_topic(group, topic):
             self._has_usual_name = not await is_name_taken(self._context, group, topic)
             if not self._has_usual_name:
                 await self._context.registry.update(group, topic, has_unique_name=True)
@@ -185,6 +187,7 @@ class DeadLetters:
             self._queue.wake()
             return False
         target = await self._open_target(name)
+        await store_ownership(self._queue, name)
         refusal = None
         is_throttled = False
         for (index, user), offsets in self._failed().items():
@@ -395,8 +398,7 @@ class DeadLetters:
         The letters of jobs that were sent back count, and with `with_dead` also those of jobs that are still dead.
         """
         needed: dict[str, dict[int, int]] = {}
-        is_limited = self._context.registry.is_limited(self._state.group, self._state.topic)
-        for jobs in self._state.partitions.values() if self._queue.settings.holds_retention and not is_limited else ():
+        for jobs in self._state.partitions.values() if self._queue.may_hold else ():
             for (topic, _, index), letters in [*jobs.revived.items(), *(jobs.dead.items() if with_dead else ())]:
                 if letters.count:
                     offsets = needed.setdefault(topic, {})

@@ -1,4 +1,4 @@
-"""The dead-letter topics that the broker creates: their names, their settings, and whose letters they have.
+"""The dead-letter topics that the broker creates: their settings, and whose letters they have.
 
 Topic `orders` with group `eu.billing`, and topic `orders.eu` with group `billing`, have the same usual name. The queue
 that finds it taken gets a unique name instead. The headers of the first letter tell which queue a topic belongs to.
@@ -10,50 +10,26 @@ import asyncio
 import re
 from collections.abc import Iterator
 from contextlib import suppress
-from hashlib import sha256
 
 from logmq.broker.consuming.chunks import read
 from logmq.broker.consuming.reading import find_records
 from logmq.broker.groups.settings import GroupSettings
+from logmq.broker.queue_topics import STEM_SIZE_MAX, automatic_letter_topic
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.holds import age_max_ms
 from logmq.broker.queues.letters.letter_lookup import HEADER_PREFIX, header
 from logmq.broker.queues.messages.split import body_of
 from logmq.broker.topic_logs import TopicLogs
-from logmq.config.groups import AUTOMATIC, DEAD_LETTER_TOPIC
+from logmq.config.groups import DEAD_LETTER_TOPIC
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import Damaged, UnknownTopic, UnreadableBatch
-from logmq.limits import DEAD_LETTER_HEADROOM_SIZE, GIB, KIB, READ_SIZE, SHOWN_BATCH_SIZE_MAX, TOPIC_NAME_SIZE_MAX
+from logmq.limits import DEAD_LETTER_HEADROOM_SIZE, GIB, KIB, READ_SIZE, SHOWN_BATCH_SIZE_MAX
 from logmq.model import TopicMetadata
 from logmq.records import batches
 from logmq.records.compression import CannotDecompress
 from logmq.records.records import MalformedRecord, encode_headers
 
 _log = logger(__name__)
-
-_STEM_SIZE_MAX = TOPIC_NAME_SIZE_MAX - 9
-"""What is left of a name beside a hash."""
-
-
-def dead_letter_topic(group: str, topic: str, setting: str, *, is_unique: bool = False) -> str | None:
-    """The name of a queue's dead-letter topic, for this value of its group's setting."""
-    if setting != AUTOMATIC:
-        return setting or None
-    if is_unique:  # with a single dot, it cannot be the usual name of any queue
-        return name_with_hash("dlq." + f"{topic}-{group}".replace(".", "_"), f"{topic} {group}")
-    name = f"dlq.{topic}.{group}"
-    if _legal(name) == name and len(name) <= TOPIC_NAME_SIZE_MAX:
-        return name
-    return name_with_hash(name, name)
-
-
-def _legal(name: str) -> str:
-    return re.sub(r"[^A-Za-z0-9._-]", "_", name)
-
-
-def name_with_hash(stem: str, identity: str) -> str:
-    """A legal name for a topic, which begins like `stem` and is unique to `identity`."""
-    return f"{_legal(stem)[:_STEM_SIZE_MAX]}-{sha256(identity.encode()).hexdigest()[:8]}"
 
 
 def settings_for(context: QueueContext, group: str, source: TopicMetadata) -> dict[str, str]:
@@ -72,7 +48,7 @@ async def is_name_taken(context: QueueContext, group: str, topic: str) -> bool:
     if not (namesakes := set(_namesakes(group, topic))):
         return False
     with suppress(UnknownTopic):
-        letters = await context.logs.topics.find(str(dead_letter_topic(group, topic, AUTOMATIC)))
+        letters = await context.logs.topics.find(automatic_letter_topic(group, topic))
         if (owner := await _owner_of(context.logs, letters)) is not None:
             return owner in namesakes
     entries = [context.registry.of_group(other_group).get(other_topic) for other_group, other_topic in namesakes]
@@ -104,13 +80,13 @@ async def automatic_topics_of(context: QueueContext, topic: str) -> list[str]:
 
     Raises: Unavailable.
     """
-    stems = f"dlq.{topic}."[:_STEM_SIZE_MAX], f"dlq.{topic.replace('.', '_')}-"[:_STEM_SIZE_MAX]
+    stems = f"dlq.{topic}."[:STEM_SIZE_MAX], f"dlq.{topic.replace('.', '_')}-"[:STEM_SIZE_MAX]
     found = []
     for name in [name for name in context.logs.topics.names() if name.startswith(stems)]:
         with suppress(UnknownTopic):
             letters = context.logs.topics.get(name)
             group, source = await _owner_of(context.logs, letters) or ("", "")
-            names = [dead_letter_topic(group, topic, AUTOMATIC, is_unique=is_unique) for is_unique in (False, True)]
+            names = [automatic_letter_topic(group, topic, is_unique=is_unique) for is_unique in (False, True)]
             if source != topic or name not in names:
                 continue
             if not _is_named_by_a_group(context.group_settings, name) and await _has_only_letters_of(

@@ -15,7 +15,7 @@ from msgspec.structs import asdict, replace
 from logmq.broker.queues.coordination.coordinator import QueueCoordinator
 from logmq.broker.queues.core.chores import Chore
 from logmq.broker.queues.core.context import QueueContext, QueueServices
-from logmq.broker.queues.core.holds import Holds, Starts
+from logmq.broker.queues.core.holds import Holds, PointsByOwner, may_delete
 from logmq.broker.queues.core.index_tables import IndexTables
 from logmq.broker.queues.letters.letter_topics import automatic_topics_of
 from logmq.broker.queues.lookup.by_uuid import UuidLookup
@@ -99,9 +99,10 @@ class Queues:
             reader=reader,
             ends=ends,
             settings_of=self.settings_of,
+            renew_holds=self._renew_all_holds,
             index_tables=IndexTables(services.config),
         )
-        self._holds = Holds(self._context, store, self._all_start_offsets)
+        self._holds = Holds(self._context, store, self._all_release_points)
         self.preconditions = Preconditions(self.coordinators, self._context)
         self.workers = WorkerOperations(self.coordinators, self.preconditions, self._context, store)
         self.search = JobSearch(self.coordinators, self._context)
@@ -640,25 +641,51 @@ class Queues:
         while True:
             await asyncio.sleep(_TIDY_INTERVAL_S)
             await self.tidy()
-            await self._holds.update()
+            await self._holds.update_all()
 
-    async def _all_start_offsets(self, topics: list[str]) -> Starts:
-        """Ask all brokers from which offsets their queues still need these topics."""
-        found = await self._start_offsets(topics)
+    async def _renew_all_holds(self, topics: list[str]) -> None:
+        """Have all brokers ask for the release points of these topics now, if anything may be deleted from them."""
+        known = filter(None, map(self._logs.topics.by_name.get, topics))
+        if names := [topic.name for topic in known if may_delete(topic)]:
+            await self._renew_holds(names)
+            if self.coordinators.router is not None:
+                await self.coordinators.router.call_others(self._renew_holds, names)
+
+    @served("queues.renew_holds")
+    async def _renew_holds(self, topics: list[str]) -> None:
+        """Ask for the release points of those of these topics that this broker leads."""
+        await self._holds.update(topics)
+
+    async def _all_release_points(self, topics: list[str]) -> PointsByOwner:
+        """Ask all brokers how far their queues have released these topics."""
+        found = await self._release_points(topics)
         router = self.coordinators.router
-        for answer in [] if router is None else await router.call_others(self._start_offsets, topics):
-            for topic, starts in answer.items():
-                found[topic] |= starts
+        for answer in [] if router is None else await router.call_others(self._release_points, topics):
+            for topic, by_group in answer.items():
+                for group, offsets in by_group.items():  # two brokers answer while a group moves between them
+                    _lower(found[topic], group, offsets)
         return found
 
     @served("queues.start_offsets")
-    async def _start_offsets(self, topics: list[str]) -> Starts:
-        """Return the offsets from which this broker's queues still need these topics, by topic and group."""
-        found: Starts = {topic: {} for topic in topics}
-        async for one in in_turns([one for one in self._here() if one.queue.state.topic in found]):
-            if (starts := one.stored_starts.get()) is not None:
-                found[one.queue.state.topic][one.queue.state.group] = starts
+    async def _release_points(self, topics: list[str]) -> PointsByOwner:
+        """Return how far this broker's queues have released these topics."""
+        found: PointsByOwner = {topic: {} for topic in topics}
+        asked = set(topics)
+        async for one in in_turns([one for one in self._here() if self._owns_any(one, asked)]):
+            for topic, offsets in one.release_points.get().items():
+                if topic in found:
+                    _lower(found[topic], one.queue.state.group, offsets)
         return found
+
+    def _owns_any(self, one: ServedQueue, topics: set[str]) -> bool:
+        state = one.queue.state
+        return state.topic in topics or not topics.isdisjoint(self._registry.written_by(state.group, state.topic))
+
+
+def _lower(points: dict[str, dict[int, int]], group: str, offsets: dict[int, int]) -> None:
+    """Enter a group's release points for a topic. If the group has some already, the lower ones count."""
+    known = points.get(group, offsets)
+    points[group] = {index: min(offset, known.get(index, 0)) for index, offset in offsets.items()}
 
 
 def _check_states(states: Sequence[JobState], allowed: Sequence[JobState], action: str) -> None:

@@ -22,15 +22,14 @@ from operator import attrgetter, itemgetter
 
 from msgspec.structs import replace
 
+from logmq.broker.queue_topics import results_topic
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.letters.dead_letters import DeadLetters, original_of
-from logmq.broker.queues.letters.letter_topics import name_with_hash
 from logmq.broker.queues.records.activity import HOUR_MS
 from logmq.broker.queues.records.duplicate_range import DuplicateRange
 from logmq.broker.queues.records.job_index import IndexedLog, JobIndex
 from logmq.broker.queues.records.summaries import Summaries
 from logmq.broker.queues.state.changes import Finished, ResultsMoved
-from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.summary import SummaryUpdate
 from logmq.broker.queues.state.values import RESULTS_LOG, JobEnd, JobResult, Place, Range
 from logmq.broker.queues.storing.stored_ends import (
@@ -80,14 +79,9 @@ _COPIES_PER_TURN = 500
 _LETTERS_AT_ONCE = 50
 _UNREPORTED_COUNT_MAX = 2_000
 """About the jobs that busy workers acknowledge between two reports. The messages of earlier ones are read again."""
-_HOLD_STEP_MAX_MS = 3_600_000
-"""A hold is stored in Meta, so it moves on in steps. With a short retention, a step is about one segment."""
+_RELEASE_STEP_MAX_MS = 3_600_000
+"""Each step takes a search in the results topic. With a short retention, a step is about one segment."""
 _PROBLEM = "results"
-
-
-def results_topic(group: str, topic: str) -> str:
-    """The name of the topic that has a queue's results."""
-    return name_with_hash(f"results.{topic}.{group}", f"{topic} {group}")
 
 
 class Results:
@@ -101,9 +95,6 @@ class Results:
         self._state = queue.state
         self._logs = queue.context.logs
         self._name = results_topic(queue.state.group, queue.state.topic)
-        entry = queue.context.registry.of_group(queue.state.group).get(queue.state.topic)
-        self.hold = {name: one for name, one in (entry.letters if entry else {}).items() if name == self._name}
-        """What retention has to leave of the topic, for jobs that run after others. See `Registration.letters`."""
         self.duplicates = DuplicateRange(queue.state.duplicates_start)
         self.summaries = Summaries(queue, dead_letters, self._name, self._oldest())
         self._mover = queue.chore("moving results", self._run)
@@ -355,39 +346,9 @@ class Results:
         return self._name in self._logs.topics.by_name
 
     @property
-    def may_hold(self) -> bool:
-        """Whether the queue may keep results for longer than their retention."""
-        is_limited = self._queue.context.registry.is_limited(self._state.group, self._state.topic)
-        return self._queue.settings.holds_retention and not is_limited
-
-    @property
-    def hold_step_ms(self) -> int:
-        """The step, in milliseconds, by which the hold on the results topic's retention moves on."""
-        return min(_HOLD_STEP_MAX_MS, self._queue.settings.result_retention_ms // RETAINED_SEGMENTS)
-
-    async def whole_hold(self) -> dict[str, dict[int, int]]:
-        """The offsets from which retention must keep the results topic: `hold`, extended to the records of duplicates.
-
-        Duplicates whose records have yet to be moved count too. Raises: Unavailable.
-        """
-        self.duplicates.note_first_end(await self.summaries.find_end())
-        unmoved = self._state.unmoved_results.values()
-        if self.duplicates.is_empty and not any(one.end and one.end.outcome == "duplicate" for one in unmoved):
-            return self.hold
-        return {self._name: {0: min([self.duplicates.start, *self.hold.get(self._name, {}).values()])}}
-
-    async def keep_from(self, time_ms: int) -> None:
-        """Set `hold` so that retention keeps all results that were stored from this time on.
-
-        With NEVER, nothing is held. Raises: Unavailable.
-        """
-        if time_ms == NEVER or not self.has_topic:
-            self.hold = {}
-            return
-        partition = TopicPartition(self._name, 0)
-        await self._logs.refresh_bounds([partition])
-        offset = await self._logs.records.find_timestamp(partition, time_ms - time_ms % self.hold_step_ms)
-        self.hold = {self._name: {0: offset}}
+    def release_step_ms(self) -> int:
+        """The step, in milliseconds, by which expired results are released to retention."""
+        return min(_RELEASE_STEP_MAX_MS, self._queue.settings.result_retention_ms // RETAINED_SEGMENTS)
 
     def settled_before_ms(self) -> int:
         """A time before which all records have expired, and have been moved to the results topic."""

@@ -15,7 +15,7 @@ from logmq.broker.queues.records.dead_uuids import DeadUuids
 from logmq.broker.queues.records.job_index import IndexedLog, JobIndex
 from logmq.broker.queues.records.results import Results
 from logmq.broker.queues.state.values import JobKeys
-from logmq.errors import Damaged, LogMQError
+from logmq.errors import Damaged, LogMQError, NotLeader
 from logmq.limits import JOB_INDEX_BLOCK_COUNT
 from logmq.records.records import BatchRecord
 from logmq.wire.job_records import identity_of
@@ -87,8 +87,9 @@ class Uuids:
         if self._indexing.is_running:
             return
         behind = self._lasting_backlog() if self._queue.settings.keeps_records else []
-        if (of_results := self._results.index()) is not None and of_results.lag() > _LAG_MAX:
-            behind.insert(0, (of_results, 0))
+        with suppress(NotLeader):  # this broker has not learned yet where the results topic ends
+            if (of_results := self._results.index()) is not None and of_results.lag() > _LAG_MAX:
+                behind.insert(0, (of_results, 0))
         if behind:
             self._behind = behind
             self._indexing.start()

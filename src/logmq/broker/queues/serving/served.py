@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from logmq.broker.queues.core.acknowledgements import acknowledge
 from logmq.broker.queues.core.demand import Demand
-from logmq.broker.queues.core.holds import StoredStarts
 from logmq.broker.queues.core.parking import JobsByKey
 from logmq.broker.queues.core.prefetch import PrefetchRules
 from logmq.broker.queues.core.queue import Queue
@@ -28,6 +27,7 @@ from logmq.broker.queues.records.task_names import TaskNames
 from logmq.broker.queues.records.uuids import Uuids
 from logmq.broker.queues.serving.attendance import Attendance
 from logmq.broker.queues.serving.history import History
+from logmq.broker.queues.serving.release_points import ReleasePoints
 from logmq.broker.queues.serving.reservation import Reservation
 from logmq.broker.queues.serving.senders import Senders
 from logmq.broker.queues.serving.unknown_tasks import UnknownTasks
@@ -153,12 +153,10 @@ class ServedQueue:
         self.attendance = Attendance(queue)
         self.senders = Senders(queue)
         self.unknown_tasks = UnknownTasks(queue)
-        self.stored_starts = StoredStarts(queue)
+        self.release_points = ReleasePoints(queue, self.dead_letters, self.results)
         self.history = History(queue.context.clock.now_ms())
         self.requests_lock = asyncio.Lock()
         """Held by a request that retries or cancels jobs."""
-        self.retry_count = 0
-        """Calls in progress that send dead jobs back."""
         self.tidied_s = float("-inf")
         """When its dead letters were last looked after."""
         self._turn = 0

@@ -9,9 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.queues.letters.letter_topics import dead_letter_topic
+from logmq.broker.queue_topics import automatic_letter_topic, results_topic
 from logmq.broker.queues.operations.pending_work import OutcomeTopics
-from logmq.broker.queues.records.results import results_topic
 from logmq.config.groups import AUTOMATIC, is_task_queue, queue_settings
 from logmq.runtime.turns import in_turns
 from logmq.wire.http.topics import TopicRole
@@ -31,8 +30,7 @@ async def topic_roles(broker: BrokerCore, groups: Iterable[str]) -> dict[str, To
         roles[results_topic(group, topic)] = "results"
         settings = queue_settings(broker.groups.settings.own(group), broker.config, kafka_only=entry.kafka_only)
         if settings.dead_letter_topic == AUTOMATIC:
-            letters = dead_letter_topic(group, topic, AUTOMATIC, is_unique=entry.has_unique_name)
-            roles[str(letters)] = "failed_jobs"
+            roles[automatic_letter_topic(group, topic, is_unique=entry.has_unique_name)] = "failed_jobs"
         if is_task_queue(group, topic):
             roles[topic] = "jobs"
             outcome_topics.add_namespace(group)

@@ -1,0 +1,56 @@
+"""Stores which dead-letter topics a queue owns, so that retention waits for the queue after every start.
+
+A queue owns its results topic and its automatic dead-letter topic by their names. So only the topics that a group's
+settings have named are stored, for as long as the settings name them or they have letters of the queue's jobs.
+"""
+
+from __future__ import annotations
+
+from logmq.broker.queue_registry import Registration, automatic_topics
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.letters.letter_lookup import letter_lists
+from logmq.wire import protocol_3
+
+
+async def store_ownership(queue: Queue, letter_topic: str | None) -> None:
+    """Bring a queue's entry up to date. `letter_topic` is where its next letters go.
+
+    Durability: when it returns. Raises: DiskFull, Unavailable.
+    """
+    state = queue.state
+    registry = queue.context.registry
+    if (entry := registry.of_group(state.group).get(state.topic)) is None:
+        return
+
+    names = _topics_in_use(queue, letter_topic)
+    if _as_stored(queue, entry, names) == entry.letters:
+        return
+
+    await queue.log.flush()  # a crash must not bring back a job whose letter is in a topic that is given up here
+    names |= _topics_in_use(queue, letter_topic)
+    await registry.update(state.group, state.topic, letters=_as_stored(queue, entry, names))
+
+
+def _topics_in_use(queue: Queue, letter_topic: str | None) -> set[str]:
+    state = queue.state
+    names = {destination.topic for jobs in state.partitions.values() for destination, _ in letter_lists(jobs)}
+    if state.move is not None:
+        names.add(state.move.destination.topic)
+    if letter_topic is not None:
+        names.add(letter_topic)
+    return names
+
+
+def _as_stored(queue: Queue, entry: Registration, names: set[str]) -> dict[str, dict[int, int]]:
+    """The value of `Registration.letters` for a queue that uses these dead-letter topics."""
+    logs = queue.context.logs
+    automatic = automatic_topics(queue.state.group, queue.state.topic, entry)
+    if logs.cluster.membership.protocol > protocol_3.NUMBER:
+        return {name: {} for name in sorted(names - automatic)}
+
+    # A leader with an earlier protocol knows no owners, and keeps only the records from the stored offsets on.
+    stored = {}
+    for name in sorted(names | automatic):
+        topic = logs.topics.by_name.get(name)
+        stored[name] = dict.fromkeys(range(1 if topic is None else topic.partition_count), 0)
+    return stored

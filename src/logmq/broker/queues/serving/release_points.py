@@ -1,0 +1,158 @@
+"""Derives a queue's release points: for each partition that it owns, the offset before which it needs no record.
+
+    topic                the release point is at
+    the queue's own      the first job that is unfinished, or whose record still needs the job's message
+    results              the first result that has not expired, or that a child or a duplicate may need
+    dead letters         the first letter of a retried job; with `queue.retention.hold.failed`, of any failed job
+
+Nothing here is stored. `core/holds.py` takes the points to the leaders of those partitions.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import NamedTuple, TypeAlias
+
+from logmq.broker.queue_topics import results_topic
+from logmq.broker.queues.core.holds import may_delete
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.letters.dead_letters import DeadLetters
+from logmq.broker.queues.records.results import Results
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.diagnostics.problems import ProblemKind
+from logmq.errors import LogMQError
+from logmq.limits import UNRELEASED_TIME_MAX_MS
+from logmq.model import TopicPartition
+
+Points: TypeAlias = dict[str, dict[int, int]]
+"""Offsets by topic and partition."""
+
+
+class _Expiry(NamedTuple):
+    """The offset in a results topic before which all results are older than a time."""
+
+    topic_id: int
+    time_ms: int
+    offset: int
+
+
+class ReleasePoints:
+    """The release points of one queue. Not thread-safe."""
+
+    def __init__(self, queue: Queue, dead_letters: DeadLetters, results: Results) -> None:
+        self.retry_count = 0
+        """The calls in progress that retry failed jobs. The letters of all failed jobs are needed meanwhile."""
+        self._queue = queue
+        self._logs = queue.context.logs
+        self._dead_letters = dead_letters
+        self._results = results
+        self._results_topic = results_topic(queue.state.group, queue.state.topic)
+        self._expiry = _Expiry(0, 0, 0)
+        self._stored: Points = {}
+
+    def get(self) -> Points:
+        """The points that hold both now and after a crash, which may undo the end of a job.
+
+        This does not wait. Changes that have yet to be stored show in a later call.
+        """
+        points = self._current()
+        if points != self._stored:
+            self._queue.log.when_stored(partial(self._note_stored, points), may_wait=True)
+
+        durable: Points = {}
+        for name, offsets in points.items():
+            stored = self._stored.get(name, {})
+            durable[name] = {index: min(offset, stored.get(index, 0)) for index, offset in offsets.items()}
+        return durable
+
+    async def release_results(self, before_ms: int) -> None:
+        """Note that the results from before this time have expired, and no child needs them.
+
+        To be called every second or so. If the calls fail for long, that is reported as a problem.
+        """
+        if (topic := self._logs.topics.by_name.get(self._results_topic)) is None:
+            return
+        before_ms = max(0, before_ms - before_ms % self._results.release_step_ms)
+        if (topic.id, before_ms) == (self._expiry.topic_id, self._expiry.time_ms):
+            return
+
+        problems = self._logs.store.metrics.problems
+        try:
+            self._expiry = _Expiry(topic.id, before_ms, await self._find_result(before_ms))
+        except LogMQError as error:
+            problems.report(
+                ProblemKind.RETENTION,
+                f"{topic.name} keeps its expired results, since its queue cannot search it: {error}",
+                topic.name,
+                tolerated=UNRELEASED_TIME_MAX_MS // 1000,
+                lasts=lambda: self._queue.closed is None,
+            )
+        else:
+            problems.clear(ProblemKind.RETENTION, topic.name)
+
+    async def release_letters(self) -> None:
+        """Ask where the dead-letter topics end now, so that their points can move that far. Raises: Unavailable."""
+        if partitions := self._letter_partitions():
+            await self._logs.refresh_bounds(partitions)
+
+    async def _find_result(self, time_ms: int) -> int:
+        """The offset of the first result from this time on, or an earlier offset. Raises: LogMQError."""
+        partition = TopicPartition(self._results_topic, 0)
+        self._results.duplicates.note_first_end(await self._results.summaries.find_end())
+        await self._logs.refresh_bounds([partition])
+        return await self._logs.records.find_timestamp(partition, time_ms)
+
+    def _note_stored(self, points: Points, error: LogMQError | None) -> None:
+        """Remember these points, once the state that they follow from is stored."""
+        # If the disk of a single broker is full, only retention can make room for the state.
+        if error is None or self._logs.alone:
+            self._stored = points
+
+    def _current(self) -> Points:
+        """The points according to the state in memory."""
+        state = self._queue.state
+        points = self._letter_points()
+        points[self._results_topic] = {0: self._results_point()}
+        points[state.topic] = state.unrecorded_starts(except_for=self._queue.records.copies)
+        return points
+
+    def _results_point(self) -> int:
+        topic = self._logs.topics.by_name.get(self._results_topic)
+        if topic is None or topic.id != self._expiry.topic_id:
+            return 0
+        if not self._queue.may_hold:
+            return self._expiry.offset
+        return min(self._expiry.offset, self._results.duplicates.start)
+
+    def _letter_points(self) -> Points:
+        """The points for dead letters. None is beyond its partition's end, since later letters may be needed."""
+        if not (partitions := self._letter_partitions()):
+            return {}
+
+        queue = self._queue
+        holds_failed = queue.may_hold and queue.settings.holds_failed
+        needed = self._dead_letters.needed(with_dead=holds_failed or self.retry_count > 0)
+        if holds_failed and (move := queue.state.move) is not None:  # the state lacks the offsets of these letters
+            needed.setdefault(move.destination.topic, {})[move.destination.partition] = 0
+
+        points: Points = {}
+        for partition in partitions:
+            first_needed = needed.get(partition.topic, {}).get(partition.index, NEVER)
+            points.setdefault(partition.topic, {})[partition.index] = min(first_needed, self._known_end(partition))
+        return points
+
+    def _letter_partitions(self) -> list[TopicPartition]:
+        """The partitions of those of the queue's dead-letter topics from which anything is ever deleted."""
+        state = self._queue.state
+        partitions: list[TopicPartition] = []
+        for name in sorted(self._queue.context.registry.written_by(state.group, state.topic)):
+            topic = self._logs.topics.by_name.get(name)
+            if name != self._results_topic and topic is not None and may_delete(topic):
+                partitions += topic.partitions()
+        return partitions
+
+    def _known_end(self, partition: TopicPartition) -> int:
+        try:
+            return self._logs.records.bounds(partition).high_watermark
+        except LogMQError:  # `release_letters` has yet to ask its leader
+            return 0

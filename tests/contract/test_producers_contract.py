@@ -9,6 +9,7 @@ from tests.contract.stores import SHAKEN, Backend, Bench, append, make_backend
 from tests.support.batches import with_producer
 
 from logmq.config import DAY, Config
+from logmq.limits import PRODUCER_GRACE_MS
 from logmq.model import Format, TopicPartition
 from logmq.records.records import BatchRecord, encode
 from logmq.storage.engine import ActiveProducer, Append, LogStore, ProducerBatch
@@ -45,6 +46,23 @@ async def test_idle_producers_expire(backend: Backend) -> None:
         bench.clock.ms += DAY // 2 + 1
         await store.maintain()
         assert await store.producers(T0) == known[1:]
+
+
+async def test_a_producer_can_repeat_its_batch_after_a_long_stop(backend: Backend) -> None:
+    """The broker repeats dead letters and ticks only once their tables are loaded, which may be after maintenance."""
+    bench = Bench(Config(retention_check_interval_ms=100))
+    bench.spec("t", format=Format.BATCH)
+    async with backend.open(bench) as store:
+        await produce(store, ProducerBatch(7, 1, 0, 3))
+    bench.clock.ms += 3 * DAY
+    async with backend.open(bench) as store:
+        await store.maintain()
+        await produce(store, ProducerBatch(7, 1, 0, 3))
+        assert store.bounds(T0).high_watermark == 3
+
+        bench.clock.ms += PRODUCER_GRACE_MS
+        await store.maintain()
+        assert await store.producers(T0) == []
 
 
 @pytest.mark.parametrize(("policy", "is_kept"), [("delete", False), ("compact", True), ("compact,delete", False)])

@@ -14,7 +14,7 @@ from logmq.config import Config
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import RetriableError, Unavailable, UnknownTopic
-from logmq.limits import JOURNAL_FILE_COUNT_MAX
+from logmq.limits import JOURNAL_FILE_COUNT_MAX, PRODUCER_GRACE_MS
 from logmq.model import Format, TopicPartition
 from logmq.runtime.background import shielded
 from logmq.runtime.clock import Clock, DateChanges
@@ -105,7 +105,8 @@ class LocalMaintenance:
         self._date_changes = DateChanges(clock, _latest_date(recovered), noted_ms)
         if noted_ms is None:
             self._note_date()
-        self._producers_kept_until = clock.monotonic()
+        grace_ms = min(config.producer_id_expiration_ms, PRODUCER_GRACE_MS)
+        self._producers_kept_until = clock.monotonic() + grace_ms / 1000
         self._stopped = False
         self.meta: SqliteMeta | None = None
         """Where drops are marked; None if nobody asked for them to be finished."""
@@ -426,7 +427,7 @@ class LocalMaintenance:
     async def _expire_producers(self) -> None:
         """Forget producers that have been silent for too long: each costs some 500 bytes.
 
-        After the clock was changed, their times say nothing for a while.
+        After a start, or after the clock was changed, their times say nothing for a while.
         """
         if self._clock.monotonic() < self._producers_kept_until:
             return

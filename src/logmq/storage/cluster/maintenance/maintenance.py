@@ -10,7 +10,12 @@ from logmq.config import Config
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.metrics import StorageMetrics
 from logmq.diagnostics.problems import ProblemKind
-from logmq.limits import CLUSTER_CHECKPOINT_COMMITS, CLUSTER_DATABASE_SEGMENT_SIZE, CLUSTER_HANDOVER_MERGE_SIZE
+from logmq.limits import (
+    CLUSTER_CHECKPOINT_COMMITS,
+    CLUSTER_DATABASE_SEGMENT_SIZE,
+    CLUSTER_HANDOVER_MERGE_SIZE,
+    PRODUCER_GRACE_MS,
+)
 from logmq.records.checksum import crc32c
 from logmq.runtime.clock import Clock, DateChanges
 from logmq.storage.cluster.formats import (
@@ -102,7 +107,8 @@ class ClusterMaintenance:
         self.lock = asyncio.Lock()
         """Held during a checkpoint, and by whoever replaces extents."""
         self._date_changes = DateChanges(clock)
-        self._producers_kept_until = clock.monotonic()
+        grace_ms = min(config.producer_id_expiration_ms, PRODUCER_GRACE_MS)
+        self._producers_kept_until = clock.monotonic() + grace_ms / 1000
 
     @property
     def held_from(self) -> HeldFrom:

@@ -165,6 +165,13 @@ groups:
           summary: "{{ $labels.consumergroup }} falls behind in {{ $labels.topic }}"
           description: Its lag has stayed high and kept growing for 30 minutes. Add consumers, or find out what slows them down.
 
+      - alert: LogMQEventsLost
+        expr: logmq_group_lost_offsets > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Retention has deleted messages of {{ $labels.topic }} that {{ $labels.consumergroup }} had not read"
+          description: "`logmq group describe {{ $labels.consumergroup }}` says how many. Raise the topic's retention, or delete the group if it is no longer used."
+
       - alert: LogMQJobsWait
         # A backlog that shrinks at the queue's rate limit is as intended.
         expr: >-
@@ -301,7 +308,7 @@ groups:
           description: "It belongs to producer {{ $labels.producer_id }}, transactional id '{{ $labels.transactional_id }}'. Restart that producer, or wait for the transaction's timeout; `logmq topic describe` has the details."
 
       - alert: LogMQProblem
-        expr: logmq_problems{kind!="saturated"} > 0
+        expr: logmq_problems{kind!~"saturated|lost_events"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -101,6 +101,14 @@ def test_the_retries_of_a_few_bad_jobs_are_no_bad_release(mq, fired_by, good_cou
     assert ("LogMQTaskMostlyFails" in fired_by(lambda _: mq.work(timeout=0, prefetch="auto"))) == is_fired
 
 
+@pytest.mark.parametrize(("offset", "expected"), [(1, {"LogMQEventsLost"}), (3, set())])
+def test_events_that_expire_unread_are_noticed(mq, fired_by, offset, expected):
+    mq.create_topic("orders", settings={"retention.ms": "60000"})
+    mq.topic("orders").send_many([b"1", b"2", b"3"])
+    mq.seek_group("billing", "orders", offset, partition=0)
+    assert fired_by(lambda _: None) == expected
+
+
 def test_jobs_without_a_worker_are_noticed(mq, fired_by):
     mq.task(name="noop")(lambda: None).enqueue()
     assert fired_by(lambda _: None) == {"LogMQJobsWait", "LogMQNoWorker"}

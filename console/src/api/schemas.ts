@@ -279,6 +279,7 @@ export interface components {
             lag_records_exact: boolean;
             lag_bytes: number | null;
             jobs?: components["schemas"]["GroupJobs"];
+            has_losses?: boolean;
         };
         GroupJobs: {
             ready: number;
@@ -332,6 +333,7 @@ export interface components {
             lag_bytes: number | null;
             offset_unit: "bytes" | "records";
             member_id: string | null;
+            lost?: number;
         };
         OffsetsAnswer: {
             offsets: components["schemas"]["OffsetAnswer"][];

@@ -56,6 +56,7 @@ if TYPE_CHECKING:
     from logmq.broker.queues.core.users import QueueUsers
     from logmq.broker.queues.operations.queues import Queues
     from logmq.broker.registry.registry import Registry
+    from logmq.broker.reporting.loss_watch import LossWatch
     from logmq.broker.schedules.scheduler import ScheduleOwners
     from logmq.broker.schedules.schedules import Schedules
     from logmq.broker.streams.streams import Streams
@@ -105,7 +106,15 @@ class BrokerCore(TopicLogs):
         router = cluster.router
         settings = GroupSettings(meta, config, self.queue_registry, self.cluster.membership)
         self.groups = Groups(
-            store, self.topics, settings, self.queue_registry, lambda: self.queues, config, self.serving_clock, router
+            store,
+            self.topics,
+            settings,
+            self.queue_registry,
+            lambda: self.queues,
+            config,
+            self.serving_clock,
+            router,
+            on_first_group=lambda table: self._loss_watch.add(table),  # noqa: PLW0108 - made on first use
         )
         """The consumer groups that this broker coordinates."""
         self.group_admin = GroupAdmin(self.groups, cluster.node)
@@ -220,6 +229,12 @@ class BrokerCore(TopicLogs):
         unexamined = codecs.unexamined(self.topics.by_name.values())
         return self._follow(examine(unexamined)) if unexamined else None
 
+    @cached_property
+    def _loss_watch(self) -> LossWatch:
+        from logmq.broker.reporting.loss_watch import LossWatch  # noqa: PLC0415 - only with groups
+
+        return LossWatch(self, self._clock)
+
     def has_loaded(self, part: str) -> bool:
         """Whether a part that is created on first use, such as `queues`, has been used."""
         return part in vars(self)
@@ -230,6 +245,8 @@ class BrokerCore(TopicLogs):
         self.groups.coordinators.stop_rechecking()
         if self._registry_timer is not None:
             self._registry_timer.cancel()
+        if self.has_loaded("_loss_watch"):
+            await self._loss_watch.close()
         if self.has_loaded("streams"):
             await self.streams.coordinators.close()
         if self.has_loaded("registry"):

@@ -37,6 +37,7 @@ class ProblemKind(StrEnum):
     GARBAGE_COLLECTION = "garbage_collection"
     DELETES_DENIED = "deletes_denied"
     KEY_ORDER = "key_order"
+    LOST_EVENTS = "lost_events"
     LIMIT = "limit"
     QUEUE = "queue"
     SCHEDULE = "schedule"

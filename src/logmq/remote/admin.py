@@ -180,6 +180,7 @@ def list_groups(server: Address) -> list[dict[str, Any]]:
         return [
             {"name": each.group, "state": each.state, "members": each.member_count, "lag": each.lag, **_lag_json(each)}
             | ({} if each.jobs is UNSET else {"jobs": _jobs_json(each.jobs)})
+            | ({"has_losses": True} if each.has_losses else {})
             for each in call(server, listed_groups)
         ]
     except NoListing:
@@ -231,6 +232,7 @@ def _group_document(details: GroupAnswer) -> dict[str, Any]:
             "lag": each.lag,
             **_lag_json(each),
         }
+        | ({"lost": each.lost} if each.lost else {})
         for each in details.offsets
     ]
     return {

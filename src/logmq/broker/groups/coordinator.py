@@ -12,6 +12,8 @@ from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from typing import Any
 
+from msgspec.structs import replace
+
 from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.classic.group import GroupState
 from logmq.broker.groups.classic.groups import ClassicGroups, ClassicProtocol
@@ -266,6 +268,10 @@ class GroupCoordinator:
 
     def describe(self, name: str) -> GroupOverview:
         """A group as it is listed. One that does not exist is DEAD."""
+        overview = self._overview(name)
+        return replace(overview, has_losses=True) if self.offsets.losses.get(name) else overview
+
+    def _overview(self, name: str) -> GroupOverview:
         kind = self._type_of(name)
         if kind is None and self.is_share(name):
             return self.groups_of(ShareGroups).describe(ShareGroup(name))
@@ -278,7 +284,7 @@ class GroupCoordinator:
         self.check_exists(name)
         kind = self._type_of(name)
         members = [] if kind is None else kind.report_members(kind.groups[name])
-        return GroupReport(self.describe(name), members, self.positions(name), node)
+        return GroupReport(self.describe(name), members, self.positions(name), node, self.offsets.losses_of(name))
 
     async def delete(self, name: str) -> GroupRefusal | None:
         """Delete a group without members or workers, and its committed offsets or its queues.

@@ -70,8 +70,14 @@ class Groups:
         config: Config,
         clock: Clock,
         router: Router | None = None,
+        *,
+        on_first_group: Callable[[CommittedOffsets], None] = lambda _: None,
     ) -> None:
-        """`store` must be this broker's own. `queues` is called only for share groups, as it may load modules."""
+        """`store` must be this broker's own. `queues` is called only for share groups, as it may load modules.
+
+        `on_first_group` gets each loaded table, once that has a group.
+        """
+        self._on_first_group = on_first_group
         self._store = store
         self._topics = topics
         self.settings = settings
@@ -140,6 +146,7 @@ class Groups:
             share=self.coordinators.partition_count,
         )
         coordinator.start()
+        self._on_first_group(offsets)
         return coordinator
 
     def partition_of(self, name: str) -> TopicPartition:

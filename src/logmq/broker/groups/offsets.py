@@ -35,6 +35,7 @@ from msgspec import structs
 
 from logmq.broker.groups.deleted import DeletedOffsets
 from logmq.broker.groups.entries import NO_LEADER_EPOCH, OffsetEntry, StoredOffset, undecided
+from logmq.broker.groups.losses import NO_LOSS, Loss, TopicLoss
 from logmq.broker.groups.pending import PendingOffsets
 from logmq.broker.groups.unused import UnusedGroups, Uptime
 from logmq.broker.tables.table import Table
@@ -85,6 +86,12 @@ class CommittedOffsets(Table[OffsetsRow]):
         self._memberships: dict[str, bytes] = {}
         """The stored rows of groups that have members."""
         self.unused = UnusedGroups()
+        self.losses: dict[str, dict[str, TopicLoss]] = {}
+        """What groups have recently lost to retention, by group and topic. It is not stored."""
+        self.read_ends: dict[tuple[str, TopicPartition], int] = {}
+        """For a group whose offset was followed only by transaction markers: their end. It is not stored."""
+        self.on_advance: Callable[[str, TopicPartition, StoredOffset], None] | None = None
+        """Called with the offset that a group has left, when it commits a higher one."""
         self._count = 0
         self._size = 0
         """The size of all memberships, and of the group name and metadata of each offset, in bytes."""
@@ -112,6 +119,19 @@ class CommittedOffsets(Table[OffsetsRow]):
     def of_group(self, group: str) -> Mapping[TopicPartition, StoredOffset]:
         """The offsets that the group has committed."""
         return self._groups.get(group, {})
+
+    def losses_of(self, group: str) -> list[tuple[TopicPartition, Loss]]:
+        """A group's recent losses, and a loss of nothing for each of its other `read_ends`."""
+        losses = {
+            TopicPartition(topic, index): loss
+            for topic, of_topic in self.losses.get(group, {}).items()
+            for index, loss in of_topic.partitions.items()
+        }
+        for partition in self.of_group(group) if self.read_ends else ():
+            if end := self.read_ends.get((group, partition)):
+                loss = losses.get(partition, NO_LOSS)
+                losses[partition] = Loss(loss.count, max(loss.end, end))
+        return list(losses.items())
 
     def pending(self, group: str) -> frozenset[TopicPartition]:
         """The partitions for which an undecided transaction may change the group's offset."""
@@ -316,6 +336,7 @@ class CommittedOffsets(Table[OffsetsRow]):
     def apply(self, row: OffsetsRow) -> None:
         """Change an offset, the members of a group, or the last decision of a producer."""
         if isinstance(row, OffsetEntry):
+            self._announce_advance(row)
             self._set(row)
             if self.gaps and row.partition is not None and row.producer_id is None:
                 self._certain.add((row.group, row.partition))
@@ -350,6 +371,15 @@ class CommittedOffsets(Table[OffsetsRow]):
         """An estimate in bytes."""
         return _RECORD_SIZE_TYPICAL * (self._count + len(self._pending.decisions)) + self._size
 
+    def _announce_advance(self, entry: OffsetEntry) -> None:
+        if self.on_advance is None or entry.partition is None or entry.committed is None:
+            return
+        left = self.get(entry.group, entry.partition)
+        if left is None or entry.producer_id is not None:
+            return
+        if left.offset < entry.committed.offset and self.is_certain(entry.group, entry.partition):
+            self.on_advance(entry.group, entry.partition, left)
+
     def _set(self, entry: OffsetEntry) -> None:
         self.unused.discard(entry.group)
         if entry.producer_id is not None and entry.partition is not None:
@@ -359,11 +389,14 @@ class CommittedOffsets(Table[OffsetsRow]):
         gone = list(offsets) if entry.partition is None else [entry.partition]
         for partition in gone:
             old = offsets.pop(partition, None)
+            if entry.committed is None or old is None or old.offset != entry.committed.offset:
+                self.read_ends.pop((entry.group, partition), None)
             if old is not None:
                 self._count -= 1
                 self._size -= len(entry.group) + len(old.metadata)
             if entry.committed is None:
                 self._deleted.note_deleted(entry.group, partition, existed=old is not None)
+                self.losses.get(entry.group, {}).pop(partition.topic, None)
             elif old is None:
                 self._deleted.note_created(entry.group, partition)
         if entry.partition is not None and entry.committed is not None:

@@ -8,6 +8,7 @@ from functools import cached_property
 from msgspec import Struct
 
 from logmq.broker.groups.entries import StoredOffset
+from logmq.broker.groups.losses import Loss
 from logmq.model import TopicPartition
 from logmq.storage.engine import Node
 
@@ -33,6 +34,8 @@ class GroupOverview(Struct, frozen=True, array_like=True):
     member_count: int = 0
     generation: int = 0
     """For a consumer group, its epoch."""
+    has_losses: bool = False
+    """Whether retention has recently deleted records that it had not read."""
 
 
 class MemberReport(Struct, frozen=True):
@@ -53,6 +56,7 @@ class GroupReport(Struct, frozen=True, array_like=True, dict=True):
     committed: OffsetList
     coordinator: Node
     """The broker that coordinates the group."""
+    losses: Sequence[tuple[TopicPartition, Loss]] = ()
 
     @cached_property
     def offsets(self) -> Offsets:

@@ -34,6 +34,7 @@ from logmq.client.records import offsets_at
 from logmq.client.requests import check_group
 from logmq.remote import admin
 from logmq.remote.calls import call
+from logmq.values.escaping import visible_line
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.queues import DELETE_QUEUE, QueueAnswer
 
@@ -71,6 +72,10 @@ def _print_groups(groups: Sequence[Mapping[str, Any]]) -> None:
         click.echo()
     if workers:
         print_table(["GROUP", *group_queues.state_headers(), "WORKERS", "PROBLEMS"], workers)
+    for one in groups:
+        if one.get("has_losses"):
+            loss = f"messages were deleted before group {one['name']} had read them"
+            click.echo(visible_line(f"{loss}; `logmq group describe` says how many"), err=True)
 
 
 def _worker_row(name: str, jobs: Mapping[str, int | None]) -> list[Cell]:
@@ -245,6 +250,16 @@ def _print_description(document: dict[str, Any]) -> None:
     rows = sorted(map(_offset_row, document["offsets"] + document.get("uncommitted", [])))
     print_table(headers, rows, exact=headers[2:4])
     print_transactions(transactions)
+    for each in document["offsets"]:
+        if "lost" in each:
+            _print_loss(each)
+
+
+def _print_loss(each: Mapping[str, Any]) -> None:
+    unit = "message" if each["lag_bytes"] is None else "byte"
+    amount = f"{each['lost']:,} {unit}{'' if each['lost'] == 1 else 's'}"
+    place = f"{each['topic']}/{each['partition']}"
+    click.echo(f"lost: {amount} of {place}, deleted before the group had read them; the lag leaves them out", err=True)
 
 
 def _print_members(readers: Sequence[Mapping[str, Any]]) -> None:

@@ -56,6 +56,7 @@ class GroupLine(Struct, frozen=True):
     lag_records_exact: bool
     lag_bytes: int | None
     jobs: GroupJobs | UnsetType = UNSET
+    has_losses: Annotated[bool, Meta(description="whether records were deleted before it had read them")] = False
 
 
 class GroupPage(Struct, frozen=True):
@@ -89,6 +90,9 @@ class OffsetAnswer(Struct, frozen=True):
     `lag` is the distance between offsets, in the topic's `offset_unit`. Like `offset` and `committed_ms`, it is null if
     nothing was committed. `lag_records` or `lag_bytes` is what remains to be read, as for a group in a list.
     `high_watermark` is a deprecated name of `last_stable_offset`.
+
+    `lost` is what was deleted before the group had read it, in the `offset_unit`. The lag does not include it. What
+    retention has deleted still counts for an hour after the group has moved past it.
     """
 
     topic: str
@@ -106,6 +110,7 @@ class OffsetAnswer(Struct, frozen=True):
     lag_bytes: int | None
     offset_unit: OffsetUnit
     member_id: str | None
+    lost: int = 0
 
 
 class GroupAnswer(Struct, frozen=True):

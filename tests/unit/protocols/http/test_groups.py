@@ -30,7 +30,7 @@ async def test_offsets_that_are_set_are_read_back_with_their_lag(http: HttpStage
     (line,) = (await http.client.get("/groups")).json()["groups"]
     assert line == {
         "group": "billing", "type": "classic", "state": "Empty", "member_count": 0, "topic_count": 2, "lag": 41,
-        "lag_records": 6, "lag_records_exact": True, "lag_bytes": 35,
+        "lag_records": 6, "lag_records_exact": True, "lag_bytes": 35, "has_losses": False,
     }  # fmt: skip
 
 

@@ -16,6 +16,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.broker.groups.entries import StoredOffset
+from logmq.broker.groups.losses import NO_LOSS, Loss
 from logmq.broker.groups.reports import CLASSIC, SHARE, GroupOverview, GroupReport, Offsets
 from logmq.broker.reporting.counts import RecordCount
 from logmq.broker.reporting.lag import Lag, TopicLags, by_topic, lag_in, partitions_of, topics_read, total_lag
@@ -142,7 +143,14 @@ async def _line(reading: _Reading, lags: TopicLags) -> GroupLine:
         if index < len(snapshots)
     )
     return GroupLine(
-        group.name, _type(group), group.state, group.member_count, len(topics), mixed_lag, *_lag_fields(lag)
+        group.name,
+        _type(group),
+        group.state,
+        group.member_count,
+        len(topics),
+        mixed_lag,
+        *_lag_fields(lag),
+        has_losses=group.has_losses,
     )
 
 
@@ -169,7 +177,7 @@ async def describe_group(request: Request) -> Response:
     damage = await context.broker.group_admin.damage(name)
     members, seen = _members(request, group), group.overview
     snapshots = await take_snapshots(context.broker, await _partitions(request, group))
-    offsets, lag = await _offsets(context, snapshots, group.offsets, members)
+    offsets, lag = await _offsets(context, snapshots, group.offsets, members, dict(group.losses))
     if seen.type == SHARE:
         lag = _unfinished(
             access_of(request).visible_of(await context.broker.queues.reports(name), lambda one: one.topic)
@@ -203,7 +211,7 @@ async def list_offsets(request: Request) -> Response:
     if not group.offsets and (damage := await context.broker.group_admin.damage(name)) is not None:
         raise TableIncomplete(damage)
     snapshots = await take_snapshots(context.broker, partitions - uncommitted)
-    offsets, _ = await _offsets(context, snapshots, group.offsets, _members(request, group))
+    offsets, _ = await _offsets(context, snapshots, group.offsets, _members(request, group), dict(group.losses))
     return answer_json(OffsetsAnswer(offsets))
 
 
@@ -232,7 +240,7 @@ async def set_offsets(request: Request) -> Response:
     else:
         await context.broker.commit_offsets(name, offsets)
         committed = await _committed(context, name)
-    answers, _ = await _offsets(context, await take_snapshots(context.broker, offsets), committed, ())
+    answers, _ = await _offsets(context, await take_snapshots(context.broker, offsets), committed, (), {})
     return answer_json(OffsetsAnswer(answers))
 
 
@@ -360,7 +368,11 @@ def _members(request: Request, group: GroupReport) -> list[MemberAnswer]:
 
 
 async def _offsets(
-    context: HttpContext, snapshots: Snapshots, committed: Offsets, members: Iterable[MemberAnswer]
+    context: HttpContext,
+    snapshots: Snapshots,
+    committed: Offsets,
+    members: Iterable[MemberAnswer],
+    losses: Mapping[TopicPartition, Loss],
 ) -> tuple[list[OffsetAnswer], Lag]:
     """A group's place in each of these partitions, by topic and partition, and its lag in all of them."""
     readers = {TopicPartition(one.topic, one.partition): each.member_id for each in members for one in each.partitions}
@@ -368,11 +380,16 @@ async def _offsets(
     async for partition in in_turns(sorted(snapshots), _TURN_OFFSET_COUNT):
         snapshot, commit = snapshots[partition], committed.get(partition)
         lags.append(await lag_in(snapshot, None if commit is None else commit.offset, counter))
-        answers.append(_offset(snapshot, commit, lags[-1], readers.get(partition)))
+        loss = losses.get(partition, NO_LOSS)
+        if commit is not None:
+            loss = loss.including(commit.offset, snapshot.bounds)
+        answers.append(_offset(snapshot, commit, lags[-1], readers.get(partition), loss))
     return answers, total_lag(lags)
 
 
-def _offset(snapshot: Snapshot, committed: StoredOffset | None, lag: Lag, member_id: str | None) -> OffsetAnswer:
+def _offset(
+    snapshot: Snapshot, committed: StoredOffset | None, lag: Lag, member_id: str | None, loss: Loss
+) -> OffsetAnswer:
     bounds = snapshot.bounds
     return OffsetAnswer(
         snapshot.partition.topic,
@@ -388,6 +405,7 @@ def _offset(snapshot: Snapshot, committed: StoredOffset | None, lag: Lag, member
         *_lag_fields(lag),
         offset_unit(snapshot.topic),
         member_id,
+        loss.count,
     )
 
 

@@ -182,6 +182,12 @@ FAMILIES: Mapping[str, Family] = {
     "logmq_group_lag_bytes": Family(
         "gauge", "Bytes that a group has yet to read in a plain topic", ("consumergroup", "topic")
     ),
+    "logmq_group_lost_offsets": Family(
+        "gauge",
+        "Messages, or bytes of a plain topic, that retention has deleted before a group had read them. It returns to 0"
+        " an hour after the group has moved past them",
+        ("consumergroup", "topic"),
+    ),
     # Queues
     "logmq_queue_jobs": Family(
         "gauge", "Jobs of a queue by state: ready, delayed, running or dead", (*_QUEUE, "state")

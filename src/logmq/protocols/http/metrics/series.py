@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from logmq.broker.broker import BrokerCore
+from logmq.broker.groups.reports import GroupReport
 from logmq.broker.reporting.lag import TopicLags, by_topic, partitions_of, topics_read
 from logmq.broker.reporting.snapshots import Snapshot, Snapshots, take_snapshots
 from logmq.errors import LogMQError, NotLeader
@@ -165,15 +166,18 @@ async def group_series(broker: BrokerCore) -> str:
         lines.of("kafka_consumergroup_members").append(
             f"kafka_consumergroup_members{{{label}}} {group.overview.member_count}\n"
         )
+        lost = _lost_by_topic(group)
         committed = by_topic(group.offsets)
         for topic in sorted(topic for topic in topics if topic in partitions):
             await _add_offsets(lines, label, topic, committed.get(topic, {}), lags, turns)
+            lines.of(_LOST).append(f'{_LOST}{{{label},topic="{topic}"}} {lost[topic]}\n')
     lines.of("logmq_group_members").append(f"logmq_group_members {sum(one.overview.member_count for one in groups)}\n")
     for (state, kind), count in Counter((str(one.overview.state), one.overview.type) for one in groups).items():
         lines.of("logmq_groups").append(f'logmq_groups{{state="{state}",type="{kind}"}} {count}\n')
     return lines.text()
 
 
+_LOST = "logmq_group_lost_offsets"
 _GROUP_FAMILIES = (
     "kafka_consumergroup_members",
     "kafka_consumergroup_current_offset",
@@ -182,6 +186,7 @@ _GROUP_FAMILIES = (
     "kafka_consumergroup_lag_sum",
     "logmq_group_lag_records",
     "logmq_group_lag_bytes",
+    _LOST,
 )
 
 
@@ -199,6 +204,13 @@ async def _reachable(broker: BrokerCore, topics: Collection[Sequence[TopicPartit
     if every is not None:
         return every
     return {one: found[one] for found in await asyncio.gather(*map(take, topics)) if found for one in found}
+
+
+def _lost_by_topic(group: GroupReport) -> Counter[str]:
+    counts = Counter[str]()
+    for partition, loss in group.losses:
+        counts[partition.topic] += loss.count
+    return counts
 
 
 async def _add_offsets(

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from tests.simulation.parties import current_party
-from tests.simulation.product.simulation import Simulation, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
 
 import logmq
 
@@ -117,3 +118,48 @@ async def test_a_late_tick_expires_by_its_own_time(simulation: Simulation, uniqu
 
     assert app.ran == (["a"] if runs else [])
     assert len(await app.mq.search_jobs(task="index", state="done" if runs else "expired")) == 1
+
+
+@pytest.mark.parametrize("expires_s", [8.2, 60])
+@pytest.mark.parametrize("is_worker_busy", [False, True], ids=["idle worker", "after another job"])
+@on_both_engines
+async def test_a_job_whose_lock_waits_for_stalled_storage_still_expires(
+    simulation: Simulation, is_worker_busy: bool, expires_s: float
+) -> None:
+    """The lock of an exclusive job is stored before the job is sent, perhaps with the worker's last outcome."""
+    mq, ran = simulation.client(), []
+
+    @mq.task(exclusive=True)
+    async def step(name: str, duration_s: float = 0) -> None:
+        ran.append(name)
+        await asyncio.sleep(duration_s)
+
+    worker = asyncio.create_task(simulation.work(mq, concurrency=1, timeout=40))
+    await (await step.enqueue("first")).result(30)
+    await step.enqueue("previous", 8 if is_worker_busy else 0)
+    delay_s = 0 if is_worker_busy else 7
+    late = await step.using(delay=delay_s, expires=expires_s - delay_s).enqueue("late")
+    await step.using(delay=delay_s).enqueue("next")
+
+    await asyncio.sleep(5)
+    await simulation.stall_storage(4.6)  # which ends before the worker sends its next heartbeat
+    await worker
+
+    if expires_s < 60:
+        assert (ran, await states(late)) == (["first", "previous", "next"], ["expired"])
+    else:
+        assert ran == ["first", "previous", "late", "next"]
+
+
+@on_both_engines
+async def test_a_backlog_of_jobs_that_are_about_to_expire_keeps_a_worker_busy(simulation: Simulation) -> None:
+    """The oldest job that is left always expires during the usual commit of its lock."""
+    app = Application(simulation, exclusive=True)
+    first_expiry = datetime.fromtimestamp(app.mq._time_source()() / 1000 + 5, UTC)
+    expiries = [first_expiry + timedelta(milliseconds=20 * number) for number in range(300)]
+    await app.mq.enqueue_many([app.index.using(expires=time).bind(str(time)) for time in expiries])
+
+    await asyncio.sleep(5)
+    simulation.slow_down_storage(0.1)
+    await simulation.work(app.mq, concurrency=1, timeout=5)
+    assert len(app.ran) >= 5

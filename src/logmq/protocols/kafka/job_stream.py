@@ -350,9 +350,10 @@ class JobStream(Demand):
         return update.reservation is not None
 
     def _end_reservation(self, reservation: Reservation) -> None:
-        """Send the reserved jobs, which are now stored as locked, unless the worker has changed its mind meanwhile."""
+        """Send the reserved jobs, which are now stored as locked, unless they are no longer wanted or too late."""
         limit = min([update.request.limit for update in self._unanswered])
-        if self._has_ended or limit - self._sent_count < reservation.count or not self._context.outlet.is_open():
+        is_unwanted = self._has_ended or limit - self._sent_count < reservation.count
+        if is_unwanted or not self._context.outlet.is_open() or reservation.is_too_late():
             reservation.give_back()
         else:
             self._deliver(reservation.deliver())

@@ -676,6 +676,8 @@ class QueueCoordinator:
                     served.queue.take_count += 1
                     queues.append(served)
                 taken = await self._take_ready(queues, request)
+                if taken is None:
+                    continue
                 if taken or loop.time() >= deadline:
                     return taken
                 poll = Poll(request, queues)
@@ -757,8 +759,11 @@ class QueueCoordinator:
             if served.queue.state.topic in topics:
                 served.queue.wake()
 
-    async def _take_ready(self, queues: list[ServedQueue], request: TakeRequest) -> list[Taken]:
-        """Take what is ready now: for the worker's free slots, and then what it may prefetch."""
+    async def _take_ready(self, queues: list[ServedQueue], request: TakeRequest) -> list[Taken] | None:
+        """Take what is ready now: for the worker's free slots, and then what it may prefetch.
+
+        Returns None if a job has expired while storage was stalled. The other jobs are then ready to be taken again.
+        """
         handout = Handout(request, self._logs.transit)
         needs_commit = not self._logs.alone
         try:
@@ -782,6 +787,8 @@ class QueueCoordinator:
                     await self.log.flush()
                 elif (failure := await handout.commit) is not None:
                     raise failure
+            if is_too_late := handout.is_too_late():
+                handout.give_back()
         except BaseException as error:
             handout.give_back()
             if handout.locks and isinstance(error, NotCoordinator):  # the next coordinator may load these locks
@@ -791,7 +798,7 @@ class QueueCoordinator:
             handout.deliver()
         for served in queues:
             served.queue.wake()
-        return handout.taken
+        return None if is_too_late else handout.taken
 
     async def _refresh_empty(self, queues: list[ServedQueue], handout: Handout) -> None:
         """Look for new messages of the queues without ready jobs, with one call for each leader, not for each queue."""

@@ -101,6 +101,9 @@ _RESULTS_SAMPLED = 8
 _RESULT_RETRY_MS = 1_000
 _DEADLINE_RECHECK_MS = 1_000
 """A job that is running at its deadline may still be given back."""
+_DELIVERY_GRACE_MS = 1_000
+"""A job that was locked in time may be sent so long after its deadline. In a backlog of expiring jobs, the next job is
+always about to expire, so without this grace every job would be dropped during the commit of its lock."""
 _ACK_OVERHEAD = KIB
 """What a request with one result has besides the result."""
 
@@ -246,8 +249,8 @@ class Queue:
         self._due_ms = 0
         self._expiry_s = float("inf")
         """Nothing is due, and no lock expires, before these times."""
-        self._undelivered: set[Lock] = set()
-        """The locks whose jobs are being read or stored. Their time has yet to begin."""
+        self._undelivered: dict[Lock, dict[int, int]] = {}
+        """The locks whose jobs are being read or stored, each with its `_deadlines_of`. Their time has yet to begin."""
         self._is_promoting = False
         """Whether more jobs are due than one turn of the loop has made ready."""
         self._rate: StartRate | None = None
@@ -802,7 +805,7 @@ class Queue:
     def lock_reserved(self, index: int, offsets: list[int], demand: Demand) -> Lock:
         """Lock jobs from `next_ordinary_jobs` that wait for a commit. The lock cannot expire before `deliver`."""
         lock = self._new_lock(index, demand.request, demand.request_id, len(offsets), dict.fromkeys(offsets, 1))
-        self._undelivered.add(lock)
+        self._undelivered[lock] = self._deadlines_of(lock)
         self.apply(Locked(self.state.number, lock))
         self.note_served()
         return lock
@@ -928,7 +931,7 @@ class Queue:
         if any(attempts):
             started = {offset: tried + 1 for offset, tried in sorted(zip(offsets, attempts, strict=True))}
         lock = self._new_lock(index, request, request.id, credit, started)
-        self._undelivered.add(lock)
+        self._undelivered[lock] = self._deadlines_of(lock)
         self.apply(Locked(self.state.number, lock))
         return lock
 
@@ -983,17 +986,47 @@ class Queue:
         lock.keeps_attempts = True
         lock.is_batch = is_batch
         lock.after = after
-        self._undelivered.add(lock)
+        self._undelivered[lock] = self._deadlines_of(lock)
         self.apply(Locked(self.state.number, lock))
         self.followers.add(lock)
         return lock
+
+    def _deadlines_of(self, lock: Lock) -> dict[int, int]:
+        """By offset, the deadlines of the jobs in a new lock that can still expire. Call it before applying the lock.
+
+        The queue's state cannot be asked later, since `_expire_jobs` moves the deadlines of running jobs.
+        """
+        jobs = self.state.partitions[lock.partition]
+        if not jobs.deadlines.count:
+            return {}
+        deadlines = jobs.deadlines.get_many(sorted(lock.attempts)).entries()
+        return {offset: deadline_ms for offset, deadline_ms, _ in deadlines if jobs.is_unstarted(offset)}
+
+    def is_too_late(self, lock: Lock) -> bool:
+        """Whether a job of an undelivered lock has expired while the lock was being stored, or its messages read."""
+        if not (deadlines := self._undelivered.get(lock)):
+            return False
+        before_ms = self._clock.now_ms() - _DELIVERY_GRACE_MS
+        return any(deadline_ms < before_ms and offset in lock.attempts for offset, deadline_ms in deadlines.items())
+
+    def withdraw(self, lock: Lock) -> None:
+        """Take back the jobs of an undelivered lock, and drop those that have expired. Call `deliver` afterwards."""
+        if not lock.attempts:
+            return
+        now_ms = self._clock.now_ms()
+        deadlines = self._undelivered[lock]
+        expired = [offset for offset in lock.attempts if deadlines.get(offset, NEVER) <= now_ms]
+
+        self.gate.rates.refund(self.state.partitions[lock.partition], lock.attempts)
+        self.outcomes.give_back(lock, list(lock.attempts))
+        self._expire_jobs(lock.partition, expired)
 
     def deliver(self, lock: Lock) -> None:
         """Let a lock's time count from now, as its jobs are being sent to the worker.
 
         The time for reading the messages and storing the lock does not count, so a slow disk cannot use a lock up.
         """
-        self._undelivered.discard(lock)
+        self._undelivered.pop(lock, None)
         self._start_lock(lock)
 
     def _new_lock(self, index: int, request: TakeRequest, id: int, credit: int, attempts: dict[int, int]) -> Lock:

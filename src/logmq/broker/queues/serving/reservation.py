@@ -28,6 +28,10 @@ class Reservation:
         self._locks.append(lock)
         self._taken.append(taken)
 
+    def is_too_late(self) -> bool:
+        """Whether one of the jobs has expired while its lock was being stored."""
+        return any(map(self._queue.is_too_late, self._locks))
+
     def deliver(self) -> list[Taken]:
         """Start the timers of the locks, and return the jobs, which the caller sends now."""
         for lock in self._locks:
@@ -35,11 +39,10 @@ class Reservation:
         return self._taken
 
     def give_back(self) -> None:
-        """Make the jobs ready again, because the worker will not get them."""
+        """Make the jobs ready again, because the worker will not get them. Those that have expired are dropped."""
         queue = self._queue
-        self.deliver()
         if queue.closed is None:
             for lock in self._locks:
-                queue.gate.rates.refund(queue.state.partitions[lock.partition], lock.attempts)
-                queue.outcomes.give_back(lock, list(lock.attempts))
+                queue.withdraw(lock)
             queue.wake()
+        self.deliver()

@@ -125,6 +125,10 @@ class Handout:
         """Reduce the handout's share of the broker's memory to the size of the messages that it has collected."""
         self.share.hold(self._size())
 
+    def is_too_late(self) -> bool:
+        """Whether one of the jobs has expired while its lock was being stored, or its message read."""
+        return any(queue.is_too_late(lock) for queue, lock in self.locks)
+
     def deliver(self) -> None:
         """Start the timers of all locks and release the handout's memory, as the jobs are now being sent."""
         self.share.release()
@@ -132,9 +136,9 @@ class Handout:
             queue.deliver(lock)
 
     def give_back(self) -> None:
-        """Make the jobs ready again, because the worker will not get them."""
+        """Make the jobs ready again, because the worker will not get them. Those that have expired are dropped."""
         for queue, lock in self.locks:
-            queue.outcomes.give_back(lock, list(lock.attempts))
+            queue.withdraw(lock)
 
 
 class ServedQueue:

@@ -136,6 +136,16 @@ async def test_a_retention_that_was_raised_just_before_the_stop_counts(simulatio
     assert await shop.first_offset() > 0
 
 
+@on_one_broker
+async def test_a_broker_that_runs_for_only_ten_seconds_deletes_expired_results(simulation, monkeypatch) -> None:
+    monkeypatch.undo()  # the owners are as quick as usual
+    shop = await shop_on(simulation)
+    await shop.run_parent()
+    await simulation.stop_all_brokers(3 * DAY_S)
+    await asyncio.sleep(10)
+    assert await shop.first_offset() > 0
+
+
 @on_both_engines(**SETTINGS)
 async def test_a_failed_child_that_is_retried_after_16_days_gets_its_parents_result(simulation) -> None:
     shop = await shop_on(simulation)

@@ -17,7 +17,7 @@ from typing import Any
 from logmq.broker.groups.offsets import check_group_name
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
-from logmq.errors import InvalidJobRequest, LogMQError, RequestError
+from logmq.errors import InvalidJobRequest, LogMQError
 from logmq.limits import OUTBOX_CANCEL_TIME_MAX_S, OUTBOXES_MAX, OUTBOXES_PER_GROUP_MAX, UNATTENDED_TIME_MAX_MS
 from logmq.model import TopicPartition
 from logmq.runtime.clock import Clock, monotonic
@@ -147,10 +147,7 @@ class Outboxes:
 
     async def of_group(self, group: str) -> list[OutboxLine]:
         """The outboxes of a group, by name."""
-        try:
-            return await self._of_group(group)
-        except RequestError:  # a coordinator of an earlier release takes no reports
-            return []
+        return await self._of_group(group)
 
     @routed("outboxes.of_group")
     async def _of_group(self, group: str) -> list[OutboxLine]:

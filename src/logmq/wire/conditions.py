@@ -1,7 +1,7 @@
 """Conditional appends as they are sent: by the Python API in AppendIf (10005), and between brokers.
 
 AppendIf is framed and encoded like the requests in job_messages.py. Like Produce requests, several may overlap on one
-connection. Each of its appends succeeds or fails by itself. An older broker refuses the request as a whole.
+connection. Each of its appends succeeds or fails by itself.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Fencing tokens as they are sent: in GetFencingTokens (10006), and in a tagged field of Produce (decision 37).
 
-GetFencingTokens is framed and encoded like the requests in job_messages.py. An older broker refuses it.
+GetFencingTokens is framed and encoded like the requests in job_messages.py.
 """
 
 from __future__ import annotations

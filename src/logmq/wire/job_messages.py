@@ -2,6 +2,7 @@
 
 Kafka's share requests have no field for a delay, a reason or a lock time, and need a membership with heartbeats. These
 use Kafka's framing, login and request header (without tagged fields), and have a MessagePack array as their body.
+Their version is the client's protocol number (protocol.py).
 New fields go at the end, with a default. Any broker of a cluster answers them, but only the group's coordinator
 lets a worker wait; the others name it in their response.
 
@@ -28,7 +29,7 @@ a lower one, no job beyond it follows. Requests may overlap. The first response 
 A batch counts as one job, since it takes one slot.
 
 A request with `prefetch` also allows one delivery beyond the limit, of jobs that are ready when its outcomes are
-durable. An older broker ignores that.
+durable.
 
 For as long as its stream lasts, a worker counts as serving its queues, whether or not it has credit.
 
@@ -102,7 +103,7 @@ class JobsRequest(Struct, frozen=True, array_like=True):
     cancellations: CancellationQuery | None = None
     """For TakeJobs without `take`."""
     report: RunReport | None = None
-    """For TakeJobs without `take` and `cancellations`. An older broker ignores it."""
+    """For TakeJobs without `take` and `cancellations`."""
     prefetch: Prefetch | None = None
     prefetch_from: int = 0
     """The `limit` at which the count of `prefetch` begins. Both are for StreamJobs without `take`."""
@@ -120,7 +121,7 @@ class JobsResponse(Struct, array_like=True):
     coordinator: tuple[str, int] | None = None
     """The host and port of the broker that has the group's queues, if that is another one."""
     cancellations: Cancellations | None = None
-    """None if the broker is not the group's coordinator, or is too old for the query."""
+    """None if the broker is not the group's coordinator."""
     wants_outcomes_early: bool = False
     """In a stream's first response: outcomes that wait for the answer to earlier ones would miss a long commit."""
     has_missed_turn: bool = False

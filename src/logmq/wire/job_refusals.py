@@ -1,6 +1,6 @@
 """What a worker and the broker tell each other about a job that waits for other code (docs/adr/0036).
 
-The worker snoozes the job, with a `Refusal` as the `json` of that acknowledgement. An older broker ignores it.
+The worker snoozes the job, with a `Refusal` as the `json` of that acknowledgement.
 The broker adds the header `WAITED` when it sends a job that it has parked. The header is not stored.
 Both pass unchanged between a worker and its child processes, whatever their releases.
 """

@@ -10,7 +10,7 @@ from logmq.errors import Conflict, Throttled
 from logmq.wire.kafka_writer import uvarint
 
 LAYOUT_TAG = 10_001
-"""A field of a partition in a Produce request: `TopicMetadata.layout_version`. Older brokers ignore it."""
+"""A field of a partition in a Produce request: `TopicMetadata.layout_version`."""
 
 _WATCHED_KEYS_MAX = 200_000
 """Most keys move together, so the first ones of each partition stand for all."""

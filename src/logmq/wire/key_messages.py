@@ -29,7 +29,7 @@ class KeyRequest(Struct, frozen=True, array_like=True):
     topic: str
     key: bytes
     wait_ms: Annotated[int, Meta(ge=0)] = 0
-    """How long the broker may wait for the key to get a value, before it declines. Older brokers do not wait."""
+    """How long the broker may wait for the key to get a value, before it declines."""
 
 
 class KeyResponse(Struct, frozen=True, array_like=True):
@@ -47,9 +47,9 @@ class NewWatch(Struct, frozen=True, array_like=True):
     topic: str
     key: bytes
     is_follower: bool = False
-    """Whether its news need no records, and may come a little later. An older broker ignores this."""
+    """Whether its news need no records, and may come a little later."""
     wants_runs: bool = False
-    """Whether a follower takes a `KeyRun` in place of such news. A broker before 0.11 ignores this."""
+    """Whether a follower takes a `KeyRun` in place of such news."""
 
 
 class NewJobWatch(Struct, frozen=True, array_like=True):

@@ -1,6 +1,6 @@
 """GetTopicVersion (10007), by which an idle client learns that a topic is as it was, without reading it again.
 
-It is framed and encoded like the requests in job_messages.py, and has no errors. An older broker refuses it.
+It is framed and encoded like the requests in job_messages.py, and has no errors.
 Versions can only be compared for equality, and only if they have come on the same connection.
 """
 

@@ -103,7 +103,7 @@ async def test_held_jobs_cost_no_requests_and_their_cancellations_arrive_at_once
             assert [attempt for attempt in attempts if attempt.is_cancelled] == attempts[:count]
 
 
-@pytest.mark.parametrize("when", ["before it lasts", "broker restarts", "before a restart", "earlier broker"])
+@pytest.mark.parametrize("when", ["before it lasts", "broker restarts", "before a restart", "query declined"])
 @on_one_broker
 async def test_a_cancellation_arrives_within_a_second(
     rig: SingleRig, when: str, monkeypatch: pytest.MonkeyPatch
@@ -113,7 +113,7 @@ async def test_a_cancellation_arrives_within_a_second(
     async def ignore_query(*_: object) -> None:
         pass
 
-    if when == "earlier broker":
+    if when == "query declined":
         monkeypatch.setattr(handlers, "_cancellations", ignore_query)
     await rig.create()
     await rig.send(b"cancelled", b"other")

@@ -146,13 +146,13 @@ async def test_a_worker_that_is_closed_under_backpressure_gives_its_locks_up(rig
 # -- a result that can never be stored ---------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("broker", ["current", "earlier"])
+@pytest.mark.parametrize("refused", ["the outcome", "the request"])
 @in_each_way
 @on_one_broker
 async def test_a_result_that_cannot_be_stored_fails_only_its_own_job(
-    rig: SingleRig, way: str, broker: str, monkeypatch: Patch
+    rig: SingleRig, way: str, refused: str, monkeypatch: Patch
 ) -> None:
-    """An earlier broker refuses the whole request."""
+    """That holds even if the broker refuses the whole request."""
 
     def check_together(acks: Any) -> Any:
         valid, invalid = check(acks)
@@ -160,7 +160,7 @@ async def test_a_result_that_cannot_be_stored_fails_only_its_own_job(
             raise error
         return valid, invalid
 
-    if broker == "earlier":
+    if refused == "the request":
         check = workers.check_acks
         monkeypatch.setattr(workers, "check_acks", check_together)
     await fill(rig, 4)

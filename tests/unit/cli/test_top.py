@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import io
-import json
 import os
 import subprocess
 import sys
 from pathlib import Path
 
+import msgspec
 import pytest
 from rich.console import Console
 from tests.unit.cli.logmq_command import logmq
@@ -27,14 +27,14 @@ from logmq.cli.output.dashboard import (
 )
 from logmq.testing import Broker
 from logmq.wire.http.broker import StatisticsAnswer
-from logmq.wire.http.decoding import decode_answer
-from logmq.wire.http.groups import GroupLine
+from logmq.wire.http.groups import GroupJobs, GroupLine
 from logmq.wire.http.topics import TopicLine
 
 
 def answer(kind, **fields):
-    """A response with these fields; the others are empty."""
-    return decode_answer(json.dumps(fields).encode(), kind)
+    """A part of a response with these fields; the other required ones are None."""
+    required = [field.name for field in msgspec.structs.fields(kind) if field.required]
+    return kind(**dict.fromkeys(required) | fields)
 
 
 def counters(number: int) -> StatisticsAnswer:
@@ -44,6 +44,7 @@ def counters(number: int) -> StatisticsAnswer:
         appended_bytes=number * 10,
         read_bytes=number * 20,
         requests={"http": number, "text": number},
+        errors=0,
         connections={"total": 3},
     )
 
@@ -55,13 +56,14 @@ def topic(name: str, appended: int, records: int | None) -> TopicLine:
         name=name,
         size_bytes=5000,
         record_count=records,
+        record_count_exact=True,
         appended_records=counted,
         appended_bytes=appended * 10,
     )
 
 
 def group(lag: int) -> GroupLine:
-    return answer(GroupLine, group="g", state="Stable", member_count=1, lag=lag)
+    return answer(GroupLine, group="g", state="Stable", member_count=1, lag_records=lag, lag_records_exact=True)
 
 
 def test_rates_are_differences_by_time() -> None:
@@ -107,7 +109,7 @@ def test_screen_fits_the_terminal(width: int, height: int) -> None:
 
 @pytest.mark.parametrize(("count", "last_column"), [(18_000, ["WAITING", "18,000"]), (0, ["GROWTH/S", "-"])])
 def test_jobs_that_wait_for_others_get_a_column(count: int, last_column: list[str]) -> None:
-    line = answer(GroupLine, group="shop", jobs={"ready": 2, "delayed": count, "waiting": count})
+    line = answer(GroupLine, group="shop", jobs=answer(GroupJobs, ready=2, delayed=count, waiting=count))
     sample = Sample(0.0, counters(0), {}, {"shop": line})
     written = io.StringIO()
     Console(file=written, width=80).print(picture("LogMQ", rates(sample, sample), "r", 24))

@@ -23,6 +23,8 @@ class Handler(socketserver.StreamRequestHandler):
 def answer(words: list[bytes]) -> bytes:
     """The lines with which a request is answered."""
     match words:
+        case [b"PROTOCOL", _]:
+            return b"OK\n"
         case [b"PING"]:
             return b"PONG\n"
         case [b"PRODUCE", b"refused", *_]:

@@ -42,7 +42,6 @@ def test_paths_and_parameters_are_percent_encoded() -> None:
 
 
 def test_requests_omit_default_values() -> None:
-    """An older broker rejects parameters and fields that it does not know."""
     assert READ_KEY(KeyQuery(), topic="t", key="k").target == "/topics/t/keys/k"
     assert json.loads(CREATE_TOPIC(NewTopic("t", settings={})).body) == {"name": "t"}
     assert json.loads(COPY_TOPIC(NewCopy("u", start=5), topic="t").body) == {"to": "u", "from": 5}

@@ -21,7 +21,7 @@ from logmq.wire.fencing import TOKENS_TAG
 from logmq.wire.follow_ups import FOLLOW_UP_TAG
 from logmq.wire.kafka_writer import uvarint
 from logmq.wire.key_layouts import layout_field
-from logmq.wire.refusal_causes import CAUSE_TAG
+from logmq.wire.refusal_causes import CAUSE_TAG, RefusalCause
 
 PRODUCE_KEY = 0
 PRODUCE_VERSION = 12
@@ -43,6 +43,7 @@ _NO_ERRORS = b"\x01\x00\x00"
 """No record errors, no reason, and no tagged fields."""
 _RECORD_ERRORS = array(structure(index=INT32, reason=STRING))
 _string = lru_cache(maxsize=1024)(STRING.write)
+_OTHER_CAUSE: int = RefusalCause.OTHER
 
 
 class ProduceResult(Struct, gc=False):
@@ -58,7 +59,7 @@ class ProduceResult(Struct, gc=False):
     """The timestamp that the broker has given the records, or `SENDERS_TIME`. None in a plain topic."""
     is_plain: bool
     """Whether the topic is plain, so that offsets count bytes."""
-    cause: int | None = None
+    cause: int = RefusalCause.OTHER
     """The `RefusalCause`, if the broker tells it."""
 
 
@@ -150,11 +151,11 @@ def produce_results(data: bytes) -> list[ProduceResult]:
             if data.startswith(_NO_ERRORS, reader.position):
                 reader.skip(len(_NO_ERRORS))
                 reason = ""
-                cause = None
+                cause = _OTHER_CAUSE
             else:
                 _RECORD_ERRORS.read(reader)
                 reason = STRING.read(reader)
-                cause = field[0] if (field := reader.tagged(CAUSE_TAG)) else None
+                cause = field[0] if (field := reader.tagged(CAUSE_TAG)) else _OTHER_CAUSE
             place = _place_of(offset, time_ms, log_start_offset)
             results.append(ProduceResult(topic, index, code, reason, *place, log_start_offset < -1, cause))
         reader.skip_tags()

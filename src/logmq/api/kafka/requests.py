@@ -5,7 +5,6 @@ produce.py has Produce, and fetch.py has Fetch. Source: https://kafka.apache.org
 
 from __future__ import annotations
 
-import re
 from enum import IntEnum
 from typing import NamedTuple
 
@@ -25,7 +24,6 @@ from logmq.api.kafka.fields import (
     structure,
 )
 from logmq.client.errors import ServerError
-from logmq.errors import DiskFull
 from logmq.wire.refusal_causes import RefusalCause
 
 
@@ -172,27 +170,18 @@ class PlainTopicRefusal(ServerError):
     """A plain topic has refused a transaction, a key or a header."""
 
 
-def refusal(code: int, subject: str, reason: str = "", cause: int | None = RefusalCause.OTHER) -> ServerError:
+def refusal(code: int, subject: str, reason: str = "", cause: int = RefusalCause.OTHER) -> ServerError:
     """The error for a code in a response about `subject`, such as `topic 'orders'`.
 
-    `cause` is the `RefusalCause` of a Produce response, or None if that lacks the field.
+    `cause` is the `RefusalCause` of a Produce response.
     """
     name, meaning = _MEANINGS.get(code, ("BAD_REQUEST", f"the broker answered with Kafka error {code}"))
-    if cause is None:
-        cause = _cause_in(reason)
     if cause == RefusalCause.DISK_FULL:
         name = "DISK_FULL"
     elif cause == RefusalCause.REPLACED:
         name = "TRY_AGAIN"
     kind = PlainTopicRefusal if cause == RefusalCause.PLAIN_TOPIC else ServerError
     return kind(name, reason or f"{subject}: {meaning}")
-
-
-def _cause_in(reason: str) -> RefusalCause:
-    """Brokers up to release 38c22497 tell the cause only in these words."""
-    if reason.startswith(str(DiskFull(""))):
-        return RefusalCause.DISK_FULL
-    return RefusalCause.PLAIN_TOPIC if re.match(r"topic \S+ is plain", reason) else RefusalCause.OTHER
 
 
 def check(code: int, subject: str, reason: str = "") -> None:

@@ -1,17 +1,13 @@
-"""The client tells the causes of a refusal apart by a field, and by their words only for older brokers."""
+"""The client tells the causes of a refusal apart by a field, and not by their words."""
 
 from __future__ import annotations
 
 import pytest
 
 import logmq
-from logmq.api.kafka.requests import PlainTopicRefusal, refusal
+from logmq.api.kafka.requests import PlainTopicRefusal
 from logmq.broker.producing import batches
 from logmq.errors import DiskFull, ValuesOnly
-from logmq.wire.refusal_causes import RefusalCause
-
-STORAGE_ERROR = 56
-INVALID_RECORD = 87
 
 
 def test_a_plain_topic_is_recognised_in_any_words(
@@ -40,9 +36,3 @@ def test_a_full_disk_is_recognised_in_any_words(
     with logmq.Client(broker.address, timeout=1) as log, pytest.raises(logmq.TimedOut) as raised:
         log.topic(name).send(b"refused")
     assert isinstance(raised.value.__cause__, DiskFull)
-
-
-def test_the_words_count_only_without_the_field() -> None:
-    assert refusal(STORAGE_ERROR, "", str(DiskFull("data")), None).code == "DISK_FULL"
-    assert refusal(STORAGE_ERROR, "", str(DiskFull("data")), RefusalCause.OTHER).code == "UNAVAILABLE"
-    assert isinstance(refusal(INVALID_RECORD, "", "topic t is plain and does not support", None), PlainTopicRefusal)

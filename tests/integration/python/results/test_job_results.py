@@ -212,15 +212,6 @@ def test_the_asynchronous_client_has_the_same(log, name: str) -> None:
     assert (found.outcome, found.result, seen) == ("done", None, [1, 1])
 
 
-def test_a_broker_that_is_too_old_is_named(log, name: str) -> None:
-    _, _, job = taken(log, name)
-    job._attempt.result_size_max = 0  # as an older broker leaves it
-    for call in (job.set_result, job.set_progress, job.snooze):
-        with pytest.raises(logmq.RequestError, match=r"the broker is too old to .*; upgrade it"):
-            call(1)
-    job.done()
-
-
 def running(queue: logmq.Queue[bytes], receipt: logmq.Receipt) -> None:
     until(lambda: queue.job(receipt).progress == "started")
 

@@ -216,7 +216,7 @@ class KafkaSource:
             """Note that the broker has accepted the stream, so that earlier failures no longer count."""
             retry.restart()
             worker.topics.note_found()
-            self._streams_when_busy = True
+            self._streams_when_busy = worker.plan.profile.slots is not None  # or the broker refuses a credit of 0
 
         async def run(link: KafkaLink) -> JobsResponse:
             """Run a stream on this connection, and let it carry the worker's outcomes and renewals meanwhile."""

@@ -104,7 +104,7 @@ class BrokerCore(TopicLogs):
         self.queue_registry = QueueRegistry(meta)
         """Which groups have queues, and for which topics."""
         router = cluster.router
-        settings = GroupSettings(meta, config, self.queue_registry, self.cluster.membership)
+        settings = GroupSettings(meta, config, self.queue_registry)
         self.groups = Groups(
             store,
             self.topics,

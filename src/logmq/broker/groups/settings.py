@@ -16,12 +16,11 @@ from typing import Any
 from logmq.broker.groups.offsets import check_group_name
 from logmq.broker.queue_registry import QueueRegistry
 from logmq.config import SETTINGS, Config
-from logmq.config.groups import DEAD_LETTER_TOPIC, NAMED_BY, NEVER_SKIP, QUEUE_SETTINGS, limit_of
+from logmq.config.groups import DEAD_LETTER_TOPIC, NAMED_BY, QUEUE_SETTINGS, limit_of
 from logmq.config.kinds import SettingKind
 from logmq.errors import InvalidSetting, shown
 from logmq.limits import GROUP_QUEUE_LIMITS_MAX, GROUP_SETTINGS_MAX
-from logmq.storage.engine import Membership, Meta
-from logmq.storage.member_features import MemberFeature
+from logmq.storage.engine import Meta
 
 KIND = "group"
 SESSION_TIMEOUT = "consumer.session.timeout.ms"
@@ -45,8 +44,7 @@ def kind_of(name: str) -> SettingKind[Any]:
 class GroupSettings:
     """The settings of all groups. Belongs to the event loop's thread."""
 
-    def __init__(self, meta: Meta, config: Config, queues: QueueRegistry, membership: Membership | None = None) -> None:
-        self._membership = membership
+    def __init__(self, meta: Meta, config: Config, queues: QueueRegistry) -> None:
         self._meta = meta
         self._queues = queues
         self._config = config
@@ -91,13 +89,6 @@ class GroupSettings:
                 values[name] = kind.parse(text.strip())
             except ValueError:
                 raise InvalidSetting(name, f"{shown(text)} is not valid; expected {kind.allowed}") from None
-            forbids_skipping = name.partition(":")[0] == NEVER_SKIP and values[name]
-            if (
-                forbids_skipping
-                and self._membership is not None
-                and MemberFeature.ORDERS_EVENTS not in self._membership.features
-            ):
-                raise InvalidSetting(name, "never_skip needs LogMQ 0.8 or later on all brokers of the cluster")
         if group in self._queues.of_topic(values.get(DEAD_LETTER_TOPIC, "")) and DEAD_LETTER_TOPIC in changes:
             raise InvalidSetting(DEAD_LETTER_TOPIC, "a topic that the group works on cannot be its dead-letter topic")
         if len(limits := list(filter(limit_of, values))) > GROUP_QUEUE_LIMITS_MAX:

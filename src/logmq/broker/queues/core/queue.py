@@ -68,7 +68,6 @@ from logmq.limits import (
 )
 from logmq.model import TopicMetadata
 from logmq.runtime.sources import RANDOM
-from logmq.storage.member_features import MemberFeature
 from logmq.wire.jobs import Batching, JobId, JobState, Taken, TakeRequest, WorkerProfile
 
 _log = logger(__name__)
@@ -702,13 +701,8 @@ class Queue:
             demand.wake()
 
     def batching_of(self, request: TakeRequest) -> Batching | None:
-        """The batches that a worker wants from this queue; None if it gets single jobs.
-
-        No batches are made until all brokers of a cluster understand their locks, since any broker may take the queue
-        over.
-        """
-        knows_locks = MemberFeature.KNOWS_PREFETCH in self.context.logs.cluster.membership.features
-        return request.batching.get(self.state.topic) if knows_locks else None
+        """The batches that a worker wants from this queue; None if it gets single jobs."""
+        return request.batching.get(self.state.topic)
 
     def full_batch_count(self, index: int, request: TakeRequest, batching: Batching) -> int:
         """How many jobs make a full batch in a partition, given the worker's wish and the limits on count and size."""
@@ -824,7 +818,6 @@ class Queue:
         if jobs.returns.count:
             self.runs.note_handed_out(lock.partition, messages)
 
-        features = self.context.logs.cluster.membership.features
         return Taken(
             topic=self.state.topic,
             partition=lock.partition,
@@ -836,13 +829,11 @@ class Queue:
             is_plain=is_plain,
             attempts_max=JOB_ATTEMPTS_MAX if self.settings.never_skips else self.settings.attempts_max,
             payloads=payloads,
-            result_size_max=self._result_size_max if MemberFeature.KEEPS_RESULTS in features else 0,
+            result_size_max=self._result_size_max,
             is_prefetched=lock.keeps_attempts and not lock.is_batch,
             after={} if lock.is_batch else lock.after,
             is_ordered=self.settings.is_ordered,
-            keeps_bookmarks=MemberFeature.KEEPS_BOOKMARKS in features,
             bookmarks=self.runs.bookmarks_of(lock.partition, messages.found) if jobs.bookmarks.size else None,
-            counts_progress=MemberFeature.COUNTS_PROGRESS in features,
             forgiven=jobs.forgiven_attempts(messages.found) if jobs.setbacks.count else None,
             is_batch=lock.is_batch,
             batch_ceiling=self._batch_ceiling(request) if lock.is_batch else "",

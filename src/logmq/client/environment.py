@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from logmq.values.utf8 import WrongEncoding, as_utf8
+from logmq.values.text import NotText, decode_text
 
 SERVER_VARIABLE = "LOGMQ_SERVER"
 USER, PASSWORD, PASSWORD_FILE = "LOGMQ_USER", "LOGMQ_PASSWORD", "LOGMQ_PASSWORD_FILE"
@@ -20,9 +20,8 @@ def password_in_environment(environ: Mapping[str, str]) -> str | None:
 
 
 def password_in(data: bytes, where: str) -> str:
-    """The first line of a text, in whichever encoding an editor saved it. Raises: ValueError."""
+    """The first line of a text. Raises: ValueError."""
     try:
-        return as_utf8(data).decode().partition("\n")[0].rstrip("\r")
-    except ValueError as error:
-        reason = error if isinstance(error, WrongEncoding) else "this is not UTF-8"
-        raise ValueError(f"the password in {where} cannot be read: {reason}; save it as UTF-8") from None
+        return decode_text(data.partition(b"\n")[0]).rstrip("\r")
+    except NotText as error:
+        raise ValueError(f"the password in {where} cannot be read: {error}; save it as UTF-8") from None

@@ -131,19 +131,14 @@ def _read_environment(environ: Mapping[str, str]) -> dict[str, Any]:
 def _read_file(file: Path) -> dict[str, Any]:
     import tomllib  # noqa: PLC0415 - only a start with a file pays for it
 
-    from logmq.values.utf8 import WrongEncoding, as_utf8  # noqa: PLC0415
+    from logmq.values.text import NotText, decode_text  # noqa: PLC0415
 
     try:
-        table = tomllib.loads(as_utf8(file.read_bytes()).decode())
+        table = tomllib.loads(decode_text(file.read_bytes()))
     except OSError as error:
         raise InvalidConfig(f"configuration file {file}: {error.strerror or error}") from error
-    except (WrongEncoding, UnicodeDecodeError) as error:
-        reason = (
-            str(error)
-            if isinstance(error, WrongEncoding)
-            else f"line {error.object[: error.start].count(10) + 1} is not UTF-8"
-        )
-        raise InvalidConfig(f"configuration file {file}: not a TOML file: {reason}; save it as UTF-8") from error
+    except NotText as error:
+        raise InvalidConfig(f"configuration file {file}: {error}; save it as UTF-8") from error
     except tomllib.TOMLDecodeError as error:
         raise InvalidConfig(f"configuration file {file}: not a TOML file: {error}") from error
     values: dict[str, Any] = {}

@@ -18,7 +18,7 @@ from logmq.payloads.budget import UndecodablePayload
 from logmq.payloads.json_schema import CheckedJson
 from logmq.payloads.protobuf import parse_descriptor
 from logmq.payloads.schemas import Schema
-from logmq.values.utf8 import WrongEncoding, as_utf8
+from logmq.values.text import NotText, decode_text
 
 _AVRO_DATA = b"Obj\x01"
 _PLAIN_NAME = re.compile(r"(?!\.\.?$)[^/\\:\0]{1,250}")
@@ -107,8 +107,8 @@ class SchemaFiles:
         if data.startswith(_AVRO_DATA):
             raise UndecodablePayload("it has data, not a schema: write that into a file of its own, as JSON")
         try:
-            return as_utf8(data)
-        except WrongEncoding as error:
+            return decode_text(data).encode()
+        except NotText as error:
             raise UndecodablePayload(f"{error}; save it as UTF-8") from None
 
     def _read(self, file: str) -> bytes:

@@ -2,6 +2,7 @@
 
 arguments.py  checks the arguments of the Python API
 passwords.py  checks a new password
+text.py       turns bytes into text
 utf8.py       reads text as people save it
 escaping.py   makes text harmless in a terminal or a log
 pickles.py    keeps the pickles of other releases usable

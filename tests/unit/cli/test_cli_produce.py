@@ -61,11 +61,11 @@ def test_each_line_of_standard_input_is_a_message(
     assert (captured.out, captured.err) == ("", "4 messages stored in t/0, offsets 0 to 21\n")
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_windows_text_is_normalized(
     broker: ScriptedBroker, feed: Feed, capsys: pytest.CaptureFixture[str], encoding: str
 ) -> None:
-    """CRLF and a byte-order mark are removed, and UTF-16 is converted to UTF-8."""
+    """CRLF and a byte-order mark are removed."""
     feed("one\r\ntwo\r\n\r\nGarcía".encode(encoding))
     assert logmq("produce", "t") == 0
     assert broker.topics == {b"t": [b"one", b"two", b"", "García".encode()]}
@@ -79,28 +79,24 @@ def test_bytes_stay_bytes_on_request(broker: ScriptedBroker, feed: Feed) -> None
     assert broker.topics == {b"t": [b"\xef\xbb\xbfone\r", b"\xff"]}
 
 
-def test_code_page_is_converted_only_if_named(
-    broker: ScriptedBroker, feed: Feed, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize("encoding", ["cp1252", "utf-16", "utf-16-le"])
+def test_another_encoding_is_refused_until_it_is_named(
+    broker: ScriptedBroker, feed: Feed, capsys: pytest.CaptureFixture[str], encoding: str
 ) -> None:
-    """It cannot be detected, so without --encoding the bytes are stored and a warning names the line."""
-    feed(b"one\nM\xfcller\r\n")
-    assert logmq("produce", "t") == 0
-    assert capsys.readouterr().err.startswith("line 2 is not UTF-8 and is stored as it is; if it is text, name its ")
-    feed(b"one\nM\xfcller\r\n")
-    assert logmq("produce", "t", "--encoding", "cp1252") == 0
-    assert broker.topics == {b"t": [b"one", b"M\xfcller", b"one", "Müller".encode()]}
-    assert logmq("produce", "t", "--encoding", "klingon") == 2
-
-
-def test_unmarked_utf_16_is_refused(broker: ScriptedBroker, feed: Feed, capsys: pytest.CaptureFixture[str]) -> None:
-    """It would be stored as garbage. The error names the encoding and says what to do."""
-    feed("one\ntwo\n".encode("utf-16-le"))
+    """The lines would be stored as garbage. The error names the usual causes, and says what to do."""
+    feed("Müller\r\ntwo\r\n".encode(encoding))
     assert logmq("produce", "t") == 1
     assert broker.topics == {}
-    assert "looks like UTF-16-LE" in capsys.readouterr().err
-    feed("one\ntwo\n".encode("utf-16-le"))
-    assert logmq("produce", "t", "--encoding", "utf-16-le") == 0
-    assert broker.topics == {b"t": [b"one", b"two"]}
+    assert "line 1 is not UTF-8 (Windows often saves UTF-16 or cp1252); name its encoding" in capsys.readouterr().err
+
+    feed("Müller\r\ntwo\r\n".encode(encoding))
+    assert logmq("produce", "t", "--encoding", encoding) == 0
+    assert broker.topics == {b"t": ["Müller".encode(), b"two"]}
+
+
+@pytest.mark.parametrize("encoding", ["klingon", "hex"])
+def test_an_unknown_encoding_is_a_usage_error(encoding: str) -> None:
+    assert logmq("produce", "t", "--encoding", encoding) == 2
 
 
 def test_offsets_of_lines_are_printed_when_asked_for(

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import re
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from logmq.cli.producing.input_file import LineCutter, TextLines
+from logmq.cli.producing.input_file import LineCutter
 
 
 @pytest.mark.parametrize(
@@ -47,14 +45,3 @@ def test_complete_lines_are_yielded_at_once() -> None:
     assert cutter.feed(b"one\ntw") == [b"one"]
     assert cutter.feed(b"o\n") == [b"two"]
     assert cutter.finish() == []
-
-
-@given(st.text("a\r\n", max_size=12), st.lists(st.integers(0, 12), max_size=4), st.booleans())
-def test_line_ends_are_found_wherever_chunks_end(text: str, cuts: list[int], always: bool) -> None:
-    """LF and CRLF end a line. A CR does so in a text without LF, at the very end, or on request."""
-    data = text.encode()
-    expected = re.split(rb"\r\n|\r|\n" if always or "\n" not in text else rb"\r?\n|\r\Z", data)
-    reader = TextLines(cr_ends_lines=always)
-    ends = sorted({*cuts, 12})
-    lines = [line for start, stop in zip([0, *ends], ends, strict=False) for line in reader.feed(data[start:stop])]
-    assert lines + reader.finish() == (expected if expected[-1] else expected[:-1])

@@ -14,7 +14,7 @@ from logmq.client.address import parse_address
 PASSWORD = "correct horse Müller"
 
 
-@pytest.fixture(params=["utf-8", "utf-8-sig", "utf-16"])
+@pytest.fixture(params=["utf-8", "utf-8-sig"])
 def saved(request: pytest.FixtureRequest) -> bytes:
     """The password and another line, as an editor on Windows saves them."""
     return f"{PASSWORD}\r\nnotes\r\n".encode(request.param)
@@ -37,8 +37,9 @@ def test_standard_input_is_read_in_the_same_way(saved: bytes, monkeypatch: pytes
     assert new_password("alice", "-") == PASSWORD
 
 
-def test_another_encoding_is_named(tmp_path: Path) -> None:
+@pytest.mark.parametrize("encoding", ["cp1252", "utf-16"])
+def test_another_encoding_is_named(tmp_path: Path, encoding: str) -> None:
     """A file that is not UTF-8 is a mistake on the command line, not a traceback."""
-    (tmp_path / "password").write_bytes(PASSWORD.encode("cp1252"))
-    with pytest.raises(click.UsageError, match="not UTF-8; save it as UTF-8"):
+    (tmp_path / "password").write_bytes(PASSWORD.encode(encoding))
+    with pytest.raises(click.UsageError, match=r"not UTF-8 .*; save it as UTF-8"):
         new_password("alice", str(tmp_path / "password"))

@@ -67,7 +67,7 @@ GERMAN = 'id;customer;total\r\n1;Müller;12,50\r\n2;"García, ""Ana""";1.234,5\r
         pytest.param(ORDERS.replace("\n", "\r"), id="macintosh"),
         pytest.param(ORDERS.replace("\n", "\r\r\n"), id="python-on-windows"),
         pytest.param(GERMAN, id="decimal-comma"),
-        pytest.param(GERMAN.replace(";", "\t").encode("utf-16"), id="excel-unicode"),
+        pytest.param(GERMAN.replace(";", "\t"), id="tabs"),
         pytest.param(f"sep=;\n{GERMAN}", id="sep-line"),
         pytest.param(f"Orders in March,,\n,,\n{ORDERS},,\n\n", id="title"),
         pytest.param(f"# exported today\n{ORDERS}\x1a", id="comment"),
@@ -127,6 +127,7 @@ def test_a_cell_at_the_end_decides_the_type_of_the_first(shell: Shell, monkeypat
         ("a,2026\nx,1\n", "--header-line 1", ["--header-line", "1"], '{"a":"x","2026":1}'),
         ("Orders\na,b\nx,1\n", "line 2 has 2 cells, but the header has 1", ["--header-line", "2"], '{"a":"x","b":1}'),
         ("a\nx|y\n", "--delimiter", ["--delimiter", r"\t"], '{"a":"x|y"}'),
+        ("a\tb\r\nMü\t€\r\n".encode("utf-16"), "UTF-16", ["--encoding", "utf-16"], '{"a":"Mü","b":"€"}'),
         (b"a;b\r\nM\xfc;\x80\r\n", "line 2 is not UTF-8", ["--encoding", "cp1252"], '{"a":"Mü","b":"€"}'),
     ],
 )
@@ -211,7 +212,7 @@ def test_a_table_can_come_through_a_pipe(shell: Shell, pipe: int) -> None:
     assert shell.stored() == VALUES
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_json_lines_are_stored_as_they_are(shell: Shell, encoding: str) -> None:
     """Also those that look like a record or like bytes. Keys can be nested, numbers or null."""
     lines = ['{"by": {"id": "Mü\\"ller"}, "n": 1.0}', '{"value": 1, "by": {"id": 7.0}}', '{"by.id": null}']
@@ -265,10 +266,31 @@ def test_keyed_lines_may_use_a_tab_and_have_blank_lines(shell: Shell) -> None:
 
 
 def test_lines_may_end_with_a_carriage_return(shell: Shell) -> None:
-    """If the file has line feeds too, carriage returns are content, and the user is told."""
-    shell.load("a.txt", "a,1\rb,2\rc,3\r")
-    assert "line 1 contains carriage returns" in shell.load("b.txt", "10%\r20%\n")
+    """As in an editor, also among line feeds. With `--encoding bytes`, carriage returns are content."""
+    shell.load("a.txt", "a,1\rb,2\rc,3\n")
+    shell.load("b.txt", "10%\r20%\n", "--encoding", "bytes")
     assert shell.stored() == ["a,1", "b,2", "c,3", "10%\r20%"]
+
+
+def test_nothing_is_stored_of_a_file_whose_last_line_is_not_text(shell: Shell) -> None:
+    content = (b"x" * 999 + b"\n") * 1100 + b"M\xfcller\n"
+    assert "line 1,101 is not UTF-8" in shell.load("a.txt", content, code=1)
+    assert shell.stored() == []
+
+
+def test_a_pipe_that_stops_being_text_says_which_lines_are_stored(
+    shell: Shell, pipe: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("logmq.cli.producing.input_file.CHUNK_SIZE", 8)
+    os.write(pipe, b"one\ntwo\nM\xfcller\n")
+    os.close(pipe)
+    assert "The lines before line 3 are stored" in shell.produce(code=1)
+    assert shell.stored() == ["one", "two"]
+
+
+def test_a_picture_is_refused_with_the_format_that_stores_it(shell: Shell) -> None:
+    assert "--format whole" in shell.load("a", PICTURE, code=1)
+    assert shell.stored() == []
 
 
 def test_a_line_without_a_value_gets_a_warning_but_an_exported_tombstone_does_not(shell: Shell) -> None:
@@ -318,7 +340,7 @@ def test_whole_file_above_the_message_size_limit_is_refused(shell: Shell) -> Non
     assert shell.stored() == []
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_each_element_of_an_array_is_a_message(shell: Shell, encoding: str) -> None:
     """Only the space between tokens is removed: numbers keep their digits."""
     text = '[\r\n {"a": 1.10,\n  "b": "ü x"},\n [{"c": 12345678901234567890123}], "text", null\n]\n'
@@ -349,13 +371,12 @@ def test_nothing_of_a_faulty_array_is_stored(shell: Shell, content: str | bytes,
 @pytest.mark.parametrize(
     ("content", "advice"),
     [
-        (PICTURE, "--format whole"),
         (b'[\n  {"a": 1}\n]\n', "--format array"),
         (b'[{"a": 1},\n {"a": 2}]\n', "--format array"),
         (b'{\n  "a": 1\n}\n', "--format whole"),
     ],
 )
-def test_binary_and_multi_line_json_are_split_with_a_warning(shell: Shell, content: bytes, advice: str) -> None:
+def test_multi_line_json_is_split_with_a_warning(shell: Shell, content: bytes, advice: str) -> None:
     """Scripts may rely on the splitting. They can say so with --format raw."""
     warning, _ = shell.load("a", content).splitlines()
     assert warning.endswith(advice)

@@ -214,7 +214,7 @@ def test_an_unknown_key_is_an_error_with_a_suggestion(tmp_path: Path) -> None:
     ("content", "message"),
     [
         (b"port = ", "not a TOML file: "),
-        (b"\xff", "not a TOML file: "),
+        (b"\xff", "line 1 is not UTF-8"),
         (b"[server]\nport = 1", "key server: settings belong at the top level, without [server]"),
     ],
 )
@@ -226,19 +226,18 @@ def test_an_unparsable_file_is_an_error(tmp_path: Path, content: bytes, message:
     assert "configuration file logmq.toml" in str(caught.value)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_reads_files_saved_by_windows_editors(tmp_path: Path, encoding: str) -> None:
-    """Notepad writes a byte-order mark, PowerShell UTF-16, both CRLF."""
-    (tmp_path / "logmq.toml").write_bytes('# für uns\r\nport = 9350\r\ndata_dir = "ä"\r\n'.encode(encoding))
+def test_reads_files_saved_by_notepad(tmp_path: Path) -> None:
+    """Notepad writes a byte-order mark and CRLF."""
+    (tmp_path / "logmq.toml").write_bytes('# für uns\r\nport = 9350\r\ndata_dir = "ä"\r\n'.encode("utf-8-sig"))
     config = load_config({}, {})
     assert (config.port, config.data_dir) == (9350, Path("ä"))
 
 
-@pytest.mark.parametrize(("encoding", "words"), [("utf-16-le", "looks like UTF-16-LE"), ("cp1252", "is not UTF-8")])
-def test_a_file_in_an_unknown_encoding_says_how_to_save_it(tmp_path: Path, encoding: str, words: str) -> None:
-    """Where nothing marks the encoding, the message names the cause rather than a place in the TOML."""
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "cp1252"])
+def test_a_file_in_another_encoding_says_how_to_save_it(tmp_path: Path, encoding: str) -> None:
+    """The message names the cause rather than a place in the TOML."""
     (tmp_path / "logmq.toml").write_bytes("# für uns\nport = 9350\n".encode(encoding))
-    with pytest.raises(InvalidConfig, match=f"{words}.*; save it as UTF-8"):
+    with pytest.raises(InvalidConfig, match=r"line 1 is not UTF-8 .*UTF-16.*; save it as UTF-8"):
         load_config({}, {})
 
 

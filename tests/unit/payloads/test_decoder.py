@@ -258,7 +258,10 @@ async def test_avro_types_can_be_defined_in_other_files(tmp_path: Path) -> None:
         (None, "the file cannot be read: No such file or directory"),
         (b"Obj\x01\x04", "it has data, not a schema"),
         (b'syntax = "proto3";', "the Avro schema is not JSON"),
-        ('{"type": "int"}'.encode("utf-16-le"), "looks like UTF-16-LE without a byte-order mark"),
+        (
+            '{"type": "int"}'.encode("utf-16-le"),
+            "(Windows often saves UTF-16 or cp1252); save it as UTF-8",
+        ),
         (b'{"type": "shop.Customer"}', "and there is no file shop.Customer.avsc"),
     ],
 )
@@ -271,10 +274,9 @@ async def test_an_invalid_schema_file_is_reported(tmp_path: Path, content: bytes
     assert reason in (found.problem or "")
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-async def test_reads_schema_files_saved_on_windows(tmp_path: Path, encoding: str) -> None:
-    """Byte-order marks, UTF-16 and CRLF are accepted."""
-    (tmp_path / "order.avsc").write_bytes(json.dumps(ORDER, indent=1).replace("\n", "\r\n").encode(encoding))
+async def test_reads_schema_files_saved_on_windows(tmp_path: Path) -> None:
+    """A byte-order mark and CRLF are accepted."""
+    (tmp_path / "order.avsc").write_bytes(json.dumps(ORDER, indent=1).replace("\n", "\r\n").encode("utf-8-sig"))
     assert (await decode(decoder_for(schema_dir=tmp_path), FIVE, "avro:order.avsc")).value == {"id": 5}
 
 

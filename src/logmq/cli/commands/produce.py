@@ -30,12 +30,9 @@ from logmq.cli.output.terminal import ProgressLine, visible_text
 from logmq.cli.producing.conditional import condition_of, records_of
 from logmq.cli.producing.csv_table import CsvOptions, CsvTable
 from logmq.cli.producing.input_file import (
-    AUTO,
     BYTES,
-    USE_WHOLE,
     InputFile,
     LineChunk,
-    TextLines,
     UnusableInput,
     format_advice,
 )
@@ -109,7 +106,9 @@ class DueTime(click.ParamType):
 )
 @click.option("--spread", is_flag=True, help="Use all partitions: by key, or round-robin without one.")
 @click.option(
-    "--encoding", metavar="NAME", default=AUTO, help="Encoding of the input, such as cp1252; bytes leaves it unchanged."
+    "--encoding",
+    metavar="NAME",
+    help="Encoding of the input if it is not UTF-8, such as utf-16 or cp1252; bytes leaves it unchanged.",
 )
 @click.option("--delimiter", type=Separator(), help="CSV: the character between cells; detected by default.")
 @click.option("--decimal-mark", type=click.Choice([".", ","]), help="CSV: the decimal mark; detected by default.")
@@ -137,7 +136,7 @@ def produce(
     if_last: str | None,
     if_end: int | None,
     spread: bool,
-    encoding: str,
+    encoding: str | None,
     delimiter: str | None,
     decimal_mark: str | None,
     header_line: int | None,
@@ -237,10 +236,11 @@ def _check(recipe: Recipe) -> None:
         raise click.UsageError("--spread cannot be used with a single partition; name only the topic")
 
 
-def _check_input(form: MessageFormat, table: CsvOptions, encoding: str) -> None:
+def _check_input(form: MessageFormat, table: CsvOptions, encoding: str | None) -> None:
     """Refuse options that cannot describe the input. Raises: click.UsageError."""
     try:
-        TextLines(encoding)
+        if encoding is not None and encoding != BYTES:
+            b"-".decode(encoding, "replace")  # also refuses the codecs that are not for text, such as hex
     except LookupError:
         raise click.UsageError(f"there is no encoding {encoding!r}: use a name such as cp1252, or {BYTES}") from None
     if encoding == BYTES and form is MessageFormat.CSV:
@@ -270,7 +270,7 @@ def _is_file_name(message: str) -> bool:
 
 
 @contextmanager
-def _opened(file: str | None, encoding: str, *, is_text: bool) -> Iterator[InputFile]:
+def _opened(file: str | None, encoding: str | None, *, is_text: bool) -> Iterator[InputFile]:
     if file is None or file == "-":
         yield InputFile(sys.stdin.fileno(), "standard input", encoding)
         return
@@ -315,35 +315,33 @@ class ProduceJob:
         """Store each line as it arrives."""
         if source.is_terminal:
             self._say("type one message per line; press Ctrl-D to finish")
+        source.check_encoding()
         self.store(source, self._lines_of(source, is_format_guessed=is_format_guessed))
 
     def _lines_of(self, source: InputFile, *, is_format_guessed: bool) -> Iterator[LineChunk]:
-        text = TextLines(source.encoding)
-        form = self.recipe.form
-        advice = None
-        for run in source.runs(text):
-            is_first = 1 in run.numbers
-            if is_first and is_format_guessed and form is MessageFormat.JSONL and is_exported_record(run.lines[0]):
-                raise UnusableInput(
-                    f"{source.name} looks like the output of logmq consume: use --format json to restore its records,"
-                    " or --format jsonl to store each line as a value"
-                )
-            if form is MessageFormat.RAW and source.encoding != BYTES and advice is None:
-                advice = format_advice(run.lines) if is_first and is_format_guessed else None
-                if advice is None:
-                    self._warn_of_odd_text(run, text)
-                else:
-                    self._say(f"logmq: warning: {source.name} {advice}")
-            yield run
+        """The lines of the input. If a pipe turns out not to be text, the error says which lines are stored."""
+        stored_count = 0
+        try:
+            for run in source.runs():
+                if is_format_guessed and 1 in run.numbers:
+                    self._check_guess(source, run)
+                yield run
+                stored_count += len(run.lines) if self.condition is None else 0
+        except UnusableInput as error:
+            if not stored_count:
+                raise
+            raise UnusableInput(f"{error}. The lines before line {stored_count + 1:,} are stored") from None
 
-    def _warn_of_odd_text(self, run: LineChunk, text: TextLines) -> None:
-        if 1 in run.numbers and b"\r" in run.lines[0]:
-            self._say("line 1 contains carriage returns, which are stored as part of the message")
-        if (text.first_not_utf8 or 0) in run.numbers:
-            self._say(
-                f"line {text.first_not_utf8:,} is not UTF-8 and is stored as it is; if it is text, name its"
-                f" encoding, such as --encoding cp1252; {USE_WHOLE}"
+    def _check_guess(self, source: InputFile, first: LineChunk) -> None:
+        """Say so if the first lines plainly do not have the format that was guessed. Raises: UnusableInput."""
+        form = self.recipe.form
+        if form is MessageFormat.JSONL and is_exported_record(first.lines[0]):
+            raise UnusableInput(
+                f"{source.name} looks like the output of logmq consume: use --format json to restore its records,"
+                " or --format jsonl to store each line as a value"
             )
+        if form is MessageFormat.RAW and source.encoding != BYTES and (advice := format_advice(first.lines)):
+            self._say(f"logmq: warning: {source.name} {advice}")
 
     def store_table(self, source: InputFile, options: CsvOptions) -> None:
         """Check a whole CSV file, say how it is understood, and store its rows."""

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import sys
-from codecs import BOM_UTF16_LE
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -67,14 +66,8 @@ def _known_password(user: str, environ: Mapping[str, str]) -> str:
 
 def _first_line(file: str) -> str:
     """The first line of a file or of standard input. Raises: click.UsageError, OSError."""
-    data = _first_line_of_stdin() if file == _STDIN else Path(file).read_bytes()
+    data = sys.stdin.buffer.readline() if file == _STDIN else Path(file).read_bytes()
     try:
         return password_in(data, "standard input" if file == _STDIN else file)
     except ValueError as error:
         raise click.UsageError(str(error)) from None
-
-
-def _first_line_of_stdin() -> bytes:
-    """The first line, without waiting for a second; in UTF-16, a line's last byte follows the newline."""
-    line = sys.stdin.buffer.readline()
-    return line + sys.stdin.buffer.read(1) if line.startswith(BOM_UTF16_LE) and line.endswith(b"\n") else line

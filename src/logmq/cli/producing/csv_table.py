@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from logmq.cli.output.terminal import ProgressLine
 from logmq.cli.producing.csv_columns import Column, is_number
-from logmq.cli.producing.input_file import CHUNK_SIZE, NOT_UTF8, InputFile, LineChunk, TextLines, UnusableInput
+from logmq.cli.producing.input_file import CHUNK_SIZE, InputFile, LineChunk, UnusableInput
 
 _DELIMITERS = "\t;|,"
 """The delimiters to try. If several fit equally well, the first wins: cells contain the later ones more often."""
@@ -64,7 +64,7 @@ class CsvTable:
         csv.field_size_limit(_CELL_SIZE_MAX)
         self._file = file
         self._read_size = 0
-        self._lacks_line_end, self._has_quoting = False, True
+        self._has_quoting = True
         self._first_short_line: int | None = None
         sample = list(islice(self._lines(), (options.header_line or 0) + _SAMPLE_LINE_COUNT))
         named = _DELIMITER_LINE.fullmatch(sample[0]) if sample else None
@@ -108,15 +108,11 @@ class CsvTable:
             yield LineChunk(block.size, block.lines, [(template % row).encode() for row in rows])
 
     def _lines(self) -> Iterator[str]:
-        self._read_size, text = 0, TextLines(self._file.encoding, cr_ends_lines=True)
-        for run in self._file.runs(text):
+        self._read_size = 0
+        for run in self._file.runs():
             self._read_size += run.size
-            self._lacks_line_end = text.lacks_last_line_end
-            for number, line in zip(run.numbers, run.lines, strict=True):
-                try:
-                    yield line.decode() + "\n"
-                except UnicodeDecodeError:
-                    raise UnusableInput(f"line {number:,} {NOT_UTF8}") from None
+            for line in run.lines:
+                yield line.decode() + "\n"
 
     def _rows(self, lines: Iterable[str], *, strict: bool = True) -> Iterator[tuple[int, list[str]]]:
         """The rows in the lines after the skipped ones, each with the number of its first line."""
@@ -170,7 +166,7 @@ class CsvTable:
                 f" contain {self._delimiter!r}, or correct what was detected with --delimiter or --header-line"
             )
         if any(self._is_named[len(row) :]):
-            if self._lacks_line_end:
+            if self._file.lacks_last_line_end:
                 raise UnusableInput(
                     f"the file seems to be cut off: line {number:,} has {len(row)} of {width} cells and no line end;"
                     " if it is complete, add a line end"

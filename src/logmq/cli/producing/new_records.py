@@ -19,7 +19,7 @@ from msgspec import Raw
 
 from logmq.cli.exits import ExitCode
 from logmq.cli.options.parameters import MessageFormat
-from logmq.cli.producing.input_file import NOT_UTF8, USE_ARRAY, USE_WHOLE
+from logmq.cli.producing.input_file import USE_ARRAY, USE_WHOLE
 from logmq.cli.producing.split_keys import SplitKeys
 from logmq.client.address import Address
 from logmq.client.records import partition_count
@@ -212,7 +212,7 @@ def _check_json(line: bytes) -> None:
     try:
         _ANY.decode(line.decode())
     except UnicodeDecodeError:
-        raise UnusableLine(f"it {NOT_UTF8}") from None
+        raise UnusableLine("it is not UTF-8, as JSON has to be") from None
     except (msgspec.DecodeError, RecursionError) as error:
         if line.strip() == b"{":
             raise UnusableLine(

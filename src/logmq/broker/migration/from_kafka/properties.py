@@ -5,7 +5,6 @@ No message of this module contains a value from the file, except for the paths a
 
 from __future__ import annotations
 
-import codecs
 import re
 import shlex
 from collections.abc import Iterator
@@ -14,6 +13,7 @@ from pathlib import Path
 import confluent_kafka as kafka
 
 from logmq.errors import InvalidConfig
+from logmq.values.text import NotText, TextDecoder
 
 _CONNECTING = ("security.", "ssl.", "ssl_", "sasl.", "enable.ssl.", "enable.sasl.", "broker.", "api.version.")
 """How the names of the properties that are used begin. An application's file has many others, such as its group."""
@@ -51,7 +51,10 @@ _PEM_BLOCK = re.compile(r"(-----BEGIN [^-]+-----)(.*?)(-----END [^-]+-----)", re
 
 def read_properties(path: Path) -> dict[str, str]:
     """The properties for TLS and SASL in a file. Raises: InvalidConfig, OSError."""
-    lines = re.split(r"\r\n|\r|\n", _decoded(path.read_bytes()))
+    try:
+        lines = TextDecoder(translates_line_ends=True).decode(path.read_bytes(), last=True).split("\n")
+    except NotText as error:
+        raise InvalidConfig(f"cannot read {path}: {error}; save it as UTF-8") from None
     is_java = any(line.lstrip().startswith(_JAVA_ONLY) for line in lines)
 
     found: dict[str, str] = {}
@@ -98,15 +101,6 @@ def secrets_in(properties: dict[str, str]) -> list[str]:
 
 def _is_secret(name: str) -> bool:
     return any(word in name for word in ("password", "secret", "key.pem", "oauthbearer.config", "passphrase"))
-
-
-def _decoded(data: bytes) -> str:
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return data.decode("utf-16", "replace")
-    try:
-        return data.decode("utf-8-sig")
-    except UnicodeDecodeError:
-        return data.decode("latin-1")  # the encoding of Java's properties
 
 
 def _logical_lines(lines: list[str], *, is_java: bool) -> Iterator[tuple[int, str]]:

@@ -18,7 +18,13 @@ def read(directory: Path, text: str, encoding: str = "utf-8") -> dict[str, str]:
     return read_properties(directory / "client.properties")
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "latin-1"])
+@pytest.mark.parametrize("encoding", ["utf-16", "latin-1"])
+def test_a_file_in_another_encoding_is_refused(tmp_path: Path, encoding: str) -> None:
+    with pytest.raises(InvalidConfig, match=r"line 1 is not UTF-8 .*; save it as UTF-8"):
+        read(tmp_path, "sasl.username=zoë", encoding)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_librdkafkas_values_are_literal_and_only_those_for_connecting_count(tmp_path: Path, encoding: str) -> None:
     text = "sasl.username = zoë\r\n# comment\r\n\r\nsasl.password=a\\n=b#\\\r\nisolation.level=read_uncommitted\r\n"
     assert read(tmp_path, text, encoding) == {"sasl.username": "zoë", "sasl.password": "a\\n=b#\\"}

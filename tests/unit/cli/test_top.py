@@ -45,7 +45,7 @@ def counters(number: int) -> StatisticsAnswer:
         read_bytes=number * 20,
         requests={"http": number, "text": number},
         errors=0,
-        free_bytes=0,
+        disk_free_bytes=0,
         connections={"total": 3},
     )
 

@@ -82,7 +82,6 @@ nav:
       - docs/reference/formats.md
       - docs/reference/clusters.md
       - docs/reference/postgresql.md
-      - docs/reference/older-releases.md
   - Changelog: CHANGELOG.md
   - Development:
       - Architecture: ARCHITECTURE.md

@@ -105,7 +105,6 @@ async def lead_all(
     """Open the store of an announced broker of a cluster, which takes all lanes; no living broker may lead any."""
     leadership = Leadership(kv, incarnation, presence)
     store = ClusterStore(leadership, objects, bench.specs, bench.config, clock or bench.clock, bench.failures.append)
-    store.format_gate.is_open = True
     taken = await take(leadership, (await look(kv)).orphans())
     assert len(taken) == LANE_COUNT, "a broker that lives leads lanes"
     await store.begin(taken)

@@ -5,8 +5,7 @@ Each answer includes the bounds of its partitions, so that the caller knows them
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from typing import TypeVar, cast
+from collections.abc import Sequence
 
 import msgspec
 
@@ -15,8 +14,6 @@ from logmq.peers.link import Procedure
 from logmq.storage.engine import ActiveProducer, Append, Appended, ProducerBatch
 from logmq.storage.statistics import LogStatistics
 from logmq.wire.failures import EncodedError
-
-T = TypeVar("T", ProducerBatch, ActiveProducer)
 
 
 class Known(msgspec.Struct, frozen=True, array_like=True):
@@ -45,11 +42,6 @@ class PackedPositions(msgspec.Struct, frozen=True, array_like=True):
         return self.given if self.stride is None else range(*self.stride)
 
 
-def _without(fields: T, count: int) -> T:
-    """Drop the last `count` fields, which brokers of earlier versions would reject."""
-    return cast(T, fields[: len(fields) - count])
-
-
 class AppendPart(msgspec.Struct, frozen=True, array_like=True):
     """One `Append`; its data are the next `size` bytes of the body. Without `offsets`, they equal the `starts`."""
 
@@ -60,15 +52,14 @@ class AppendPart(msgspec.Struct, frozen=True, array_like=True):
     offset_count: int
     timestamp_ms: int | None
     producer: ProducerBatch | None
-    """Without its `decision`."""
     decision: int = 0
+    """Brokers of protocol 3 (wire/protocol_3.py) send the producer's `decision` here, instead of in `producer`."""
 
     @classmethod
     def of(cls, append: Append) -> AppendPart:
         """Convert an append, without its data, for sending."""
         assert append.guard is None, "a guard is valid only in the store of the broker that made it"
         offsets = None if append.offsets is append.starts else PackedPositions.of(append.offsets)
-        producer = append.producer
         return cls(
             append.partition,
             len(append.data),
@@ -76,8 +67,7 @@ class AppendPart(msgspec.Struct, frozen=True, array_like=True):
             offsets,
             append.offset_count,
             append.timestamp_ms,
-            None if producer is None else _without(producer, 1 if producer.role else 2),
-            0 if producer is None else producer.decision,
+            append.producer,
         )
 
     def append(self, data: memoryview) -> Append:
@@ -117,7 +107,7 @@ class ReadRequest(msgspec.Struct, frozen=True, array_like=True):
     size_max: int
     uncommitted: bool = False
     is_around: bool = False
-    """Whether it is for `read_around`. Older brokers ignore this, and send whole batches."""
+    """Whether it is for `read_around`."""
 
 
 class ReadResponse(msgspec.Struct, frozen=True, array_like=True):
@@ -179,11 +169,6 @@ class ProducersResponse(msgspec.Struct, frozen=True, array_like=True):
     """The idempotent producers that a partition remembers."""
 
     producers: list[ActiveProducer]
-
-    @classmethod
-    def of(cls, producers: Iterable[ActiveProducer]) -> ProducersResponse:
-        """Convert producers for sending."""
-        return cls([_without(one, int(one.transaction_offset < 0)) for one in producers])
 
 
 APPEND = Procedure("append", AppendRequest, AppendResponse)

@@ -139,7 +139,7 @@ class StoreService:
 
     async def _producers(self, request: ProducersRequest, _: bytes) -> Reply:
         await self._check_led(request.partition)
-        return Reply(ProducersResponse.of(await self._store.producers(request.partition)))
+        return Reply(ProducersResponse(await self._store.producers(request.partition)))
 
 
 def _appends(request: AppendRequest, body: bytes) -> list[Append]:

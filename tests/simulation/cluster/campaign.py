@@ -48,8 +48,9 @@ from logmq.storage.cluster.maintenance import maintenance, segments
 from logmq.storage.cluster.membership import moves, store_outage
 from logmq.storage.cluster.membership.member import ClusterMember
 from logmq.storage.cluster.membership.moves import place
+from logmq.storage.cluster.metadata.view import announcement
 from logmq.storage.cluster.store import ClusterStore
-from logmq.storage.engine import Append, Appended, ProducerBatch
+from logmq.storage.engine import Append, Appended, Node, ProducerBatch
 
 SHORT_SEEDS = (0, 2, 3, 8, 9, 28, 34, 115)
 SHORT_S = 30.0
@@ -411,7 +412,7 @@ class Campaign:
         self.faults.heal()
         link = self._link()
         self.world.expire(float("inf"))
-        presence = await link.announce(BROKERS + "auditor", b"", 1e9)
+        presence = await link.announce(BROKERS + "auditor", announcement(Node(0, "auditor", 1), "1"), 1e9)
         member = make_member(
             link, "auditor", 0, presence, LoopClock(asyncio.get_running_loop()), lambda _: None
         )  # fmt: skip

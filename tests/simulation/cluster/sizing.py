@@ -23,9 +23,10 @@ from logmq.model import Format, Octets, TopicPartition
 from logmq.records.records import BatchRecord, encode
 from logmq.storage.cluster.formats import BROKERS, COUNTERS, LANE_COUNT
 from logmq.storage.cluster.metadata.identity import claim
+from logmq.storage.cluster.metadata.view import announcement
 from logmq.storage.cluster.services.services import StoredValue
 from logmq.storage.cluster.store import ClusterStore
-from logmq.storage.engine import Append, Appended, LogSpec
+from logmq.storage.engine import Append, Appended, LogSpec, Node
 
 T = TypeVar("T")
 
@@ -119,7 +120,8 @@ class Broker:
     @classmethod
     async def start(cls, services: Services, load: Load, config: Config, incarnation: str = "a") -> Broker:
         """Open it, with what earlier brokers left in the same services."""
-        services.world.commit({}, {BROKERS + incarnation: b"", COUNTERS: b'{"cluster_id": "c"}'}, ())
+        announced = announcement(Node(1, incarnation, 1), "1")
+        services.world.commit({}, {BROKERS + incarnation: announced, COUNTERS: b'{"cluster_id": "c"}'}, ())
         services.revision = services.world.revision
         await claim(services, services)  # type: ignore[arg-type]
         settings = topic_settings(config, {})

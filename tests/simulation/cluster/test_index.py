@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 from tests.contract.stores import Bench, append, lead_all
+from tests.simulation.cluster.format_2 import writing_format_2
 from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import Faults, Link, LinkObjects, World
 from tests.simulation.seeds import more_at_length
@@ -151,9 +152,9 @@ class Model:
 async def live(seed: int) -> None:
     model = Model(seed)
     await model.start()
-    model.store.format_gate.is_open = False
-    for _ in range(5):
-        await model.step()
+    with writing_format_2(model.store):
+        for _ in range(5):
+            await model.step()
     await model.restart()
     for _ in range(20):
         await model.random.choice([model.step, model.step, model.crash_at_work, model.collect_during_work])()
@@ -329,13 +330,17 @@ async def trim_and_drop() -> None:
     model = Model()
     await model.start()
     first, second = model.specs
-    model.store.format_gate.is_open = False
-    for round_number in range(16):
-        if round_number == 4:
-            await model.restart()
-        for spec in model.specs:
-            await model.write(spec, 6)
-        await model.store.maintenance._checkpoint(merge=True)
+
+    async def write(round_count: int) -> None:
+        for _ in range(round_count):
+            for spec in model.specs:
+                await model.write(spec, 6)
+            await model.store.maintenance._checkpoint(merge=True)
+
+    with writing_format_2(model.store):
+        await write(4)
+    await model.restart()
+    await write(12)
 
     model.random = NoChance()
     model.random.seed(1)  # for the names of brokers

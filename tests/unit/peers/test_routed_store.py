@@ -8,9 +8,10 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from random import Random
 
+import msgspec
 import pytest
 from tests.contract.stores import Bench, append, make_backend
-from tests.contract.transactions import data, marker, part
+from tests.contract.transactions import marker, part
 from tests.simulation.seeds import more_at_length
 from tests.support.moved_time import skipping
 from tests.support.waiting import eventually
@@ -25,9 +26,9 @@ from logmq.errors import (
     UnknownTopic,
 )
 from logmq.model import Format, TopicPartition
-from logmq.peers.calls import AppendPart, ProducersResponse
+from logmq.peers.calls import AppendPart
 from logmq.records import frames
-from logmq.storage.engine import ActiveProducer, Appended, PlannedRead, ProducerBatch, Role
+from logmq.storage.engine import Appended, PlannedRead, Role
 
 A, B, C = (TopicPartition("t", index) for index in range(3))
 
@@ -241,13 +242,14 @@ async def test_transactions_are_decided_where_they_are_led(tmp_path: Path) -> No
         await network.close()
 
 
-def test_brokers_of_earlier_versions_get_tuples_that_they_know() -> None:
-    """Those without transactions take four fields, and the others five."""
-    alone, begun = ProducerBatch(7, 0, 1, 1), ProducerBatch(7, 0, 1, 1, Role.PART)
-    assert [len(AppendPart.of(data("a", producer=one)).producer or ()) for one in (alone, begun)] == [4, 5]
-    assert AppendPart.of(marker(7, Role.COMMIT, decision=9)).producer == (7, 0, -1, 1, Role.COMMIT)
-    idle, active = ActiveProducer(7, 0, 1, 1), ActiveProducer(7, 0, 1, 1, 5)
-    assert [len(one) for one in ProducersResponse.of([idle, active]).producers] == [4, 5]
+def test_the_decision_of_a_marker_arrives_from_brokers_of_both_protocols() -> None:
+    """Protocol 3 sends the decision beside a shorter tuple."""
+    append = marker(7, Role.COMMIT, decision=9)
+    part = AppendPart.of(append)
+    of_protocol_3 = msgspec.structs.replace(part, producer=append.producer[:5], decision=9)
+    for sent in (part, of_protocol_3):
+        received = msgspec.msgpack.decode(msgspec.msgpack.encode(sent), type=AppendPart)
+        assert received.append(memoryview(append.data)).producer == append.producer
 
 
 async def test_prefetch_asks_all_leaders_at_once(tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ In the key store, under the cluster's prefix:
     drains/<incarnation>      marks a broker that is to lead nothing; empty, or `stopping`
     suspects/<incarnation>    marks a broker that seems to have crashed, see membership/eviction.py
     stalled/<incarnation>     marks a broker that cannot reach the object store, see membership/store_outage.py
-    problems/, load/ and requests/<incarnation>      what a broker reports about itself, see monitoring/reports.py
+    problems/ and requests/<incarnation>      what a broker reports about itself, see monitoring/reports.py
     moved                     empty; written whenever lanes change hands, so that brokers can watch for that
     lanes/<lane>              the lane's head (`Head`), which only transactions change
     changes/<incarnation>     identifies that broker's last change of topics or entries, see metadata/meta.py
@@ -39,12 +39,11 @@ An incarnation is one start of a broker. It numbers its objects, so no name is u
     +-------+-------------+------------+-----------------+------+
 
               magic          header            body
-    wal/      LMQ1 or LMQ2   list of Section   the bytes of each log's records, one after another
-    checkpo.. LMC1 to LMC3   LanesCheckpoint   a LaneSnapshot in msgpack for each lane, one after another
+    wal/      LMQ2           list of Section   the bytes of each log's records, one after another
+    checkpo.. LMC3           LanesCheckpoint   a LaneSnapshot in msgpack for each lane, one after another
     page      LMI1           list of Extent    none; above level 0 the header is a list of Page
 
-The 2 stands for objects with transactions. Earlier versions of LogMQ refuse to read them: they would show undecided and
-aborted records, and forget which ones these are. LMC3 is a checkpoint of format 3, with or without transactions.
+Stored commits may also have the magic LMQ1, with the same layout. Checkpoints of format 2 have LMC1 or LMC2.
 
 Only the chain head -> object -> previous object -> ... -> checkpoint -> pages defines what a lane contains.
 Integers are big-endian, checksums are CRC32C.
@@ -72,16 +71,17 @@ FORMAT = 3
 3   the index of old records is in pages, outside the checkpoints
 """
 OLDEST_FORMAT = 2
-"""The oldest that this version reads. It also writes it for as long as the cluster has brokers that know no other."""
+"""The oldest format that this version reads."""
 
 LANE_COUNT = 64
 """The number of lanes over which partitions are spread by their log ids; fixed for the life of a cluster."""
 FIRST_LANE = 0
 """The lane whose leader does the work that only one broker of the cluster should do."""
 
-_MAGICS = (b"LMQ1", b"LMQ2")
-_CHECKPOINT_MAGICS = (b"LMC1", b"LMC2", b"LMC3")
-"""The first is for objects without transactions."""
+_MAGIC = b"LMQ2"
+_MAGICS = (b"LMQ1", _MAGIC)
+_CHECKPOINT_MAGIC = b"LMC3"
+_CHECKPOINT_MAGICS = (b"LMC1", b"LMC2", _CHECKPOINT_MAGIC)
 _PAGE_MAGIC = b"LMI1"
 _PREFIX = struct.Struct(">4sII")
 PREFIX_SIZE = _PREFIX.size
@@ -369,8 +369,7 @@ def successor(head: Head | None, owner: str) -> Head:
 
 def encode_header(sections: Sequence[Section]) -> bytes:
     """The beginning of an object of `wal/`, which its body follows."""
-    has_transactions = any(mark.role for section in sections for mark in section.marks)
-    return _with_prefix(_MAGICS[has_transactions], msgspec.msgpack.encode(list(sections)))
+    return _with_prefix(_MAGIC, msgspec.msgpack.encode(list(sections)))
 
 
 def _with_prefix(magic: bytes, header: bytes) -> bytes:
@@ -398,12 +397,9 @@ def decode_header(start: bytes) -> tuple[list[Section], int]:
     return _SECTIONS.decode(header), body
 
 
-def encode_checkpoint(
-    checkpoint: LanesCheckpoint, snapshots: Sequence[bytes], *, has_transactions: bool = False
-) -> bytes:
+def encode_checkpoint(checkpoint: LanesCheckpoint, snapshots: Sequence[bytes]) -> bytes:
     """An object of `checkpoints/`. `snapshots` are encoded, in the order of `checkpoint.lanes`."""
-    magic = _CHECKPOINT_MAGICS[has_transactions if checkpoint.format == OLDEST_FORMAT else -1]
-    header = _with_prefix(magic, msgspec.msgpack.encode(checkpoint))
+    header = _with_prefix(_CHECKPOINT_MAGIC, msgspec.msgpack.encode(checkpoint))
     return b"".join((header, *snapshots))
 
 

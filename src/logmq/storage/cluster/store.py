@@ -24,7 +24,7 @@ from logmq.limits import CLUSTER_CACHE_SIZE_MAX, CLUSTER_HANDOVER_COMMITS
 from logmq.model import Bounds, TopicMetadata, TopicPartition
 from logmq.runtime.clock import Clock
 from logmq.storage.calls import PendingCall
-from logmq.storage.cluster.formats import FORMAT, ProducerMark, decode_head, lane_of
+from logmq.storage.cluster.formats import ProducerMark, decode_head, lane_of
 from logmq.storage.cluster.log.cache import ExtentCache
 from logmq.storage.cluster.log.damaged_lanes import salvage
 from logmq.storage.cluster.log.head_notes import Notes
@@ -98,7 +98,7 @@ class ClusterStore:
         self.pages = Pages(objects, config)
         self._reader = ExtentReader(partitions, leadership, objects, self.pages, self.metrics)
         self.maintenance = ClusterMaintenance(
-            partitions, leadership, self.pipeline, objects, self.pages, self.format_gate, config, clock, self.metrics
+            partitions, leadership, self.pipeline, objects, self.pages, config, clock, self.metrics
         )
         maintenance = self.maintenance
         checkpoints = CheckpointState(
@@ -138,8 +138,6 @@ class ClusterStore:
         heads = {lane: decode_head(stored.value) for lane, stored in lanes.items()}
         loaded = await load(self._objects, heads, self.partitions.cache)
         for lane_id, lane in loaded.items():
-            if lane.format == FORMAT:  # another broker has found the gate open, and the lane may have pages
-                self.format_gate.is_open = True
             self.leadership.begin(lane_id, heads[lane_id], lanes[lane_id].revision)
             self.partitions.lanes[lane_id] = lane
             self.partitions.unreadable.discard(lane_id)

@@ -8,13 +8,13 @@ Recovery follows the journal from there on, so older journal files can be reused
              then the producers of each log
     producer producer id i64 | epoch i16 | batch count u16, then for each of its last batches
              base sequence i32 | last sequence i32 | first offset u64 | next offset u64 | timestamp ms u64
-    then, from version 3 on, for each log with transactions
+    then, for each log with transactions
              log id u64 | next offset u64 | visible end u64 | undecided count u32 | aborted count u32, then
              for each undecided one   producer id u64 | first offset u64 | next offset u64
              for each aborted one     marker offset u64 | first offset u64 | producer id u64 | stable offset u64
     trailer  crc32c u32 of everything before
 
-Without transactions the version is 2, which earlier versions of LogMQ can read.
+The version is 3. A stored checkpoint of version 2 has the same layout, without transactions.
 
 A new checkpoint is written beside the old one and renamed over it, so there is always a complete one. If it is damaged
 nevertheless, the ends of the logs are read from their indexes, which have an entry for every checkpoint.
@@ -37,7 +37,8 @@ from logmq.storage.transactions import AbortEntry, LogTransactions, Undecided
 
 _HEADER = struct.Struct("<8sIIQQ")
 MAGIC = b"LMQCHKPT"
-_VERSION, _VERSION_WITH_TRANSACTIONS = 2, 3
+_VERSION = 3
+_READABLE_VERSIONS = (2, _VERSION)
 _LOG = struct.Struct("<QQQQQQQ")
 _PRODUCER = struct.Struct("<qhH")
 _BATCH = struct.Struct("<iiQQQ")
@@ -80,8 +81,7 @@ def encode(checkpoint: Checkpoint) -> bytes:
         for log_id, log in checkpoint.logs.items()
         if log.transactions is not None
     ]
-    version = _VERSION_WITH_TRANSACTIONS if transactions else _VERSION
-    header = _HEADER.pack(MAGIC, version, len(checkpoint.logs), checkpoint.commit, checkpoint.timestamp_ms)
+    header = _HEADER.pack(MAGIC, _VERSION, len(checkpoint.logs), checkpoint.commit, checkpoint.timestamp_ms)
     logs = [_LOG.pack(log_id, *log[:5], len(log.producers)) for log_id, log in checkpoint.logs.items()]
     producers = [_encode_producer(*producer) for log in checkpoint.logs.values() for producer in log.producers]
     body = b"".join((header, *logs, *producers, *transactions))
@@ -107,11 +107,11 @@ def decode(data: bytes) -> Checkpoint | None:
         return None
     magic, version, log_count, commit, timestamp_ms = _HEADER.unpack_from(body)
     position = _HEADER.size + log_count * _LOG.size
-    if magic != MAGIC or version not in (_VERSION, _VERSION_WITH_TRANSACTIONS) or len(body) < position:
+    if magic != MAGIC or version not in _READABLE_VERSIONS or len(body) < position:
         return None
     try:
         logs, position = _decode_logs(body, position)
-        while version == _VERSION_WITH_TRANSACTIONS and position < len(body):
+        while version == _VERSION and position < len(body):
             log_id, transactions, position = _decode_transactions(body, position)
             logs[log_id] = logs[log_id]._replace(transactions=transactions)
     except (KeyError, struct.error):  # less than the logs say

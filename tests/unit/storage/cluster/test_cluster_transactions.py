@@ -1,4 +1,4 @@
-"""Transactions when lanes change hands, and what brokers without transactions make of their objects."""
+"""Transactions when lanes change hands, and their stored form."""
 
 from __future__ import annotations
 
@@ -12,12 +12,10 @@ from tests.unit.storage.cluster.brokers import Broker, brokers, settled
 from logmq.model import Format
 from logmq.storage.calls import all_stored
 from logmq.storage.cluster.formats import (
-    LanesCheckpoint,
     ProducerMark,
     Section,
     decode_header,
     decode_snapshot,
-    encode_checkpoint,
     encode_header,
 )
 from logmq.storage.cluster.log.lane import lane_from
@@ -52,14 +50,11 @@ def test_the_next_leader_knows_what_is_undecided_and_what_was_decided() -> None:
     run(take_over())
 
 
-def test_only_objects_with_transactions_are_closed_to_earlier_versions() -> None:
-    """They know the first two formats, and would take aborted records for messages."""
-    appended = Appended(0, 1, 0)
-    for role, magic in ((Role.ALONE, b"LMQ1"), (Role.PART, b"LMQ2"), (Role.ABORT, b"LMQ2")):
-        mark = ProducerMark.of(1, ProducerBatch(7, 0, 0, 1, role), appended)
-        assert encode_header([Section(1, 1, None, [], [mark])])[:4] == magic
-    for has_transactions, magic in ((False, b"LMC1"), (True, b"LMC2")):
-        assert encode_checkpoint(LanesCheckpoint([], {}, []), [], has_transactions=has_transactions)[:4] == magic
+def test_a_commit_with_the_first_magic_is_read() -> None:
+    sections = [Section(1, 1, None, [], [ProducerMark.of(1, ProducerBatch(7, 0, 0, 1), Appended(0, 1, 0))])]
+    header = encode_header(sections)
+    assert header[:4] == b"LMQ2"
+    assert decode_header(b"LMQ1" + header[4:]) == (sections, len(header))
 
 
 COMMIT = "TE1RMgAAACYVxXvZkZgBAcCRlwEAAgADCQWSmQEHAAABAAEFAZkBBwD/AQECBQOAkAB4eXo="

@@ -129,7 +129,7 @@ def test_an_outage_of_etcd_that_begins_during_a_poll_is_reported(is_changing: bo
     run(live())
 
 
-def test_heavy_use_is_hidden_from_the_health_checks_of_earlier_releases() -> None:
+def test_heavy_use_is_shown_until_it_ends() -> None:
     async def live() -> None:
         async with brokers("a") as (a,):
             problems = a.member.store.metrics.problems
@@ -137,7 +137,6 @@ def test_heavy_use_is_hidden_from_the_health_checks_of_earlier_releases() -> Non
             problems.report(ProblemKind.SATURATED, "busy")
             await asyncio.sleep(2)
             assert (await overview(a.link)).brokers[0].problems == ["busy"]
-            assert a.world.values[PROBLEMS + a.name].value == b"[]"
 
             problems.clear(ProblemKind.SATURATED)
             await asyncio.sleep(2)

@@ -1,4 +1,4 @@
-"""The new format is written only when no older broker runs or can join."""
+"""The protocol number of a cluster, which brokers may join, and the migration of stored formats."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from base64 import b64decode
 from contextlib import nullcontext
 
 import pytest
+from tests.simulation.cluster.format_2 import writing_format_2
 from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import World
 from tests.unit.storage.cluster.brokers import Broker
@@ -36,30 +37,22 @@ def formats_in(world: World) -> tuple[int, set[bytes]]:
     return json.loads(world.objects["cluster"])["format"], {world.objects[name][:4] for name in names}
 
 
-def test_the_old_format_is_kept_until_the_last_older_broker_has_left(monkeypatch: pytest.MonkeyPatch) -> None:
-    """After that, an older broker that announces itself before it exits does not bring the old format back."""
+def test_a_cluster_of_format_2_migrates_with_its_next_checkpoint(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(segments, "_SMALL", 10)
     monkeypatch.setattr(paging, "CLUSTER_TAIL_EXTENTS", 1)
 
     async def scenario() -> None:
         world = older_cluster(World())
-        world.commit({}, OLDER_BROKER, ())
         a = await Broker(world, "a").start()
         await a.create("t")
-        for _ in range(6):
-            await a.put(TopicPartition("t", 0), b"one")
-            await a.member.store.maintain()
-            await a.member.store.maintenance.checkpoint()
-        assert formats_in(world) == (2, {b"LMC1"})
+        with writing_format_2(a.member.store):
+            for _ in range(6):
+                await a.put(TopicPartition("t", 0), b"one")
+                await a.member.store.maintenance.checkpoint()
+        assert formats_in(world) == (PROTOCOL, {b"LMC1"})
         assert not world.names(UNSWEPT, late=False)
 
-        world.commit({}, {}, OLDER_BROKER)
-        await a.member.store.maintain()
-        await a.member.store.maintenance.checkpoint()
-        assert formats_in(world) == (PROTOCOL, {b"LMC3", b"LMI1"})
-
         a.crash()
-        world.commit({}, OLDER_BROKER, ())
         b = await Broker(world, "b").start()
         await b.member.store.maintenance.checkpoint()
         assert formats_in(world) == (PROTOCOL, {b"LMC3", b"LMI1"})
@@ -116,7 +109,7 @@ def test_a_broker_joins_only_members_whose_number_differs_by_one_at_most(facts: 
 
 
 def test_an_older_broker_that_joins_just_before_the_mark_changes_is_noticed() -> None:
-    """It has seen the old mark, so it keeps running."""
+    """The older broker has seen the old mark and keeps running, so ours must write nothing."""
 
     class Racing(World):
         def put(self, name: str, data: bytes) -> None:
@@ -125,9 +118,10 @@ def test_an_older_broker_that_joins_just_before_the_mark_changes_is_noticed() ->
             super().put(name, data)
 
     async def scenario() -> None:
-        a = await Broker(older_cluster(Racing()), "a").start()
-        await a.member.store.maintenance.checkpoint()
-        assert formats_in(a.world) == (PROTOCOL, {b"LMC1"})
+        world = older_cluster(Racing())
+        with pytest.raises(StartupError, match="may differ by one at most"):
+            await Broker(world, "a").start()
+        assert formats_in(world) == (PROTOCOL, set())
 
     run(scenario())
 
@@ -144,17 +138,17 @@ def test_an_old_segment_is_collected_if_its_broker_dies_in_its_first_merge(monke
                     merging.cancel()
 
         world = older_cluster(Fatal())
-        world.commit({}, OLDER_BROKER, ())
         a = await Broker(world, "a").start()
         await a.create("t")
         for _ in range(2):
             await a.put(TopicPartition("t", 0), b"one")
-        merging = asyncio.create_task(a.member.store.maintenance.checkpoint())
-        await asyncio.wait([merging])
+        with writing_format_2(a.member.store):
+            await a.member.store.maintenance._checkpoint(merge=False)  # as those brokers did before their first segment
+            merging = asyncio.create_task(a.member.store.maintenance.checkpoint())
+            await asyncio.wait([merging])
         a.crash()
         assert world.names(SEGMENTS + "a/", late=False)
 
-        world.commit({}, {}, OLDER_BROKER)
         b = await Broker(world, "b").start()
         await b.member.store.maintenance.checkpoint()
         assert not world.names(SEGMENTS + "a/", late=False)

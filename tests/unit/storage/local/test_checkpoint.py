@@ -82,9 +82,11 @@ def test_less_transactions_than_the_logs_say_are_damage() -> None:
         assert checkpoint.decode(bytes(wrong) + struct.pack("<I", crc32c(wrong))) is None
 
 
-def test_without_transactions_the_earlier_version_is_written() -> None:
-    """Whoever goes back to it loses nothing."""
-    assert checkpoint.encode(NEW)[8:12] == struct.pack("<I", 2)
+def test_version_3_is_written_and_version_2_is_read() -> None:
+    body = bytearray(checkpoint.encode(NEW)[:-4])
+    assert body[8:12] == struct.pack("<I", 3)
+    body[8:12] = struct.pack("<I", 2)
+    assert checkpoint.decode(bytes(body) + struct.pack("<I", crc32c(body))) == NEW
 
 
 def test_there_was_never_one() -> None:

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from logmq.runtime.clock import moved_date
 from logmq.storage.cluster.formats import (
-    OLDEST_FORMAT,
     SEGMENTS,
     DateChange,
     Entry,
@@ -194,8 +193,6 @@ class Lane:
     logs: dict[int, LaneLog] = field(default_factory=dict)
     recent: dict[int, str] = field(default_factory=dict)
     """The objects of the commits since the checkpoint, by commit number; a new leader reads them."""
-    format: int = OLDEST_FORMAT
-    """The format of the checkpoint that it was read from."""
 
     def apply(self, section: Section, name: str, body: int) -> None:
         """Apply the next commit, which is in the object `name`, whose body begins at `body`."""
@@ -300,9 +297,9 @@ def produced(mark: ProducerMark) -> tuple[ProducerBatch, Appended]:
     return batch, Appended(mark.first_offset, mark.next_offset, mark.timestamp_ms)
 
 
-def lane_from(snapshot: LaneSnapshot, format: int = OLDEST_FORMAT) -> Lane:
-    """The lane from what `Lane.snapshot` returned for a checkpoint of this format."""
-    lane = Lane(snapshot.lane, snapshot.commit_number, format=format)
+def lane_from(snapshot: LaneSnapshot) -> Lane:
+    """The lane from what `Lane.snapshot` returned."""
+    lane = Lane(snapshot.lane, snapshot.commit_number)
     for one in snapshot.logs:
         log = LaneLog(one.start_offset, one.next_offset, one.last_append_ms, with_spans(one.extents), paged=one.paged)
         log.size = log.paged_totals.size + sum([extent.size for extent in one.extents])

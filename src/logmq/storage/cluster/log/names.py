@@ -18,7 +18,6 @@ from typing import NamedTuple
 
 from logmq.limits import CLUSTER_BLOCK_OBJECTS
 from logmq.storage.cluster.formats import SEGMENTS, UNSWEPT
-from logmq.storage.cluster.metadata.upgrade import FormatGate
 
 PAGE_SUFFIX = ".index"
 _NUMBERED = re.compile(r"([a-z]+/)([^/]+)/([0-9]+)")
@@ -64,11 +63,10 @@ def block_of(marker: str) -> str:
 class ObjectWriter:
     """Names and writes checkpoints, packs, segments and pages. Its users must hold the lock of checkpoints."""
 
-    def __init__(self, incarnation: str, put: Put, gate: FormatGate) -> None:
+    def __init__(self, incarnation: str, put: Put) -> None:
         self.last_number = 0
         self._incarnation = incarnation
         self._put = put
-        self._gate = gate
         self._last_marker = ""
         self._marking = asyncio.Lock()
 
@@ -79,8 +77,6 @@ class ObjectWriter:
 
     def segment_name(self, log_id: int, first_offset: int, next_offset: int) -> str:
         """The name of the next segment, which may hold these offsets of a log and no others."""
-        if not self._gate.is_open:
-            return self.next_name(SEGMENTS)
         self.last_number += 1
         number = self.last_number
         block = number + (-number % CLUSTER_BLOCK_OBJECTS)
@@ -88,7 +84,6 @@ class ObjectWriter:
 
     def page_name(self, log_id: int, first_offset: int, next_offset: int) -> str:
         """The name of the next page, which covers exactly these offsets of a log."""
-        assert self._gate.is_open
         return self.segment_name(log_id, first_offset, next_offset) + PAGE_SUFFIX
 
     async def put(self, name: str, data: bytes) -> None:

@@ -136,7 +136,7 @@ class CheckpointReader:
             raise MalformedObject(f"{name} does not hold lane {lane}")
         position = self._headers[name][1] + found.position
         data = await until_answered(partial(self._objects.get, name, position, found.size), _RETRY_S)
-        return lane_from(decode_snapshot(data, found.crc), header.format)
+        return lane_from(decode_snapshot(data, found.crc))
 
     async def logs(self, name: str, lanes: Collection[int]) -> dict[int, LaneLog]:
         """The logs of some lanes that a checkpoint holds, by id, with one request. Raises: as `header`."""
@@ -147,7 +147,7 @@ class CheckpointReader:
         for one in header.lanes:
             if one.lane in lanes:
                 snapshot = decode_snapshot(body[one.position : one.position + one.size], one.crc)
-                logs |= lane_from(snapshot, header.format).logs
+                logs |= lane_from(snapshot).logs
                 await asyncio.sleep(0)  # let other tasks run after each lane
         return logs
 

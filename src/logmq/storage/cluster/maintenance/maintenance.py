@@ -23,7 +23,6 @@ from logmq.storage.cluster.formats import (
     FIRST_LANE,
     FORMAT,
     HOLDS,
-    OLDEST_FORMAT,
     PACKS,
     SEGMENTS,
     WAL,
@@ -46,7 +45,6 @@ from logmq.storage.cluster.maintenance.segments import SegmentMerge, is_small
 from logmq.storage.cluster.metadata.doubts import Confirmation
 from logmq.storage.cluster.metadata.identity import ForeignObjects
 from logmq.storage.cluster.metadata.leadership import Leadership
-from logmq.storage.cluster.metadata.upgrade import FormatGate
 from logmq.storage.cluster.services.parallel import for_each
 from logmq.storage.cluster.services.services import Objects, ServiceTimeout
 from logmq.storage.engine import HeldFrom, LogSpec, unheld_end
@@ -68,7 +66,6 @@ class ClusterMaintenance:
         pipeline: Pipeline,
         objects: Objects,
         pages: Pages,
-        gate: FormatGate,
         config: Config,
         clock: Clock,
         metrics: StorageMetrics,
@@ -83,11 +80,10 @@ class ClusterMaintenance:
         """The size of segments if they are in a database, which needs smaller ones than usual."""
         self.object_count = 0
         """Objects that this broker's lanes needed at its last checkpoint."""
-        self.writer = ObjectWriter(leadership.incarnation, pipeline.uploads.put, gate)
+        self.writer = ObjectWriter(leadership.incarnation, pipeline.uploads.put)
         self.paging = Paging(pages, self.writer)
         self.collector = Collector(leadership.kv, objects, pages, clock)
         self._confirmation = Confirmation(leadership.kv, metrics.problems, clock, config.cluster_resume_retention_ms)
-        self._gate = gate
         self._partitions = partitions
         self._leadership = leadership
         self._pipeline = pipeline
@@ -98,8 +94,8 @@ class ClusterMaintenance:
         self._has_moved = False
         """Whether extents were replaced since the last checkpoint of all lanes."""
         self._due = clock.monotonic() + config.checkpoint_interval_ms / 1000
-        self._covered: dict[int, tuple[int, str, int]] = {}
-        """For each lane, the term, name and format of the last checkpoint that this broker wrote."""
+        self._covered: dict[int, tuple[int, str]] = {}
+        """For each lane, the term and the name of the last checkpoint that this broker wrote."""
         self._collected: object = None
         """The result of `garbage.causes` at the last collection."""
         self._suspended_s: float | None = None
@@ -127,7 +123,6 @@ class ClusterMaintenance:
         async with self.lock:
             if change_ms := self._date_changes.take():
                 await self._follow_date(change_ms)
-            await self._prepare_old_segments()
             await self._measure()
             await self._confirmation.refresh()
             await self._retain()
@@ -147,16 +142,9 @@ class ClusterMaintenance:
         Raises: NotLeader, Unavailable.
         """
         async with self.lock:
-            await self._prepare_old_segments()
             await self._checkpoint(lanes, merge=lanes is None or self._is_quick_to_merge(lanes))
             if lanes is None:
                 await self._collect()
-
-    async def _prepare_old_segments(self) -> None:
-        """Write a checkpoint before any segment of the old format: without one, the collector does not list those."""
-        lanes = self._partitions.lanes
-        if not self._gate.is_open and lanes and not any(self._is_covered(lane) for lane in lanes):
-            await self._checkpoint(merge=False)
 
     def _is_quick_to_merge(self, lanes: Collection[int]) -> bool:
         """Whether a handover can wait for a merge. It saves the next leader a request for each commit of a table."""
@@ -173,17 +161,13 @@ class ClusterMaintenance:
         self._has_moved = True
 
     def _has_changes(self) -> bool:
-        """Whether there is anything new for a checkpoint: commits, extents, lanes taken over, or a new format."""
+        """Whether there is anything new for a checkpoint: commits, extents, or lanes taken over."""
         is_covered = all(self._is_covered(lane) for lane in self._partitions.lanes)
         return self._has_moved or self.has_commits() or not is_covered
 
     def _is_covered(self, lane: int) -> bool:
         head = self._leadership.heads.get(lane)
-        return head is None or self._covered.get(lane) == (head.term, head.checkpoint, self._format)
-
-    @property
-    def _format(self) -> int:
-        return FORMAT if self._gate.is_open else OLDEST_FORMAT
+        return head is None or self._covered.get(lane) == (head.term, head.checkpoint)
 
     async def _follow_date(self, change_ms: int) -> None:
         """Move all stored times by what the clock was moved, so that ages remain the time that has passed."""
@@ -240,7 +224,7 @@ class ClusterMaintenance:
             await SegmentMerge(
                 lanes, cache, self._objects, self.writer, settings, self._config, self._segment_size
             ).run()
-        if merge and only is None and self._gate.is_open:
+        if merge and only is None:
             await self.paging.shorten_tails(lanes)
         given = dict.fromkeys((CHECKPOINTS, SEGMENTS, PACKS), self.writer.last_number)
         given[WAL] = self._pipeline.last_object_number
@@ -249,14 +233,12 @@ class ClusterMaintenance:
         for lane in lanes:
             head = self._leadership.heads.get(lane.id)
             if head is not None and self._is_led(lane):
-                snapshot = lane.snapshot()
-                data, has_transactions = encode_snapshot(snapshot), any(log.transactions for log in snapshot.logs)
-                made.append(_Snapshot(lane, head.term, lane.commit_number, lane.objects(), data, has_transactions))
+                data = encode_snapshot(lane.snapshot())
+                made.append(_Snapshot(lane, head.term, lane.commit_number, lane.objects(), data))
                 await asyncio.sleep(0)  # let other tasks run after each lane
         name = self.writer.next_name(CHECKPOINTS)
-        header = LanesCheckpoint(_entries(made), given, under_way, self._format, self._partitions.metadata_version())
-        has_transactions = any(one.has_transactions for one in made)
-        checkpoint = encode_checkpoint(header, [one.data for one in made], has_transactions=has_transactions)
+        header = LanesCheckpoint(_entries(made), given, under_way, FORMAT, self._partitions.metadata_version())
+        checkpoint = encode_checkpoint(header, [one.data for one in made])
         await self._pipeline.uploads.put(name, checkpoint)
         await self._pipeline.name_checkpoint(name, {one.lane.id: one.term for one in made})
         self.commits -= covered  # only now, so that a failed checkpoint remains due
@@ -267,7 +249,7 @@ class ClusterMaintenance:
             self.object_count += sum([log.paged_totals.object_count for lane in lanes for log in lane.logs.values()])
         self._metrics.checkpoints += 1
         for one in made:
-            self._record_checkpoint(one, name, header.format)
+            self._record_checkpoint(one, name)
 
     def _is_led(self, lane: Lane) -> bool:
         """Whether this broker still leads this very `Lane`.
@@ -277,13 +259,13 @@ class ClusterMaintenance:
         """
         return self._pipeline.is_open(lane.id) and self._partitions.lanes.get(lane.id) is lane
 
-    def _record_checkpoint(self, made: _Snapshot, name: str, format: int) -> None:
+    def _record_checkpoint(self, made: _Snapshot, name: str) -> None:
         """Note that the lane's checkpoint is committed, unless the lane was given away in the meantime."""
         lane = made.lane.id
         head = self._leadership.heads.get(lane)
         if head is not None and (head.checkpoint, head.term) == (name, made.term):
             made.lane.has_checkpoint(made.commit_number)
-            self._covered[lane] = head.term, name, format
+            self._covered[lane] = head.term, name
 
     async def _collect(self) -> None:
         """Collect garbage, if this broker leads the first lane: only one broker needs to list the objects."""
@@ -335,7 +317,6 @@ class _Snapshot:
     commit_number: int
     objects: set[str]
     data: bytes
-    has_transactions: bool
 
 
 def _entries(made: Iterable[_Snapshot]) -> list[CheckpointLane]:

@@ -149,7 +149,7 @@ class ClusterMember:
 
         Retries while etcd does not answer: it may be electing a leader, as it often is when a broker has died.
         """
-        await until_answered(self.store.format_gate.advance)  # or this broker would refuse clients of its own number
+        await until_answered(self.store.format_gate.enter)  # or this broker would refuse clients of its own number
         await self.meta.refresh()
         self._changed()
         await answered_within(_CATALOG_TIME_MAX_S, self._catalog.rewrite)

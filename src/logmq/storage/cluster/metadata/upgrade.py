@@ -22,15 +22,19 @@ from logmq.wire.protocol import PROTOCOL
 
 
 class FormatGate:
-    """Tells one broker whether it may write what older brokers cannot read."""
+    """Tells one broker which protocol number its cluster has."""
 
     def __init__(self, kv: KVStore, objects: Objects) -> None:
         self.protocol = OLDEST_FORMAT
         """No broker with a lower protocol number runs or can join. It never falls."""
-        self.is_open = False
-        """Whether the newest format of objects may be written. Once open, it stays open."""
         self._kv = kv
         self._objects = objects
+
+    async def enter(self) -> None:
+        """Advance for the first time, before this broker writes any object. Raises: StartupError, ServiceTimeout."""
+        await self.advance()
+        if self.protocol < FORMAT:  # a broker that cannot read our objects may have started at the same moment
+            await check_members(self._kv)
 
     async def advance(self) -> None:
         """Rise to the number of the lowest running broker. Raises: ServiceTimeout."""
@@ -44,7 +48,6 @@ class FormatGate:
             is_marked = await identity.raise_protocol(self._kv, self._objects, lowest)
             if is_marked and await self._lowest_protocol() >= lowest:
                 self.protocol = max(self.protocol, lowest)
-                self.is_open = self.protocol >= FORMAT
 
     async def _lowest_protocol(self) -> int:
         brokers = await read_brokers(self._kv)

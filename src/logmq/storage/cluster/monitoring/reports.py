@@ -3,7 +3,6 @@
     requests/<incarnation>    its requests to the object store per second of the last minute, which say what it costs:
                               {"put": 4.3, "get": 0.1, "list": 0.3}
     problems/<incarnation>    its lasting problems, as a JSON list of kinds and messages
-    load/<incarnation>        the same for those of heavy use, at which earlier releases' `cluster status` would fail
 
 The reports of dead brokers are ignored, and deleted by the next broker that makes its first report.
 """
@@ -25,7 +24,6 @@ from logmq.wire.cluster_status import RequestRates
 
 PROBLEMS = "problems/"
 REQUESTS = "requests/"
-_LOAD = "load/"
 
 LOAD_KINDS = frozenset({ProblemKind.SATURATED, ProblemKind.LIMIT})
 """The problems that come from heavy use, which must not fail a health check."""
@@ -80,24 +78,15 @@ async def read_reports(kv: KVStore, prefix: str, incarnations: Collection[str]) 
 async def read_problems(kv: KVStore, incarnations: Collection[str]) -> dict[str, list[Problem]]:
     """The problems that these brokers have published, by incarnation. Raises: ServiceTimeout."""
     reports = await read_reports(kv, PROBLEMS, incarnations)
-    for name, load in (await read_reports(kv, _LOAD, incarnations)).items():
-        reports.setdefault(name, []).extend(load)
     return {name: [Problem(kind, message) for kind, message in report] for name, report in reports.items()}
 
 
 async def publish_problems(leadership: Leadership, problems: Problems) -> None:
     """Keep this broker's key up to date with its problems, until cancelled."""
     report = Report(leadership, PROBLEMS)
-    load_report = None  # most brokers never need that key
     while True:
         await asyncio.sleep(_PROBLEMS_INTERVAL_S)
-        current = problems.current()
-        await report.publish([one for one in current if one.kind not in LOAD_KINDS])
-
-        load = [one for one in current if one.kind in LOAD_KINDS]
-        if load or load_report is not None:
-            load_report = load_report or Report(leadership, _LOAD)
-            await load_report.publish(load)
+        await report.publish(problems.current())
 
 
 async def publish_rates(leadership: Leadership, counts: Mapping[str, int]) -> None:

@@ -481,7 +481,7 @@ class GroupInUse(RequestError):
 
 
 class InvalidJobHeader(RequestError):
-    """The due time, the delay or the deduplication id of a message is malformed."""
+    """A header of a message that begins with `logmq-job-` is malformed or unknown."""
 
     def __init__(self, name: str, value: bytes | None, reason: str) -> None:
         given = "null" if value is None else shown(value[:100].decode(errors="replace"))

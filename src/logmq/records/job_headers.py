@@ -26,7 +26,9 @@ expires after a duration, or it has a deduplication id and a timestamp that is f
 logmq-job-arrived    the time of arrival and the record's timestamp, in milliseconds, with a comma between. It applies
                      only to a record with that timestamp: a copy keeps its deadline, and a new message gets its own
 
-The table `RULES`, at the end of this module, says how each header is read, which brokers know it, and what keeps it.
+The table `RULES`, at the end of this module, says how each header is read, and what keeps it. A broker refuses a new
+message with any other header that begins with `logmq-job-`. In stored messages and their copies,
+such a header is ignored.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ from itertools import accumulate, repeat
 from typing import Any, NamedTuple, TypeAlias
 
 from logmq.config.quantities import parse_duration
-from logmq.errors import InvalidJobHeader
+from logmq.errors import InvalidJobHeader, shown
 from logmq.limits import (
     DEBOUNCE_WAIT_FACTOR,
     JOB_DEDUP_ID_SIZE_MAX,
@@ -68,8 +70,15 @@ DEBOUNCE = "logmq-job-debounce"
 MAX_DEBOUNCE = "logmq-job-max-debounce"
 ARRIVED = "logmq-job-arrived"
 
+OUTBOX_ID = "logmq-outbox-id"
+"""The header by which a relay recognises a job. The deduplication id may be the user's, and shared with other jobs."""
+COPIED = "logmq-copied"
+"""Marks the copy of a stored message that has an unknown job header, so that a broker accepts the copy."""
+
 _DEAD_LETTER = "__dlq.errors.topic"
 """Every dead letter has this header. Its deduplication id is that of its job, which several groups may have failed."""
+_MARKS_OF_STORED = frozenset({_DEAD_LETTER, OUTBOX_ID, COPIED})
+"""A message with one of these headers has been stored before, and its sender can no longer correct it."""
 _PREFIX = b"logmq-job-"
 _PRIORITY_NAME = PRIORITY.encode()
 _STORED_PRIORITY = re.compile(_PRIORITY_NAME + rb"(?:\x02.|\x04..|\x06...|\x08....)")
@@ -268,6 +277,31 @@ def read_conditions(headers: Iterable[tuple[str, bytes | None]], due_ms: int) ->
         if fields.setdefault("max_debounce_ms", debounce_ms * DEBOUNCE_WAIT_FACTOR) < debounce_ms:
             raise InvalidJobHeader(MAX_DEBOUNCE, values[MAX_DEBOUNCE], f"it must not be less than {DEBOUNCE}")
     return Conditions(**fields)
+
+
+def check_names(headers: Sequence[tuple[str, bytes | None]]) -> None:
+    """Refuse an unknown job header, unless the message has been stored before. Raises: InvalidJobHeader."""
+    for name, value in headers:
+        if name not in RULES and name.startswith("logmq-job-"):
+            if _MARKS_OF_STORED.isdisjoint(dict(headers)):
+                reason = "no job header has this name, and names that begin with logmq-job- are reserved"
+                raise InvalidJobHeader(shown(name), value, reason)
+            return
+
+
+def as_copy(headers: Headers) -> Headers:
+    """The headers with which a stored message can be sent again, whatever their names."""
+    try:
+        check_names(headers)
+    except InvalidJobHeader:
+        return (*headers, (COPIED, b"true"))
+    return headers
+
+
+def accept_headers(headers: Headers, now_ms: int) -> Headers:
+    """Check the headers that a producer has sent, and return them as `with_due_time` does. Raises: InvalidJobHeader."""
+    check_names(headers)
+    return with_due_time(headers, now_ms)
 
 
 def with_due_time(headers: Headers, now_ms: int) -> Headers:

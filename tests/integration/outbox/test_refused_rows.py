@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
+import msgspec
 import pytest
 import sqlalchemy as sa
 from tests.integration.outbox.shop import new_shop, relay_batch
@@ -11,10 +12,11 @@ from tests.integration.python.programs import add_root
 from tests.support.waiting import until
 
 import logmq.testing
-from logmq.api.outbox.messages import encode_message
+from logmq.api.outbox.messages import Message, encode_message
 from logmq.api.outbox.relay import OUTBOX_RETRY_MS
 from logmq.client import Client as TextClient
-from logmq.records.job_headers import EXPIRES
+from logmq.errors import InvalidJobHeader
+from logmq.records.job_headers import EXPIRES, OUTBOX_ID
 from logmq.wire.acl import parse_rule
 
 TOPIC = "tasks.queue.default"
@@ -136,3 +138,14 @@ def test_a_refused_job_says_why_it_waits(shop):
     assert "the broker has refused it" in job.status().wait_reason
     with pytest.raises(logmq.TimedOut, match="the broker has refused it"):
         job.result(timeout=0)
+
+
+def test_an_unknown_job_header_is_refused_in_a_new_row_and_relayed_in_a_stored_row(shop):
+    headers = [("logmq-job-exclusiv", b"a")]
+    with pytest.raises(InvalidJobHeader, match="no job header has this name"):
+        job_with(shop, headers)
+
+    insert(shop, TOPIC, msgspec.msgpack.encode(Message("old", b"{}", None, [*headers, (OUTBOX_ID, b"old")])))
+    assert relay_batch(shop)
+    assert shop.row_count() == 0
+    assert [one.headers["logmq-job-exclusiv"] for one in shop.log.topic(TOPIC).read()] == ["a"]

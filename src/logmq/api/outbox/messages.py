@@ -12,11 +12,16 @@ from logmq.api import hooks
 from logmq.api.arguments.values import header_bytes
 from logmq.api.session.handles import TopicHandle
 from logmq.errors import InvalidJobHeader
-from logmq.records.job_headers import DEDUP_ID, Headers, has_delay_or_expiry, with_remaining_durations
+from logmq.records.job_headers import (
+    DEDUP_ID,
+    OUTBOX_ID,
+    Headers,
+    check_names,
+    has_delay_or_expiry,
+    with_remaining_durations,
+)
 from logmq.wire.job_records import as_uuid
 
-OUTBOX_ID = "logmq-outbox-id"
-"""The header by which a relay recognises a job. The deduplication id may be the user's, and shared with other jobs."""
 OWNER = "logmq-outbox-owner"
 """A last header, which names the row's application if the table has no column for that. It is not sent."""
 ENQUEUED = "logmq-outbox-time"
@@ -59,9 +64,13 @@ def encode_message(
     *,
     owner: bytes | None = None,
 ) -> bytes:
-    """The column `message` of a new row, whose `id` is unique. It carries the trace of the caller."""
+    """The column `message` of a new row, whose `id` is unique. It carries the trace of the caller.
+
+    Raises: InvalidJobHeader.
+    """
     with hooks.sending(hooks.SendCall(topic, headers, value, is_deferred=True)) as call:
         pairs = header_bytes(call.headers or [])
+    check_names(pairs)  # the broker takes a row for a stored message, and so does not check
 
     pairs.append((OUTBOX_ID, id.encode()))
     if all(name != DEDUP_ID for name, _ in pairs):

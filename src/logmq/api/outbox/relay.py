@@ -30,7 +30,7 @@ import msgspec
 
 from logmq.api.outbox.databases import is_conflict
 from logmq.api.outbox.liveness import Statement, StatementWatch
-from logmq.api.outbox.messages import OUTBOX_ID, Event, Message, decode_message, headers_to_send
+from logmq.api.outbox.messages import Event, Message, decode_message, headers_to_send
 from logmq.api.outbox.reports import Reporter
 from logmq.api.outbox.table import Row, Table
 from logmq.api.record import Record
@@ -41,6 +41,7 @@ from logmq.client.errors import ClientClosed, SendError, ServerError, TimedOut
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import RequestError, UnknownTopic
 from logmq.limits import OUTBOX_ROWS_COUNTED_MAX
+from logmq.records.job_headers import OUTBOX_ID
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import LOOK_S
 from logmq.runtime.sources import random_below

@@ -23,7 +23,7 @@ from logmq.model import Format, Octets, TopicMetadata, TopicPartition
 from logmq.records import batches, frames
 from logmq.records.batches import BatchHeader, InvalidBatch
 from logmq.records.compression import CannotDecompress, ExpandsTooMuch
-from logmq.records.job_headers import with_due_time
+from logmq.records.job_headers import accept_headers
 from logmq.records.records import BatchRecord, MalformedRecord, check_count, decode, has_key_everywhere, latest_time
 from logmq.storage.engine import Append, ProducerBatch
 
@@ -207,7 +207,7 @@ _Rule: TypeAlias = Callable[[TopicMetadata, BatchRecord, int], object]
 _RULES: Mapping[type[LogMQError], _Rule] = {
     KeyMissing: lambda topic, record, _: check_keyed(topic, record.key is not None),
     ValuesOnly: lambda topic, record, _: check_value_only(topic, record),
-    InvalidJobHeader: lambda _, record, now: with_due_time(record.headers, now),
+    InvalidJobHeader: lambda _, record, now: accept_headers(record.headers, now),
     InvalidTimestamp: lambda topic, record, now: check_times(topic, record.timestamp_ms, record.timestamp_ms, now),
 }
 """For each error that single records cause, the check that raises it."""

@@ -26,7 +26,7 @@ from logmq.limits import HTTP_BATCH_SIZE
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records import frames
 from logmq.records.batches import LOG_APPEND_TIME
-from logmq.records.job_headers import counts_from_arrival, with_arrival, with_due_time
+from logmq.records.job_headers import accept_headers, counts_from_arrival, with_arrival
 from logmq.records.records import batch_of, encode_fields
 from logmq.storage.engine import Append
 
@@ -119,7 +119,7 @@ def _checked(topic: TopicMetadata, contents: Sequence[Content], now_ms: int) -> 
 
 def _headers_of(topic: TopicMetadata, content: Content, now_ms: int) -> Headers:
     """A timestamp is optional here, so it is a date that the sender has chosen, as in an import, and not its clock."""
-    headers = with_due_time(content.headers, now_ms)
+    headers = accept_headers(content.headers, now_ms)
     if (timestamp_ms := content.timestamp_ms) is None or not counts_from_arrival(headers):
         return headers
     return with_arrival(headers, timestamp_ms, timestamp_ms, room_for_headers(topic, content))

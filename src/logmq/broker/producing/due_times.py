@@ -1,4 +1,4 @@
-"""Job headers in Kafka's record batches: malformed ones are refused, and durations are tied to the broker's clock.
+"""Job headers in Kafka's record batches: bad ones are refused, and durations are tied to the broker's clock.
 
 A batch is searched as bytes, and decoded only if the name of such a header occurs in it. Only a batch that depends on
 its time of arrival is changed; it keeps its producer, its sequence numbers, its timestamps and its compression. A batch
@@ -24,11 +24,11 @@ from logmq.records.compression import ExpandsTooMuch, compress
 from logmq.records.job_headers import (
     DEDUP_ID,
     Headers,
+    accept_headers,
     counts_from_arrival,
     may_have_job_headers,
     misleads_deduplication,
     with_arrival,
-    with_due_time,
 )
 from logmq.records.records import KNOWN_HEADERS_MAX, BatchRecord, check_count, decode_body, encode_fields
 
@@ -89,7 +89,7 @@ def _resolved(topic: TopicMetadata, header: BatchHeader, body: bytes, now_ms: in
     """The batch with due times and times of arrival; None if it needs neither."""
 
     def headers_of(record: BatchRecord) -> Headers:
-        headers = with_due_time(record.headers, now_ms)
+        headers = accept_headers(record.headers, now_ms)
         if header.attributes & batches.LOG_APPEND_TIME and not header.is_dated:  # its timestamp will be its arrival
             return headers
         if counts_from_arrival(headers) or (

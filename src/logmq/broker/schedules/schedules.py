@@ -21,6 +21,7 @@ from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import TooManySchedules, UnknownSchedule, UnknownTopic
 from logmq.limits import MIB, SCHEDULES_SIZE_PER_THOUSAND
 from logmq.model import SCHEDULES_TOPIC, TopicPartition
+from logmq.records.job_headers import as_copy
 from logmq.records.records import BatchRecord
 from logmq.runtime.turns import in_turns
 from logmq.storage.engine import LogStore
@@ -230,7 +231,8 @@ class Schedules:
             raise UnknownSchedule(topic, name)
         if definition.uuid_key is not None:  # two runs in one millisecond are still two jobs
             definition = replace(definition, uuid_key=new_uuid_key(definition.value))
-        return message_of(definition, self._services.clock.now_ms())
+        message = message_of(definition, self._services.clock.now_ms())
+        return replace(message, headers=as_copy(message.headers))
 
     @routed("schedules.definition", key=_only_partition)
     async def _definition(self, topic: str, name: str) -> Definition | None:

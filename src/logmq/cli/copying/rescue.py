@@ -22,6 +22,7 @@ from logmq.config import TOPIC_SETTINGS, Config, parse_topic_settings, topic_set
 from logmq.errors import Damaged, InvalidPartitionCount, NotAuthorized, UnknownTopic
 from logmq.limits import MIB
 from logmq.model import SCHEDULES_TOPIC, Format, KeyHash, TopicMetadata, TopicPartition
+from logmq.records.job_headers import as_copy
 from logmq.records.records import BatchRecord
 from logmq.remote.calls import with_link
 from logmq.runtime.clock import SYSTEM_CLOCK
@@ -94,7 +95,7 @@ async def _send_schedules(table: ScheduleTable, entries: Iterable[Entry], link: 
 def _request_for(one: Definition) -> HttpRequest[ScheduleAnswer]:
     is_task = one.uuid_key is not None
     request = partial(
-        set_request, one.topic, one.name, value=one.value, key=one.key, headers=one.headers, is_task=is_task
+        set_request, one.topic, one.name, value=one.value, key=one.key, headers=as_copy(one.headers), is_task=is_task
     )
     if isinstance(one.timing, Cron):
         return request(cron=one.timing.expression, timezone=one.timing.timezone, every_ms=None)
@@ -166,10 +167,6 @@ class _Replay:
         """Send everything to a topic that has the first of these numbers of partitions."""
         name = self._topic.name
         layout = self._topic.key_layout
-        has_layouts = "key.hash" in (await self._client.describe_topic(name)).settings
-        if not has_layouts:
-            _warn_of_order(name, "the broker is older than LogMQ 0.8")
-
         generations = [(one.ends, one.key_hash) for one in self._store.epochs.boundaries_of(self._topic)]
         generations.append((self.ends, layout.key_hash))
         if layout.has_strays:  # the new topic does not know them, so what is sent later must come after a boundary
@@ -182,7 +179,7 @@ class _Replay:
                 await self._client.alter_topic(name, partitions=count)
             present_count = len(ends)
 
-            if has_layouts and present_count > 1:
+            if present_count > 1:
                 key_hash = stored_hash or await self._sampled_hash(ends, counts)
                 if not growths and key_hash == self._fixed_hash:  # only a change of the setting makes a boundary
                     await self._fix_hash("crc32" if key_hash == "murmur2" else "murmur2")
@@ -199,7 +196,7 @@ class _Replay:
                 async for one in _records(self._store, self._topic, partition, self._starts[index], end):
                     time = None if one.timestamp_ms == NO_TIME else time_of(one.timestamp_ms)
                     await buffer.send(
-                        one.value, key=one.key, headers=list(one.headers), timestamp=time, partition=index
+                        one.value, key=one.key, headers=list(as_copy(one.headers)), timestamp=time, partition=index
                     )
                     self.count += 1
                 self._starts[index] = max(self._starts[index], end)

@@ -105,7 +105,9 @@ def ordered(broker: Broker, count: int) -> None:
     held = broker.take(100)
     broker.step(f"read {count:,} ordered jobs", broker.take)  # it finds no free key, and so reads them all
     broker.tell("reject", receipt=held[0])
-    broker.step("retry one dead job, and take it", lambda: (broker.tell("jobs/retry", states=["dead"]), broker.take()))
+    broker.step(
+        "retry one dead job, and take it", lambda: (broker.tell("jobs/retry", states=["failed"]), broker.take())
+    )
     broker.step("list 1,000 of them", lambda: broker.call("GET", f"{_QUEUE}/jobs?state=ready&limit=1000"))
     broker.tell("done", receipt=held[1])
     broker.restart()
@@ -113,7 +115,9 @@ def ordered(broker: Broker, count: int) -> None:
     broker.step("the next one, while every key is busy", broker.take)
     broker.step("turn the order off", lambda: (broker.configure({"queue.key.order": "false"}), broker.take()))
     broker.step("turn it on", lambda: (broker.configure({"queue.key.order": "true"}), broker.take()))
-    broker.step("cancel all", lambda: (broker.tell("jobs/cancel", states=["ready", "delayed"]), broker.take()))
+    broker.step(
+        "cancel all", lambda: (broker.tell("jobs/cancel", states=["ready", "delayed", "waiting"]), broker.take())
+    )
 
 
 def one_key(broker: Broker, count: int) -> None:
@@ -151,8 +155,8 @@ def dead(broker: Broker, count: int) -> None:
     count //= 10
     broker.step(f"take {count:,} jobs", lambda: [broker.take(1_000, 5_000) for _ in range(count // 1_000)])
     broker.step(f"the locks of {count:,} jobs expire", lambda: (broker.wait_until_none("running"), time.sleep(5)))
-    broker.step("retry all dead jobs", lambda: broker.tell("jobs/retry", states=["dead"]))
-    broker.step("cancel them", lambda: broker.tell("jobs/cancel", states=["ready", "delayed", "dead"]))
+    broker.step("retry all dead jobs", lambda: broker.tell("jobs/retry", states=["failed"]))
+    broker.step("cancel them", lambda: broker.tell("jobs/cancel", states=["ready", "delayed", "waiting", "failed"]))
 
 
 def many(broker: Broker, count: int) -> None:

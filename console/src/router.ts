@@ -13,10 +13,11 @@ export function parseRoute(hash: string): Route {
   return { path: current(path.split("/").filter(Boolean).map(decoded)), query: new URLSearchParams(query) };
 }
 
-/** Older links name a queue below its group, as `#/groups/mailers/queues/emails/dead`. */
+/** Older links name a queue below its group, and call its failed jobs `dead`, as `#/groups/mailers/queues/emails/dead`. */
 function current(path: string[]): string[] {
   const [section, group = "", part, ...rest] = path;
-  return section === "groups" && part === "queues" && rest.length > 0 ? ["queues", group, ...rest] : path;
+  if (section === "groups" && part === "queues" && rest.length > 0) return current(["queues", group, ...rest]);
+  return section === "queues" && path[3] === "dead" ? [...path.slice(0, 3), "failed"] : path;
 }
 
 function decoded(part: string): string {

@@ -21,9 +21,9 @@ const openFourth = (view: Console) => view.rows("Messages").nth(3).click();
 const SHOTS: Shot[] = [
   ["topics", "#/topics"],
   ["queues", "#/queues"],
-  ["queue", "#/queues/mailers/emails/dead"],
-  ["queue-job", "#/queues/mailers/emails/dead?job=0-2"],
-  ["queue-search", "#/queues/mailers/emails/dead?search=mailbox"],
+  ["queue", "#/queues/mailers/emails/failed"],
+  ["queue-job", "#/queues/mailers/emails/failed?job=0-2"],
+  ["queue-search", "#/queues/mailers/emails/failed?search=mailbox"],
   ["queue-paused", "#/queues/resizers/thumbnails"],
   ["queue-workers", "#/queues/mailers/emails/workers"],
   ["queue-schedules", "#/queues/mailers/emails/schedules"],

@@ -112,7 +112,7 @@ class TaskSoak:
     def finish(self) -> None:
         """Let the last jobs run, stop the workers and the client, and check all runs since the start."""
         self._release_family()
-        until(lambda: not any(queue.ready + queue.delayed + queue.running for queue in mq.queues(GROUP)))
+        until(lambda: not any(one.ready + one.delayed + one.waiting + one.running for one in mq.queues(GROUP)))
         while self._workers:
             self._stop_worker()
 
@@ -262,7 +262,7 @@ class TaskSoak:
         assert first.result(_TIMEOUT_S) == token
 
         repeat = task.enqueue(self._token("repeat", runs=0))
-        assert _end_of(repeat).state == "finished"
+        assert _end_of(repeat).state == "duplicate"
 
     def _retries(self, _: Random) -> None:
         job = app.fail_twice.enqueue(self._token("retried", runs=3))

@@ -216,7 +216,7 @@ def http() -> Inputs:
     yield "take", request(f"{queue}/take?count=2&timeout_ms=10000&lock_ms=100&worker=w")
     yield "done", request(f"{queue}/done", b'{"receipts": ["0-0-5f3a", "1-7-1"]}')
     yield "retry", request(f"{queue}/retry", b'{"receipt": "0-0-5f3a", "delay_ms": 10, "reason": "busy"}')
-    yield "jobs-retry", request(f"{queue}/jobs/retry", b'{"states": ["dead", "delayed"]}')
+    yield "jobs-retry", request(f"{queue}/jobs/retry", b'{"states": ["failed", "delayed"]}')
     yield "jobs-cancel", request(f"{queue}/jobs/cancel", b'{"ids": ["0-0", "1-99"]}')
     yield "group-settings", request("PATCH /groups/w/settings", b'{"settings": {"queue.backoff.ms": "1s"}}')
     yield "drop", request("DELETE /topics/u")

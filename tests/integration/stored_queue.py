@@ -37,14 +37,14 @@ def check(broker: BrokerProcess) -> None:
         state: [
             (job["record"]["value"], job["attempts"]) for job in get(broker.port, f"{queue}/jobs?state={state}")["jobs"]
         ]
-        for state in ("ready", "delayed", "running", "dead")
+        for state in ("ready", "delayed", "running", "failed")
     }
     assert jobs == {
         "ready": [("retried", 1), ("ready", 0)],
         "delayed": [("delayed", 0)],
         "running": [("running", 1)],
-        "dead": [("dead", 1)],
+        "failed": [("dead", 1)],
     }
-    assert get(broker.port, f"{queue}/jobs?state=dead")["jobs"][0]["error"] == "no such address"
+    assert get(broker.port, f"{queue}/jobs?state=failed")["jobs"][0]["error"] == "no such address"
     assert get(broker.port, f"{queue}/jobs?state=delayed")["jobs"][0]["time_ms"] == NEXT_CENTURY_MS
     assert [problem for problem in get(broker.port, queue)["problems"] if "retention.ms" not in problem] == []

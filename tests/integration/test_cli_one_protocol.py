@@ -45,7 +45,7 @@ def running(*words: str):
 
 def counts(log, topic: str) -> tuple[int, int, int, int]:
     queue = log.queue("workers", topic).info()
-    return queue.ready, queue.delayed, queue.running, queue.dead
+    return queue.ready, queue.delayed, queue.running, queue.failed
 
 
 # -- consume -----------------------------------------------------------------------------------------------------------

@@ -57,7 +57,7 @@ def test_a_reader_holds_retention_back_only_for_a_while(stage: Stage, may_write:
     stage.log.topic("t").send(b"b", delay=30 * DAY_S)
     stage.reject()
     assert any("queue_hold_max_ms" in problem for problem in stage.problems()) != may_write
-    assert stage.call("POST", f"{QUEUE}/jobs/retry", "ada", json={"states": ["dead"]}).json() == {"count": 1}
+    assert stage.call("POST", f"{QUEUE}/jobs/retry", "ada", json={"states": ["failed"]}).json() == {"count": 1}
     pass_days(stage, 7)
     assert (stage.values("t"), stage.values("dlq.t.g")) == ([b"a", b"b"], [b"a"])
     pass_days(stage, 2)
@@ -74,7 +74,7 @@ def test_a_reader_cannot_keep_a_message_by_failing_it_again_and_again(stage: Sta
     stage.reject()
     pass_days(stage, 2)
     until(lambda: pass_days(stage, 0) or not stage.values("t"))
-    assert stage.call("POST", f"{QUEUE}/jobs/retry", "ada", json={"states": ["dead"]}).json() == {"count": 1}
+    assert stage.call("POST", f"{QUEUE}/jobs/retry", "ada", json={"states": ["failed"]}).json() == {"count": 1}
     assert (stage.call("POST", f"{QUEUE}/take", "ada").json()["jobs"], stage.values("dlq.t.g")) == ([], [b"a"])
 
 
@@ -120,7 +120,7 @@ def test_dead_letters_count_against_the_produce_quota(stage: Stage) -> None:
     stage.call("PUT", "/quotas/users/ada", json={"produce": 1_000})
     for _ in range(3):
         stage.reject()
-    assert (len(stage.values("dlq.t.g")), stage.log.queue("g", "t").info().dead) == (1, 3)
+    assert (len(stage.values("dlq.t.g")), stage.log.queue("g", "t").info().failed) == (1, 3)
     stage.broker.move_time(200)
     until(lambda: len(stage.values("dlq.t.g")) == 3)
 

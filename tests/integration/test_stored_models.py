@@ -66,7 +66,7 @@ def test_stored_exclusive_jobs_exclude_new_ones(log, tmp_path):
     deposit.enqueue(Account(id=2, region="eu"), "after ready")
     export.enqueue(Account(id=1, region="eu"))
     info = log.queue("tasks", BANK).info()
-    assert (info.running, info.ready, info.delayed) == (1, 3, 6)
+    assert (info.running, info.ready, info.waiting) == (1, 3, 6)
 
     open_outbox(log, tmp_path)
     log.work(timeout=0, raise_errors=True)

@@ -52,7 +52,7 @@ def test_the_jobs_and_the_outbox_of_91bad194_go_on(log: logmq.Client, tmp_path: 
         ("failed", "worker-1", "no answer"),
     ]
     assert jobs["done"].status().ended.finished == datetime(2026, 12, 30, 7, 57, 5, 952_000, tzinfo=UTC)
-    dead_letters = log.queue("tasks", "tasks.queue.default").list_jobs("dead")
+    dead_letters = log.queue("tasks", "tasks.queue.default").list_jobs("failed")
     assert [letter.uuid for letter in dead_letters] == [jobs["dead"].uuid, jobs["orphan"].uuid]
 
     # This worker relays the outbox, while "once" is still waiting in the paused queue.

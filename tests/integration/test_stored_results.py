@@ -34,9 +34,9 @@ def test_a_directory_and_a_backup_of_6f163af7_open_whole(tmp_path: Path, source:
         jobs = [stored_queue.get(broker.port, f"{QUEUE}/jobs/0-{offset}") for offset in range(5)]
 
     assert [(job["record"]["value"], job["state"], job.get("outcome"), job.get("result")) for job in jobs] == [
-        ("small", "finished", "done", {"pages": 3}),
-        ("large", "finished", "done", "x" * 100_000),
+        ("small", "done", "done", {"pages": 3}),
+        ("large", "done", "done", "x" * 100_000),
         ("snoozed", "delayed", None, None),
-        ("stopping", "running", "cancelled", None),
-        ("cancelled", "finished", "cancelled", None),
+        ("stopping", "cancelled", "cancelled", None),
+        ("cancelled", "cancelled", "cancelled", None),
     ]

@@ -28,7 +28,7 @@ export const sampleOfQueue = (queue: QueueName, state: ListedState, ids: string[
 /** Some of the jobs that match a filter, from each queue. Call it before a retry changes their state. */
 export const sampleOfSearch = (filter: JobFilter, states: TaskState[]) =>
   orNone<JobRef>(async (signal) => {
-    const withJobs = (await getQueuesOf(filter.group, signal)).filter((queue) => queue.dead + queue.delayed > 0);
+    const withJobs = (await getQueuesOf(filter.group, signal)).filter((queue) => queue.failed + queue.delayed + queue.waiting > 0);
     const queues = filter.queue ? [filter.queue] : withJobs.map(queueName);
     const searched = BY_ATTEMPTS[filter.state] ? [filter.state] : states;
     const pages = await Promise.all(queues.flatMap((queue) => searched.map((state) => searchJobs({ ...filter, queue, state }, "", signal, SAMPLE_SIZE))));
@@ -51,7 +51,7 @@ async function prospectOf(queue: QueueName, id: string, signal: AbortSignal): Pr
   const own = await getJob(queue, id, signal);
   const original = await getOriginal(queue, own, signal).catch(() => ({ queue, job: own }));
   const { job } = original;
-  const described = job.state === "delayed" ? await getQueue(original.queue, signal).catch(() => null) : null;
+  const described = job.state === "delayed" || job.state === "waiting" ? await getQueue(original.queue, signal).catch(() => null) : null;
   return { id, mergedInto: job === own ? null : (job.uuid ?? job.id), ...newsOf(job, described) };
 }
 

@@ -4,7 +4,7 @@ import { withoutRepetition } from "../logic/decoded";
 import { hideMarks } from "../logic/json";
 import { fieldsOf } from "../logic/tasks";
 import { call, query, Refusal, segment } from "./client";
-import type { Job, JobPage, JobState, ListedState, Queue, QueueHistory, Schemas } from "./types";
+import type { Job, JobPage, ListedState, Queue, QueueHistory, Schemas } from "./types";
 
 /** Queues that one answer may hold, which is as many as a broker can have. */
 const QUEUE_COUNT = 10_000;
@@ -39,12 +39,9 @@ export interface JobsQuery {
   limit?: number;
 }
 
-/** The API counts waiting jobs among the delayed ones, and has a filter that tells them apart. */
-const STATE_FILTERS: Partial<Record<ListedState, object>> = { delayed: { waiting: "false" }, waiting: { state: "delayed", waiting: "true" } };
-
 /** With a search, a page can be empty although more pages follow. */
 export const getJobs = async (queue: QueueName, wanted: JobsQuery, signal: AbortSignal): Promise<JobPage> => {
-  const page = await call<JobPage>(`${pathOf(queue)}/jobs${query({ ...wanted, ...STATE_FILTERS[wanted.state], decode: true, secrets: "false" })}`, { signal });
+  const page = await call<JobPage>(`${pathOf(queue)}/jobs${query({ ...wanted, decode: true, secrets: "false" })}`, { signal });
   return { ...page, jobs: page.jobs.map(trimmed) };
 };
 
@@ -77,7 +74,7 @@ export type JobAction = "retry" | "cancel";
 export const newIdempotencyKey = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
 
 /** With `running`, jobs are cancelled even if they are running. With `fresh`, they are retried without their bookmarks. */
-export type ChosenJobs = { ids: string[]; running?: true; fresh?: true } | { states: JobState[] };
+export type ChosenJobs = { ids: string[]; running?: true; fresh?: true } | { states: ListedState[] };
 
 /** Returns the number of jobs that were changed. A call that is repeated with the same `key` acts only once. */
 export const changeJobs = async (queue: QueueName, action: JobAction, body: ChosenJobs, key: string) =>

@@ -70,7 +70,6 @@ export interface components {
             log_start_offset: number;
             last_stable_offset: number;
             log_end_offset: number;
-            high_watermark: number;
             record_count: number | null;
             record_count_exact: boolean;
             size_bytes: number;
@@ -176,7 +175,6 @@ export interface components {
             log_start_offset: number;
             last_stable_offset: number;
             log_end_offset: number;
-            high_watermark: number;
             records: components["schemas"]["RecordAnswer"][];
             next_offset: number;
         };
@@ -274,7 +272,6 @@ export interface components {
             state: string;
             member_count: number;
             topic_count: number;
-            lag: number;
             lag_records: number | null;
             lag_records_exact: boolean;
             lag_bytes: number | null;
@@ -284,11 +281,11 @@ export interface components {
         GroupJobs: {
             ready: number;
             delayed: number;
+            waiting: number;
             running: number;
-            dead: number;
+            failed: number;
             worker_count: number;
             problem_count: number;
-            waiting: number | null;
         };
         GroupAnswer: {
             group: string;
@@ -326,7 +323,6 @@ export interface components {
             log_start_offset: number;
             last_stable_offset: number;
             log_end_offset: number;
-            high_watermark: number;
             lag: number | null;
             lag_records: number | null;
             lag_records_exact: boolean;
@@ -388,8 +384,9 @@ export interface components {
             topic: string;
             ready: number;
             delayed: number;
+            waiting: number;
             running: number;
-            dead: number;
+            failed: number;
             oldest_ready_ms: number | null;
             next_due_ms: number | null;
             dead_letter_topic: string | null;
@@ -398,7 +395,6 @@ export interface components {
             paused: boolean;
             rate_limit: number | null;
             put_off: number;
-            waiting: number;
             unattended_ms: number;
             failing_tasks: components["schemas"]["FailingTask"][];
             broken_tasks: components["schemas"]["BrokenTask"][];
@@ -429,8 +425,9 @@ export interface components {
             topic: string;
             ready: number;
             delayed: number;
+            waiting: number;
             running: number;
-            dead: number;
+            failed: number;
             oldest_ready_ms: number | null;
             next_due_ms: number | null;
             dead_letter_topic: string | null;
@@ -439,7 +436,6 @@ export interface components {
             paused: boolean;
             rate_limit: number | null;
             put_off: number;
-            waiting: number;
             unattended_ms: number;
             failing_tasks: components["schemas"]["FailingTask"][];
             broken_tasks: components["schemas"]["BrokenTask"][];
@@ -466,7 +462,7 @@ export interface components {
             done: number;
             retried: number;
             expired: number;
-            dead: number;
+            failed: number;
             cancelled: number;
             duplicates: number;
             lost: number;
@@ -481,14 +477,14 @@ export interface components {
             done: number[];
             failed: number[];
         };
-        JobState: "dead" | "delayed" | "ready" | "running";
         JobPage: {
             jobs: components["schemas"]["JobAnswer"][];
             next: string | null;
         };
         JobAnswer: {
             id: string;
-            state: "dead" | "delayed" | "finished" | "ready" | "running";
+            state: "acknowledged" | "cancelled" | "delayed" | "done" | "duplicate" | "expired" | "failed" | "finished" | "ready" | "retried" | "running" | "waiting";
+            in_queue: boolean;
             attempts: number;
             time_ms: number | null;
             error: string | null;
@@ -551,7 +547,7 @@ export interface components {
         };
         JobsToRetry: {
             ids?: string[] | null;
-            states?: ("dead" | "delayed")[] | null;
+            states?: ("delayed" | "failed" | "waiting")[] | null;
             fresh?: boolean;
         };
         JobCount: {
@@ -559,7 +555,7 @@ export interface components {
         };
         JobsToCancel: {
             ids?: string[] | null;
-            states?: ("dead" | "delayed" | "ready")[] | null;
+            states?: ("delayed" | "failed" | "ready" | "waiting")[] | null;
             running?: boolean;
         };
         NewJob: {
@@ -661,7 +657,7 @@ export interface components {
             task: string | null;
             queue: string;
             topic: string;
-            state: "acknowledged" | "cancelled" | "delayed" | "done" | "expired" | "failed" | "finished" | "ready" | "running" | "waiting";
+            state: "acknowledged" | "cancelled" | "delayed" | "done" | "duplicate" | "expired" | "failed" | "finished" | "ready" | "retried" | "running" | "waiting";
             time_ms: number | null;
             arguments: string | null;
             attempts?: number;
@@ -693,7 +689,7 @@ export interface components {
             task?: string | null;
             group?: string;
             queue?: string | null;
-            states?: ("dead" | "delayed" | "failed" | "waiting")[] | null;
+            states?: ("delayed" | "failed" | "waiting")[] | null;
             search?: string;
             since_ms?: number | null;
             until_ms?: number | null;
@@ -714,7 +710,7 @@ export interface components {
             task?: string | null;
             group?: string;
             queue?: string | null;
-            states?: ("dead" | "delayed" | "failed" | "ready" | "running" | "waiting")[] | null;
+            states?: ("delayed" | "failed" | "ready" | "running" | "waiting")[] | null;
             search?: string;
             since_ms?: number | null;
             until_ms?: number | null;

@@ -69,9 +69,9 @@ export type QueueRow = Schemas["QueueLine"];
 export type Queue = Schemas["QueueAnswer"];
 export type QueueWorker = Schemas["WorkerAnswer"];
 export type QueueHistory = Schemas["HistoryAnswer"];
-export type JobState = Schemas["JobState"];
-/** The states by which the console counts and lists jobs. For the API, a waiting job is delayed. */
-export type ListedState = JobState | "waiting";
+export type JobState = Schemas["JobAnswer"]["state"];
+/** The states by which a queue counts and lists its jobs. */
+export type ListedState = "ready" | "delayed" | "waiting" | "running" | "failed";
 export type BusyKey = Schemas["KeyLine"];
 export type Job = Omit<Schemas["JobAnswer"], "record"> & { record: StreamRecord | null };
 export type Parent = Schemas["ParentAnswer"];

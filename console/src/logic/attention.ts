@@ -4,7 +4,7 @@ import type { Outbox } from "../api/outboxes";
 import type { Schedule } from "../api/schedules";
 import type { GroupRow, QueueRow } from "../api/types";
 import { count, duration, plural } from "./format";
-import { countIn, isTaskQueue, OTHER_TASKS, queueName } from "./jobs";
+import { isTaskQueue, OTHER_TASKS, queueName } from "./jobs";
 import { lagText } from "./lag";
 
 /** A worker that polls is not counted between two requests, so a shorter wait says nothing. */
@@ -14,7 +14,7 @@ const LAG_RECORDS = 1000;
 const LAG_BYTES = 1024 * 1024;
 
 /** The most urgent first. */
-const KINDS = ["problem", "failing", "dead", "put-off", "stalled", "unattended", "paused", "backlog", "key", "lag"] as const;
+const KINDS = ["problem", "failing", "failed", "put-off", "stalled", "unattended", "paused", "backlog", "key", "lag"] as const;
 
 export interface Concern {
   kind: (typeof KINDS)[number];
@@ -56,16 +56,16 @@ function ofQueue(queue: QueueRow, now_ms: number): Concern[] {
     const detail = `job ${example} has come back ${count(returns)} times without a new bookmark`;
     concerns.push({ ...concern("stalled", `${plural(jobs, "job")} without progress`, detail, jobs, "delayed"), place: `${task} in ${queue.group}`, query: { job: example } });
   }
-  const advice = queue.dead === 1 ? "it does not run again until you retry it" : "they do not run again until you retry them";
+  const advice = queue.failed === 1 ? "it does not run again until you retry it" : "they do not run again until you retry them";
   const failures = isTaskQueue(queue) ? { path: ["tasks"], query: { group: queue.group, queue: queueName(queue) } } : {};
-  if (queue.dead > 0) concerns.push({ ...concern("dead", plural(queue.dead, "failed job"), advice, queue.dead, "dead"), ...failures });
+  if (queue.failed > 0) concerns.push({ ...concern("failed", plural(queue.failed, "failed job"), advice, queue.failed, "failed"), ...failures });
 
   // A parked job counts as ready too, and is often the oldest. So the jobs that wait get one line between them.
   const wait_ms = now_ms - (queue.oldest_ready_ms ?? now_ms);
   const waiting = queue.waiting > 0 ? `, ${count(queue.waiting)} waiting` : "";
   const ready = `${plural(queue.ready, "job")} ready${wait_ms > 0 ? ` for up to ${duration(wait_ms)}` : ""}${waiting}`;
   // A job whose task no worker has stays ready, and one that a worker has snoozed is delayed.
-  const putOffTab = queue.put_off > countIn(queue, "delayed") ? "ready" : "delayed";
+  const putOffTab = queue.put_off > queue.delayed ? "ready" : "delayed";
   if (queue.paused) add("paused", "Paused", ready, queue.ready);
   else if (isUnattended(queue, now_ms)) add("unattended", "No worker", ready, queue.ready);
   else if (queue.put_off > 0) add("put-off", `${plural(queue.put_off, "job")} parked`, whyParked(queue), queue.put_off, putOffTab);
@@ -94,7 +94,7 @@ function ofOutbox(outbox: Outbox): Concern[] {
 
   const silence = `no worker has moved its jobs out of the database for ${duration(outbox.unattended_ms)}`;
   if (outbox.lacks_relay) add("problem", "Outbox not relayed", outbox.error ?? silence, outbox.unattended_ms);
-  if (outbox.refused > 0) add("dead", plural(outbox.refused, "refused row"), outbox.refused_rows[0]?.reason ?? "tried again every 30 seconds", outbox.refused);
+  if (outbox.refused > 0) add("failed", plural(outbox.refused, "refused row"), outbox.refused_rows[0]?.reason ?? "tried again every 30 seconds", outbox.refused);
 
   const backlog = outbox.backlog ?? 0;
   const wait_ms = outbox.oldest_age_ms ?? 0;

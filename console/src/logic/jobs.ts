@@ -1,7 +1,7 @@
 /** What the console reads from a job and a queue's settings. */
 
 import type { QueueName } from "../api/queues";
-import type { Job, ListedState, Message } from "../api/types";
+import type { Job, Message } from "../api/types";
 
 /** The group of LogMQ's own tasks, unless an application names another. */
 export const TASK_GROUP = "tasks";
@@ -29,22 +29,8 @@ export function partsOfError(error: string): { summary: string; traceback: strin
   return { summary: error.slice(0, end), traceback: error.slice(end).replace(/^[\r\n]+/, "").trimEnd() };
 }
 
-/** A running job that was cancelled stays running until its worker has stopped it. */
-export const isBeingCancelled = (job: Job) => job.state === "running" && job.outcome === "cancelled";
-
-/** The API calls a failed job `dead`. */
-export const stateWord = <State extends string>(state: State) => (state === "dead" ? "failed" : (state as Exclude<State, "dead">));
-
-/** How many jobs of a queue are in a state. The API's count of delayed jobs includes the waiting ones. */
-export const countIn = (queue: Record<ListedState, number>, state: ListedState) => (state === "delayed" ? queue.delayed - queue.waiting : queue[state]);
-
-/** A delayed job that waits for other jobs is called waiting, and a finished one is known by its outcome. */
-export function shownState({ state, waits_for, ended, outcome }: Pick<Job, "state" | "waits_for" | "ended" | "outcome">) {
-  if (waits_for) return "waiting";
-  return (state === "finished" && (ended?.outcome ?? outcome)) || stateWord(state);
-}
-
-export type ShownState = ReturnType<typeof shownState>;
+/** A running job that was cancelled stays in its queue until its worker has stopped it. */
+export const isBeingCancelled = (job: Job) => job.state === "cancelled" && job.in_queue;
 
 export const hasParents = ({ record }: Job) => record !== null && headerOf(record, "logmq-job-after") !== null;
 

@@ -15,9 +15,9 @@ export interface Prospect {
   isReady: boolean;
 }
 
-/** `queue` is needed for a delayed job, since the broker names a pause or a missing worker only once a job is ready. */
+/** `queue` is needed for a delayed or waiting job, since the broker names a pause or a missing worker only once a job is ready. */
 export function newsOf(job: Pick<Job, "state" | "wait_reason" | "ended">, queue: Pick<Queue, "paused" | "worker_count"> | null): Pick<Prospect, "news" | "isReady"> {
-  if (job.state === "delayed") {
+  if (job.state === "delayed" || job.state === "waiting") {
     const reasons = [job.wait_reason, queue?.paused && "its queue is paused", queue?.worker_count === 0 && "no worker serves its queue"];
     return { news: `has not started: ${reasons.filter(Boolean).join("; also, ")}`, isReady: false };
   }

@@ -29,8 +29,8 @@ export function taskOf(message: Message, isTask = false): Task | null {
 }
 
 /** Whether the broker can copy a job: the job has ended, its message is still stored, and its task is neither Celery's nor Django's. */
-export function canRunAgain(queue: QueueName, { state, task, record }: Pick<Job, "state" | "task"> & { record: Message | null }): boolean {
-  const hasEnded = state === "finished" || state === "dead";
+export function canRunAgain(queue: QueueName, { state, in_queue, task, record }: Pick<Job, "state" | "in_queue" | "task"> & { record: Message | null }): boolean {
+  const hasEnded = !in_queue || state === "failed";
   if (!hasEnded || !task || !record || !isTaskQueue(queue) || headerOf(record, "celery") !== null) return false;
   const fields = typeof record.value === "string" ? fieldsOf(record.value) : null;
   return fields !== null && !fields.has("queue_name");

@@ -28,7 +28,7 @@ const SHOWN_MORE = 50;
 const LOOKS: Record<Concern["kind"], [IconName, "bad" | "warn"]> = {
   problem: ["warning", "bad"],
   failing: ["tasks", "bad"],
-  dead: ["close", "bad"],
+  failed: ["close", "bad"],
   "put-off": ["tasks", "warn"],
   stalled: ["tasks", "warn"],
   unattended: ["user", "warn"],

@@ -5,7 +5,6 @@ import { getQueues } from "../api/queues";
 import type { QueueRow } from "../api/types";
 import { queueCommands } from "../commands";
 import { compact, plural } from "../logic/format";
-import { countIn } from "../logic/jobs";
 import { useResource } from "../resource";
 import { none } from "../session";
 import { SearchBox } from "../ui/controls";
@@ -55,11 +54,11 @@ function Totals({ queues }: { queues: readonly QueueRow[] }) {
   return (
     <dl class="panel totals">
       {JOB_STATES.map((state) => {
-        const total = queues.reduce((sum, row) => sum + countIn(row, state), 0);
+        const total = queues.reduce((sum, row) => sum + row[state], 0);
         return (
           <div key={state}>
             <dt>{STATES[state]}</dt>
-            <dd class={`figure${state === "dead" && total > 0 ? " figure-bad" : ""}`}>
+            <dd class={`figure${state === "failed" && total > 0 ? " figure-bad" : ""}`}>
               <b>{compact(total)}</b>
             </dd>
           </div>

@@ -85,7 +85,7 @@ test("the job queue's topics are set apart, and a user's topic with a name like 
 
 test("a queue's page tells failed attempts from failed jobs, and never says dead", async () => {
   const view = await openConsole({ url: broker.url });
-  await view.goto("#/queues/shop/shop.queue.default/dead");
+  await view.goto("#/queues/shop/shop.queue.default/failed");
   await expect.poll(() => view.page.locator("main").innerText()).toMatch(/2 failed attempts.*Failed\s*1.*shop\.make_invoice/s);
   expect(await view.page.locator("main").innerText()).not.toMatch(/dead/i);
 });

@@ -81,10 +81,10 @@ test("a job that has ended because of its parent links to it", async () => {
   const parent = await enqueue("scans", "scan");
   await broker.call("POST", `${pathOf("scans")}/reject`, { receipt: await take("scans"), reason: "paper jam" });
   await enqueue("scans", "archive", { after: parent });
-  await until(pathOf("scans"), { dead: 2 });
+  await until(pathOf("scans"), { failed: 2 });
   const view = await openConsole({ url: broker.url });
   const dialog = view.page.getByRole("dialog");
-  await view.goto(`${pageOf("scans", "dead")}?job=0-1`);
+  await view.goto(`${pageOf("scans", "failed")}?job=0-1`);
   await expect.poll(() => dialog.locator(".definitions").innerText()).toMatch(/Reason\s+its parent .* has failed/);
   await dialog.getByRole("link", { name: parent }).click();
   await dialog.getByText("paper jam").first().waitFor();
@@ -92,9 +92,9 @@ test("a job that has ended because of its parent links to it", async () => {
 
 test("a merged job links to the job that does its work in another queue", async () => {
   const original = await enqueue("pages", "reindex", { unique: "books" });
-  await until(pathOf("pages"), { ready: 1, delayed: 0 });
+  await until(pathOf("pages"), { ready: 1, waiting: 0 });
   const merged = await enqueue("documents", "reindex", { unique: "books" });
-  await until(`${pathOf("documents")}/jobs/${merged}`, { state: "finished" });
+  await until(`${pathOf("documents")}/jobs/${merged}`, { state: "done" });
   const view = await openConsole({ url: broker.url });
   const dialog = view.page.getByRole("dialog");
   await view.goto(`${pageOf("documents", "ready")}?job=${merged}`);
@@ -121,7 +121,7 @@ test("waiting jobs have their own count, tab and keys, and cancelling the delaye
   for (const exclusive of ["acme", "acme", "acme", "bolt", "bolt"]) await enqueue("exports", "export", { exclusive });
   await enqueue("exports", "export", { delay: "1h" });
   await take("exports");
-  await until(pathOf("exports"), { delayed: 4, waiting: 3 });
+  await until(pathOf("exports"), { delayed: 1, waiting: 3 });
   const view = await openConsole({ url: broker.url });
   const { page } = view;
   await view.goto("#/tasks?queue=exports");
@@ -133,7 +133,7 @@ test("waiting jobs have their own count, tab and keys, and cancelling the delaye
   await expect.poll(() => view.rows("Jobs").locator(".cell-id").allInnerTexts()).toEqual(["0-5"]);
   await page.getByRole("button", { name: "Cancel all…" }).click();
   await page.getByRole("button", { name: "Cancel 1 job" }).click();
-  await until(pathOf("exports"), { delayed: 3, waiting: 3 });
+  await until(pathOf("exports"), { delayed: 0, waiting: 3 });
 
   await page.getByRole("link", { name: "Busiest keys" }).click();
   await expect.poll(() => view.rows("Busiest keys").locator(".cell-backlog").allInnerTexts()).toEqual(["2", "1"]);
@@ -147,7 +147,7 @@ test("cancelling all waiting jobs leaves the delayed ones alone, also in a queue
   const record = (name: string, value: string) => ({ value: "text", headers: [{ name: `logmq-job-${name}`, value }] });
   await broker.call("POST", "/topics/letters/records", { records: [record("exclusive", "a"), record("exclusive", "a"), record("delay", "1h")] });
   await broker.call("PUT", path);
-  await until(path, { ready: 1, delayed: 2, waiting: 1 });
+  await until(path, { ready: 1, delayed: 1, waiting: 1 });
   const view = await openConsole({ url: broker.url });
   await view.goto("#/queues/printers/letters/waiting");
   await view.page.getByRole("button", { name: "Cancel all…" }).click();
@@ -159,10 +159,10 @@ test("a retry says that its job waits for a key, and that the queue is paused", 
   await enqueue("ledgers", "book", { exclusive: "acme" });
   await broker.call("POST", `${pathOf("ledgers")}/reject`, { receipt: await take("ledgers") });
   const holder = await enqueue("ledgers", "book", { exclusive: "acme" });
-  await until(pathOf("ledgers"), { ready: 1, dead: 1 });
+  await until(pathOf("ledgers"), { ready: 1, failed: 1 });
   await broker.call("POST", `${pathOf("ledgers")}/pause`);
   const view = await openConsole({ url: broker.url });
-  await view.goto(pageOf("ledgers", "dead"));
+  await view.goto(pageOf("ledgers", "failed"));
   await view.page.getByRole("button", { name: "Retry job 0-0" }).click();
   await expect.poll(() => view.page.locator(".toast").innerText()).toMatch(new RegExp(`^Job 0-0 was retried.*waits for job ${holder}.*its queue is paused`));
 });

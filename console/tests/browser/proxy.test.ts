@@ -95,14 +95,14 @@ test("under a path, the page of the API has its style, its links and its example
 
 test("the read-only user sees a failed job, and can change nothing", async () => {
   const view = await loggedIn("oncall");
-  await view.goto("#/queues/tasks/tasks.queue.default/dead");
+  await view.goto("#/queues/tasks/tasks.queue.default/failed");
   await view.page.getByText("shop.charge").click();
   await view.page.getByRole("dialog").getByText("the card has expired").first().waitFor();
   expect(await view.page.getByRole("button", { name: /Retry|Cancel|Pause|Delete/ }).allTextContents()).toEqual([]);
 
   const changes = [`${QUEUE}/jobs/retry`, `${QUEUE}/jobs/cancel`, `${QUEUE}/pause`, `${QUEUE}/take`, "/topics/tasks.queue.default/records"];
   for (const path of changes) {
-    const response = await view.page.request.post(url + path, { data: { states: ["dead"] } });
+    const response = await view.page.request.post(url + path, { data: { states: ["failed"] } });
     expect([path, response.status()]).toEqual([path, 403]);
   }
 });

@@ -49,7 +49,7 @@ test("the jobs of a queue are shown as text, retried and cancelled, and its sett
   await click(view, "Cancel all…");
   await click(view, "Cancel 7 jobs");
   await page.getByText("No job is failed.").waitFor();
-  expect(await broker.call("GET", queue)).toMatchObject({ ready: 115, delayed: 13, running: 5, dead: 0 });
+  expect(await broker.call("GET", queue)).toMatchObject({ ready: 115, delayed: 13, running: 5, failed: 0 });
 
   await page.getByLabel("More actions").click();
   await click(view, "Group settings");
@@ -73,7 +73,7 @@ test("the overview leads to failed jobs, a search narrows what is retried, and a
   await click(view, "Retry 2 jobs…");
   await click(view, "Retry 2 jobs");
   await page.getByText("No failed job contains this text.").waitFor();
-  expect(await broker.call("GET", queue)).toMatchObject({ dead: 5 });
+  expect(await broker.call("GET", queue)).toMatchObject({ failed: 5 });
 
   await broker.call("POST", `${queue}/jobs/cancel`, { ids: ["0-0"] });
   await view.goto("#/groups/mailers/queues/invoices/dead?job=0-0"); // the older form of the address
@@ -142,7 +142,7 @@ test("a double click retries one job, and found jobs that have finished since ar
   const queue = await queueOn("letters");
   const view = await openConsole({ url: broker.url });
   const { page } = view;
-  await view.goto("#/queues/mailers/letters/dead");
+  await view.goto("#/queues/mailers/letters/failed");
   await click(view, "Retry job 0-0");
   await expect.poll(() => view.rows("Jobs").count()).toBe(6);
   await page.mouse.down({ clickCount: 2 });
@@ -154,7 +154,7 @@ test("a double click retries one job, and found jobs that have finished since ar
   await broker.call("POST", `${queue}/jobs/cancel`, { ids: ["0-3"] });
   await click(view, "Retry 4 jobs");
   await page.getByText("Made 3 jobs ready; 1 job was no longer failed").waitFor();
-  expect(await broker.call("GET", queue)).toMatchObject({ dead: 2 });
+  expect(await broker.call("GET", queue)).toMatchObject({ failed: 2 });
 });
 
 test("cancelling all jobs again after a lost response spares the jobs that came later", async () => {
@@ -269,7 +269,7 @@ test("tasks of Celery and Django are shown by name and arguments, also when they
   const taken = await broker.call<{ jobs: { receipt: string }[] }>("POST", `${queue}/take?count=2`);
   for (const { receipt } of taken.jobs) await broker.call("POST", `${queue}/reject`, { receipt, reason: "failed" });
   const view = await openConsole({ url: broker.url });
-  await view.goto("#/queues/celery/celery.queue.celery/dead");
+  await view.goto("#/queues/celery/celery.queue.celery/failed");
   await view.rows("Jobs").getByText(`shop.bill 7, note='${MARKUP}'`).waitFor();
   await view.rows("Jobs").getByText("shop.tasks.render", { exact: true }).click();
   await view.page.getByRole("dialog").getByText("xxx…, page=9007199254740993").waitFor();

@@ -61,7 +61,7 @@ test("jobs are found by several words and by time, and a duplicate leads to its 
   await page.getByLabel("Until").fill("soon");
   await page.getByText("Write a time").waitFor();
 
-  await view.goto("#/tasks/jobs?state=finished&task=reports.export");
+  await view.goto("#/tasks/jobs?state=duplicate&task=reports.export");
   await view.rows("Jobs").getByText("reports.export").click();
   await page.getByRole("dialog").getByRole("link").click();
   await page.getByRole("dialog").getByText("running", { exact: true }).waitFor();
@@ -90,7 +90,7 @@ test("jobs are cancelled and retried by task, and users' text stays text", async
   await click(view, "Retry matches…");
   await click(view, "Retry 1 job");
   await view.page.getByText("Made 1 job ready").waitFor();
-  expect(await broker.call("GET", queue)).toMatchObject({ ready: 2, dead: 0 });
+  expect(await broker.call("GET", queue)).toMatchObject({ ready: 2, failed: 0 });
   expect(await view.page.evaluate(() => "hacked" in globalThis)).toBe(false);
 });
 
@@ -124,7 +124,7 @@ test("a bad release is found, and only the failures that were counted are retrie
   await deploy(broker, "shop", "v42", { good: 0, declined: 0, broken: 1 });
   await click(view, "Retry 7 jobs");
   await view.page.getByText("Made 7 jobs ready").waitFor();
-  expect(await broker.call("GET", "/groups/shop/queues/shop.queue.default")).toMatchObject({ ready: 7, dead: 3 });
+  expect(await broker.call("GET", "/groups/shop/queues/shop.queue.default")).toMatchObject({ ready: 7, failed: 3 });
 
   await view.page.getByRole("link", { name: "Show all releases" }).click();
   await view.rows("Failures").getByText("CardDeclined").click();
@@ -161,7 +161,7 @@ test("jobs with attempts left and jobs that never ran are pointed out", async ()
   const take = async () => (await broker.call<{ jobs: { receipt: string }[] }>("POST", `${queue}/take`)).jobs[0]!.receipt;
   await broker.call("POST", `${queue}/reject`, { receipt: await take(), reason: "no" });
   await broker.call("POST", `${queue}/retry`, { receipt: await take(), reason: "not yet", delay_ms: 600_000 });
-  await expect.poll(() => broker.call("GET", queue)).toMatchObject({ dead: 2 });
+  await expect.poll(() => broker.call("GET", queue)).toMatchObject({ failed: 2 });
   const view = await openConsole({ url: broker.url });
   await view.goto("#/tasks?group=late&release=v1");
 

@@ -9,7 +9,7 @@ import { partsOfError, priorityOf, rateText } from "../../src/logic/jobs";
 const NOW = 1_800_000_000_000;
 
 const queue = (topic: string, fields: Partial<QueueRow>) =>
-  ({ group: "g", topic, ready: 0, dead: 0, oldest_ready_ms: null, worker_count: 1, problems: [], failing_tasks: [], broken_tasks: [], stalled_tasks: [], paused: false, ...fields }) as QueueRow;
+  ({ group: "g", topic, ready: 0, delayed: 0, failed: 0, oldest_ready_ms: null, worker_count: 1, problems: [], failing_tasks: [], broken_tasks: [], stalled_tasks: [], paused: false, ...fields }) as QueueRow;
 const group = (name: string, fields: Partial<GroupRow>) =>
   ({ group: name, type: "classic", member_count: 0, lag_records: null, lag_records_exact: true, lag_bytes: null, ...fields }) as GroupRow;
 const waiting = (wait_ms: number) => ({ ready: 3, oldest_ready_ms: NOW - wait_ms });
@@ -18,9 +18,9 @@ test("what needs attention is listed with the most urgent first", () => {
   const queues = [
     queue("slow", waiting(90_000)),
     queue("stopped", { ...waiting(90_000), paused: true, worker_count: 0 }),
-    queue("alone", { ...waiting(6000), worker_count: 0, dead: 1 }),
+    queue("alone", { ...waiting(6000), worker_count: 0, failed: 1 }),
     queue("outdated", { put_off: 2 }),
-    queue("failing", { dead: 75, problems: ["its dead letters cannot be written"] }),
+    queue("failing", { failed: 75, problems: ["its dead letters cannot be written"] }),
   ];
   const groups = [group("logs", { lag_bytes: 2 << 20, member_count: 1 }), group("billing", { lag_records: 15_000 })];
   const schedules = [{ topic: "reports", name: "nightly", problem: "its owner may not write" }] as Schedule[];
@@ -83,7 +83,7 @@ test("a parked job is listed once, although it is ready too", () => {
 });
 
 test("a long wait for a key needs attention, unless the queue is paused", () => {
-  const held = { delayed: 18_000, waiting: 18_000, oldest_key_wait_ms: NOW - 90_000 };
+  const held = { waiting: 18_000, oldest_key_wait_ms: NOW - 90_000 };
   const lines = (fields: Partial<QueueRow>) => concernsOf([queue("t", { ...held, ...fields })], [], [], NOW).map(({ title, detail, path }) => `${title} | ${detail} | ${path.at(-1)}`);
   expect(lines({})).toEqual(["18,000 jobs waiting | the longest wait for a key is 1 min 30 s | keys"]);
   expect(lines({ waiting: 0 })).toEqual(["Keys at their rate | the longest wait for a key is 1 min 30 s | keys"]);

@@ -15,7 +15,7 @@ test("an address names a screen, whatever is in the names", () => {
 });
 
 test("an older link to a queue leads to the same screen", () => {
-  expect(parseRoute("#/groups/mailers/queues/emails/dead").path).toEqual(["queues", "mailers", "emails", "dead"]);
+  expect(parseRoute("#/groups/mailers/queues/emails/dead").path).toEqual(["queues", "mailers", "emails", "failed"]);
   expect(parseRoute("#/groups/mailers/settings").path).toEqual(["groups", "mailers", "settings"]);
 });
 

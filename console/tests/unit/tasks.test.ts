@@ -37,9 +37,10 @@ test.each(["\t:", "\t: ", "\t:\t", "\t:\t "])("the mark %j of an unset field is 
 test("only a job of @mq.task that has ended and still has its message can run again", () => {
   const queue = { group: "shop", topic: "shop.queue.default" };
   const record = { key: null, value: '{"task":"ship","kwargs":{"queue_name":1}}', headers: [] };
-  const job = { state: "finished", task: "ship", record } as const;
-  const states = ["ready", "delayed", "running", "dead", "finished"] as const;
-  expect(states.filter((state) => canRunAgain(queue, { ...job, state }))).toEqual(["dead", "finished"]);
+  const job = { state: "finished", in_queue: false, task: "ship", record } as const;
+  const states = ["ready", "delayed", "waiting", "running", "cancelled", "failed"] as const;
+  expect(states.filter((state) => canRunAgain(queue, { ...job, state, in_queue: true }))).toEqual(["failed"]);
+  expect(canRunAgain(queue, job)).toBe(true);
 
   const ofDjango = { ...record, value: '{"task":"ship","queue_name":"default"}' };
   const ofCelery = { ...record, headers: [{ name: "celery", value: "{}" }] };

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from logmq.api.task_queue.options import TaskArguments
     from logmq.api.task_queue.task import AsyncTask
     from logmq.api.worker.options import WorkArguments
-    from logmq.wire.http.tasks import CancelledState, RetriedState
+    from logmq.wire.job_state import CountedState, RetriedState
 
 # Earlier releases defined all of these here.
 __all__ = ["AsyncBuffer", "AsyncClient", "AsyncLog", "AsyncSubscription", "AsyncTopic", "AsyncTransaction"]
@@ -435,7 +435,7 @@ class AsyncLog:
     async def search_jobs(
         self, words: str = "", *, queue: str | None = None, group: str | None = None, **filters: Unpack[SearchArguments]
     ) -> list[FoundJob]:
-        """Return jobs in any state, including finished ones, the newest first.
+        """Return jobs in any state, including those that have ended, the newest first.
 
             await mq.search_jobs("ada@example.com", task="shop.send_welcome", since=timedelta(days=1))
 
@@ -473,7 +473,7 @@ class AsyncLog:
     async def cancel_jobs(
         self,
         task: str | None = None,
-        *states: CancelledState,
+        *states: CountedState,
         queue: str | None = None,
         group: str | None = None,
         **filters: Unpack[ChangeArguments],

@@ -4,21 +4,14 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypeAlias, TypedDict, TypeVar
+from typing import Any, Generic, Literal, TypedDict, TypeVar
 
 from logmq.api.arguments.values import Duration, ValueCodec
 from logmq.api.record import Record
 from logmq.values.pickles import loads_older_pickles
-from logmq.wire.job_state import run_count
-
-if TYPE_CHECKING:
-    from logmq.wire.http.tasks import FoundState
+from logmq.wire.job_state import FoundState, run_count
 
 T_co = TypeVar("T_co", covariant=True)
-
-JobStateName: TypeAlias = Literal["ready", "delayed", "running", "dead", "finished"]
-GivenState: TypeAlias = Literal[JobStateName, "failed"]
-"""The methods of a queue accept `"failed"` as another word for `"dead"`."""
 
 
 @loads_older_pickles
@@ -53,8 +46,9 @@ class QueueInfo:
     topic: str
     ready: int
     delayed: int
+    waiting: int
     running: int
-    dead: int
+    failed: int
     oldest_ready: datetime | None
     next_due: datetime | None
     dead_letter_topic: str | None
@@ -97,6 +91,10 @@ class JobRecord:
 class JobInfo(Generic[T_co]):
     """A job. `attempts` includes a running one, and `error` says why the last one failed.
 
+    `state` is one of the states of `TaskStatus`. A job of Celery can also be `"acknowledged"` or `"retried"`, as in its
+    `JobRecord`. `in_queue` says that the queue still holds the job: it is unfinished, or has failed and can be retried,
+    or was cancelled and is still running.
+
     `time` is when the job became ready, is due, started or failed, depending on its `state`. `worker` holds it if it is
     running. `message` is `None` if it can no longer be read.
 
@@ -105,10 +103,10 @@ class JobInfo(Generic[T_co]):
     reported. Both `result` and `progress` are decoded JSON.
 
     `snooze_reason` says why a worker has put the job off, for example because it lacks the job's task. It is `None`
-    once the job starts again. `waits_for` says for which other jobs a delayed job waits. `wait_reason` is a sentence
-    that says why a ready or delayed job has not started; lists of jobs leave it out.
+    once the job starts again. `waits_for` says for which other jobs a waiting job waits. `wait_reason` is a sentence
+    that says why a job has not started; lists of jobs leave it out.
 
-    The job of a task has its `task` and its `uuid`. `ended` is the record of a job that is finished or failed, if its
+    The job of a task has its `task` and its `uuid`. `ended` is the record of a job that has ended, if its
     queue keeps records.
 
     `bookmark` is what the job has saved for its next run, as decoded JSON. `snoozes` and `interruptions` count the runs
@@ -116,7 +114,7 @@ class JobInfo(Generic[T_co]):
     """
 
     id: str
-    state: JobStateName
+    state: FoundState
     attempts: int
     time: datetime | None
     error: str | None
@@ -134,6 +132,12 @@ class JobInfo(Generic[T_co]):
     bookmark: Any = None
     snoozes: int = field(default=0, compare=False)
     interruptions: int = field(default=0, compare=False)
+    in_queue: bool = False
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the job has failed, or has left its queue."""
+        return self.state == "failed" or not self.in_queue
 
     @property
     def runs(self) -> int:
@@ -150,7 +154,7 @@ class JobInfo(Generic[T_co]):
 class FoundJob:
     """A job that `search_jobs` has found. `task.job(uuid)` gives its result and its history.
 
-    `state` is one of the states of `TaskStatus`, or `"acknowledged"` for a job of Celery whose outcome is unknown.
+    `state` is one of the states of `TaskStatus`, or for a job of Celery `"acknowledged"` or `"retried"`.
     `arguments` are written as in a call, and long ones are shortened.
 
     `ended` is the record of a job that has ended, and `time` is then when it ended. For any other job, and usually for

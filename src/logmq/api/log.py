@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from logmq.api.task_queue.task_client import PublicClient
     from logmq.api.topic import Topic, Transaction
     from logmq.api.worker.options import WorkArguments
-    from logmq.wire.http.tasks import CancelledState, RetriedState
+    from logmq.wire.job_state import CountedState, RetriedState
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -438,7 +438,7 @@ class Log(ABC):
     def search_jobs(
         self, words: str = "", *, queue: str | None = None, group: str | None = None, **filters: Unpack[SearchArguments]
     ) -> list[FoundJob]:
-        """Return jobs in any state, including finished ones, the newest first.
+        """Return jobs in any state, including those that have ended, the newest first.
 
             mq.search_jobs("ada@example.com", task="shop.send_welcome", since=timedelta(days=1))
 
@@ -476,7 +476,7 @@ class Log(ABC):
     def cancel_jobs(
         self,
         task: str | None = None,
-        *states: CancelledState,
+        *states: CountedState,
         queue: str | None = None,
         group: str | None = None,
         **filters: Unpack[ChangeArguments],

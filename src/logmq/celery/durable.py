@@ -59,15 +59,16 @@ class DurableQueues:
         return self._namespace.topic("queue", name)
 
     def purge(self, name: str) -> int:
-        """Cancel the jobs that wait for a worker or for their due time. Returns their number."""
+        """Cancel the jobs that have yet to start. Returns their number."""
         with _missing():
-            return self._queue(name).cancel_all("ready", "delayed")
+            return self._queue(name).cancel_all("ready", "delayed", "waiting")
         return 0
 
     def delete(self, name: str, if_unused: bool, if_empty: bool) -> bool:
         """Delete the queue and its topic. Returns False if it does not meet the conditions."""
         info = self._info(name)
-        if info and ((if_unused and info.workers) or (if_empty and (info.ready or info.delayed or info.running))):
+        has_jobs = info is not None and any((info.ready, info.delayed, info.waiting, info.running))
+        if (if_unused and info and info.workers) or (if_empty and has_jobs):
             return False
         self.forget(name)
         with _missing():

@@ -124,7 +124,7 @@ def warn_of_tasks_left_behind(url: Url, in_use: Url, log: logmq.Client) -> None:
     if in_use.namespace == url.namespace or in_use.masked() in _checked_urls:
         return
     queues = log._administer(_visible_queues)
-    count = sum(queue.ready + queue.delayed + queue.running for queue in queues if queue.group == url.namespace)
+    count = sum(one.ready + one.delayed + one.waiting + one.running for one in queues if one.group == url.namespace)
     _checked_urls.add(in_use.masked())
 
     _log.info("global_keyprefix selects the namespace %r", in_use.namespace)

@@ -31,7 +31,6 @@ from logmq.django.store import TaskStore
 from logmq.limits import JOB_DELAY_MAX_MS
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.wire.job_records import new_uuid
-from logmq.wire.job_state import task_state
 
 _ID_SIZE_MAX = 64
 """Django's limit for the id of a result."""
@@ -136,9 +135,9 @@ class TaskBackend(BaseTaskBackend):
     def _with_state_of_job(self, result: Result) -> Result:
         """Add what no worker was there to store. It is not stored now either, as a failed job may be retried."""
         job = self._store.job_of(result)
-        if job is None or job.state == "running":  # even a cancelled job may still store its result
+        if job is None or job.worker is not None:  # even a cancelled job may still store its result while it runs
             return result
-        if task_state(job) in {"ready", "delayed", "waiting"}:
+        if job.state in {"ready", "delayed", "waiting"}:
             return replace(result, status="READY")
 
         result = self._store.load(result.call.id) or result  # a worker may have finished it meanwhile
@@ -193,8 +192,8 @@ def django_time(moment: datetime) -> datetime:
 
 def _failure_of(job: JobInfo[bytes]) -> Failure:
     """Why a job has ended although no worker has stored a final result."""
-    if task_state(job) != "failed":
+    if job.state != "failed":
         return Failure("concurrent.futures.CancelledError", "CancelledError: the job was cancelled or deleted\n")
-    if job.state != "dead" and job.ended is not None:  # its group keeps no dead letters
+    if not job.in_queue and job.ended is not None:  # its group keeps no dead letters
         return Failure("builtins.RuntimeError", f"RuntimeError: the job has failed: {job.ended.error}\n")
     return Failure("builtins.RuntimeError", f"RuntimeError: the job has failed: {job.error}\n")

@@ -113,7 +113,7 @@ class TaskStore:
         deleted: logmq.JobInfo[bytes] = logmq.JobInfo(job_id, "finished", 0, None, None, None, None)
         try:
             job = queue.job(job_id)
-            while job.state == "finished" and (moved := self.job_keys.moved_job(call)) and moved != job.id:
+            while not job.in_queue and (moved := self.job_keys.moved_job(call)) and moved != job.id:
                 job = queue.job(moved)
         except (logmq.UnknownTopic, logmq.UnknownJob):
             return deleted
@@ -131,7 +131,7 @@ class TaskStore:
             _, job = self.queue("default")._call(lambda admin: admin.search(uuid))
         except RequestError:
             return None
-        if job.message is None or job.state in {"finished", "failed"}:
+        if job.message is None or not job.in_queue:
             return None
         call = decode(job.message.value, Call)
         return Result(call, job_id=job.id) if call.id == id else None

@@ -44,9 +44,7 @@ from logmq.wire.http.topics import (
     TopicAnswer,
     TopicChange,
 )
-
-STATES = ("ready", "delayed", "running", "dead")
-"""The states of jobs that a group counts."""
+from logmq.wire.job_state import COUNTED_STATES
 
 T = TypeVar("T")
 
@@ -81,7 +79,7 @@ def describe_topic(server: Address, name: str) -> dict[str, Any]:
 def describe_partitions(server: Address, topic: str) -> list[dict[str, int]]:
     """The number and the range of offsets of each partition."""
     try:
-        return list(call(server, DESCRIBE_TOPIC(topic=topic).with_answer(dict))["partitions"])
+        return list(_topic_document(call(server, DESCRIBE_TOPIC(topic=topic)))["partitions"])
     except NoListing:
         return list(_topic_over_text(server, topic)["partitions"])
 
@@ -178,7 +176,7 @@ def list_groups(server: Address) -> list[dict[str, Any]]:
     """The fields of each group: without its lag if the port accepts only the text protocol."""
     try:
         return [
-            {"name": each.group, "state": each.state, "members": each.member_count, "lag": each.lag, **_lag_json(each)}
+            {"name": each.group, "state": each.state, "members": each.member_count, **_lag_json(each)}
             | ({} if each.jobs is UNSET else {"jobs": _jobs_json(each.jobs)})
             | ({"has_losses": True} if each.has_losses else {})
             for each in call(server, listed_groups)
@@ -289,9 +287,9 @@ def _lag_json(lag: GroupLine | GroupAnswer | OffsetAnswer) -> dict[str, Any]:
     return {"lag_messages": lag.lag_records, "lag_messages_exact": lag.lag_records_exact, "lag_bytes": lag.lag_bytes}
 
 
-def _jobs_json(jobs: GroupJobs) -> dict[str, int | None]:
-    counts = {state: getattr(jobs, state) for state in STATES}
-    return counts | {"workers": jobs.worker_count, "problems": jobs.problem_count, "waiting": jobs.waiting}
+def _jobs_json(jobs: GroupJobs) -> dict[str, int]:
+    counts = {state: getattr(jobs, state) for state in COUNTED_STATES}
+    return counts | {"workers": jobs.worker_count, "problems": jobs.problem_count}
 
 
 def details_of(server: Address, describe: HttpRequest[T]) -> T | None:

@@ -42,7 +42,7 @@ async def wait_for_job(link: HttpLink, group: str, topic: str, id: str, timeout_
             has_reported_missing_queue = True
             await asyncio.sleep(_QUEUE_CHECK_S)
 
-        has_ended = job is not None and decode_answer(job, JobAnswer).state in {"finished", "dead"}
+        has_ended = job is not None and decode_answer(job, JobAnswer).has_ended
         if has_ended or monotonic() >= deadline_s:
             return job
 

@@ -110,8 +110,10 @@ def _parent(task: object, result: object) -> FoundParent:
     uuid = new_uuid(SYSTEM_CLOCK.now_ms())
     job: JobInfo[bytes] = JobInfo(uuid, "finished", 0, None, None, None, None, uuid=uuid, task=task.name)
     if isinstance(result, BaseException):
-        return FoundParent(uuid, replace(job, state="dead", attempts=1, error=reason_text(result)))
-    return FoundParent(uuid, replace(job, outcome="done", result=task._definition.signature.encode_result(result)))
+        return FoundParent(uuid, replace(job, state="failed", in_queue=True, attempts=1, error=reason_text(result)))
+    return FoundParent(
+        uuid, replace(job, state="done", outcome="done", result=task._definition.signature.encode_result(result))
+    )
 
 
 class _Job(AsyncJob[bytes], eq=False):

@@ -12,6 +12,7 @@ from logmq.api.task_queue.definition import TaskDefinition
 from logmq.api.task_queue.messages import decode, task_name_in
 from logmq.api.task_queue.task_client import PublicClient
 from logmq.errors import UnknownQueue, UnknownTopic
+from logmq.wire.job_state import CountedState
 
 if TYPE_CHECKING:
     from logmq.api.log import Log
@@ -56,8 +57,9 @@ def _waiting_messages(broker: Log, task: TaskDefinition) -> list[Record[bytes]]:
 def _waiting_in(broker: Log, topic: str) -> list[Record[bytes]]:
     queue = broker.queue(group_of(topic), topic)
     try:
-        # In this order, a job that becomes due meanwhile is not missed.
-        jobs = {job.id: job.message for job in [*queue.list_jobs("delayed"), *queue.list_jobs("ready")]}
+        # In this order, a job that moves on meanwhile is not missed. A job can be waiting before and after its delay.
+        states: list[CountedState] = ["waiting", "delayed", "waiting", "ready"]
+        jobs = {job.id: job.message for state in states for job in queue.list_jobs(state)}
     except (UnknownQueue, UnknownTopic):
         return []
     return [message for message in jobs.values() if message is not None]

@@ -2,14 +2,34 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from enum import StrEnum
-from typing import Literal, Protocol, TypeAlias, cast
+from typing import Literal, Protocol, TypeAlias, cast, get_args
 
 from msgspec import Struct
 
+TaskState: TypeAlias = Literal[
+    "ready", "delayed", "waiting", "running", "done", "failed", "cancelled", "expired", "duplicate", "finished"
+]
+"""The state of a job, as in `job.status().state`. A job is `finished` if it has ended, and no record says how."""
+
+FoundState: TypeAlias = Literal[TaskState, "acknowledged", "retried"]
+"""The state of any job. A job of Celery is `acknowledged` until its worker reports how the task has run, and `retried`
+if the task goes on as a new job."""
+
+CountedState: TypeAlias = Literal["ready", "delayed", "waiting", "running", "failed"]
+"""The states by which a queue counts and lists its jobs."""
+COUNTED_STATES: tuple[CountedState, ...] = get_args(CountedState)
+
+RetriedState: TypeAlias = Literal["failed", "delayed", "waiting"]
+DroppedState: TypeAlias = Literal["ready", "delayed", "waiting", "failed"]
+"""The states in which all jobs of a queue can be retried, and cancelled."""
+RETRIED_BY_DEFAULT = ("failed",)
+CANCELLED_BY_DEFAULT = ("ready", "delayed", "waiting")
+
 
 class JobState(StrEnum):
-    """The states of an unfinished job."""
+    """How a queue holds a job. Brokers and the Python client exchange these values, but users never see them."""
 
     READY = "ready"
     """It waits for a worker, or for an earlier job with the same key."""
@@ -17,17 +37,18 @@ class JobState(StrEnum):
     """It waits for its due time, its next attempt, or other jobs."""
     RUNNING = "running"
     DEAD = "dead"
+    """It has failed, and can still be retried."""
+
+    @property
+    def word(self) -> CountedState:
+        """What users call a job that is held like this, unless the job waits for others or was cancelled."""
+        return "failed" if self is JobState.DEAD else cast(CountedState, self.value)
 
 
 ENDED_STATES = frozenset({None, JobState.DEAD})
-"""A job has ended if it is dead, or finished and so without a state."""
+"""A job has ended if it is dead, or has left its queue and so has no state."""
 
-TaskState: TypeAlias = Literal[
-    "ready", "delayed", "waiting", "running", "done", "failed", "cancelled", "expired", "finished"
-]
-"""The states of a task's job, as in `job.status().state`."""
-
-QUEUE_STATES = {
+HELD_AS = {
     "ready": JobState.READY,
     "delayed": JobState.DELAYED,
     "waiting": JobState.DELAYED,
@@ -35,43 +56,13 @@ QUEUE_STATES = {
     "cancelled": JobState.RUNNING,
     "failed": JobState.DEAD,
 }
-"""What a queue counts a task's job as, for as long as it holds the job."""
+"""How a queue holds a job in each state, for as long as it does."""
 
 
-class _Record(Protocol):
-    @property
-    def outcome(self) -> str: ...
-
-
-class DescribedJob(Protocol):
-    """A job as a broker reports it, as HTTP describes it, or as the Python API returns it."""
-
-    @property
-    def state(self) -> str | None:
-        """The queue's word for it; None or `finished` once it has left the queue."""
-
-    @property
-    def outcome(self) -> Literal["done", "cancelled"] | None:
-        """`done` if it has a result, and `cancelled` even while it still runs."""
-
-    @property
-    def ended(self) -> _Record | None:
-        """Its record, if it has ended and one is kept."""
-
-    @property
-    def waits_for(self) -> str | None:
-        """For which other jobs it waits, if any."""
-
-
-def task_state(job: DescribedJob) -> TaskState:
-    """The state of a job in the words of tasks. It is `done` only with a result."""
-    if job.outcome is not None:
-        return job.outcome
-    if job.state is not None and job.state != "finished":
-        return "waiting" if job.waits_for else cast(TaskState, as_task_word(str(job.state)))
-    if job.ended is not None and job.ended.outcome in {"failed", "cancelled", "expired"}:
-        return cast(TaskState, job.ended.outcome)
-    return "finished"
+def waiting_filter(states: Collection[str]) -> bool | None:
+    """Which of the jobs held as `DELAYED` are in these states: the waiting ones, the others, or with None all."""
+    has_waiting = "waiting" in states
+    return None if has_waiting == ("delayed" in states) else has_waiting
 
 
 class RunCounts(Protocol):
@@ -105,16 +96,6 @@ def waiting_for_code(problem: str) -> str:
     return f"the job waits for a worker with other code: {problem}"
 
 
-def as_task_word(state: str) -> str:
-    """Tasks say `failed`, and also accept the queues' word for it."""
-    return "failed" if state == "dead" else state
-
-
-def as_queue_word(state: str) -> str:
-    """Queues say `dead`, and also accept the tasks' word for it."""
-    return "dead" if state == "failed" else state
-
-
 class FailingTask(Struct, frozen=True):
     """A task or a handler that mostly fails: the number of its latest `attempts`, and how many of them `failed`."""
 
@@ -141,22 +122,3 @@ class StalledTask(Struct, frozen=True):
     jobs: int
     example: str
     returns: int
-
-
-class QueueCounts(Struct, frozen=True):
-    """The fields with which every report of a queue begins, between brokers and over HTTP.
-
-    Brokers send a `QueueReport` as an array, so add new fields at the end of that class, not here.
-    """
-
-    group: str
-    topic: str
-    ready: int
-    """Includes the messages that the queue has not read yet. For those it is an estimate, as some may be delayed."""
-    delayed: int
-    running: int
-    dead: int
-    oldest_ready_ms: int | None
-    """Since when the oldest ready job has been waiting."""
-    next_due_ms: int | None
-    dead_letter_topic: str | None

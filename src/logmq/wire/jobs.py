@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Sequence
 from enum import IntEnum
 from operator import attrgetter
-from typing import Annotated, Literal, NamedTuple, TypeAlias
+from typing import Annotated, Literal, NamedTuple, TypeAlias, get_args
 
 from msgspec import Meta, Struct
 from msgspec.structs import astuple
@@ -35,8 +35,8 @@ from logmq.limits import (
 from logmq.records import batches
 from logmq.records.compression import decompress
 from logmq.records.records import BatchRecord, decode_body, values
-from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, JobIdentity, JobRecord, identity_of
-from logmq.wire.job_state import ENDED_STATES, QUEUE_STATES, BrokenTask, FailingTask, QueueCounts, StalledTask
+from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, JobIdentity, JobRecord, RecordOutcome, identity_of
+from logmq.wire.job_state import ENDED_STATES, HELD_AS, BrokenTask, FailingTask, FoundState, StalledTask
 from logmq.wire.job_state import JobState as JobState  # noqa: PLC0414 - exported from here too
 
 _WORKER_NAME_RULE = f"the name of a worker must have 1 to {WORKER_NAME_SIZE_MAX} printable characters"
@@ -465,7 +465,7 @@ class JobReport(Struct, frozen=True, array_like=True):
 
     id: JobId
     state: JobState | None
-    """None if it is finished."""
+    """None if it has left its queue."""
     attempts: int
     """How many attempts have started, including a running one."""
     time_ms: int | None
@@ -497,8 +497,17 @@ class JobReport(Struct, frozen=True, array_like=True):
 
     @property
     def has_ended(self) -> bool:
-        """Whether the job is finished or failed."""
+        """Whether the job has failed, or has left its queue."""
         return self.state in ENDED_STATES
+
+    @property
+    def word(self) -> FoundState:
+        """The job's state as users see it."""
+        if self.outcome is not None:
+            return self.outcome
+        if self.state is not None:
+            return "waiting" if self.waits_for else self.state.word
+        return "finished" if self.ended is None else self.ended.outcome
 
     @property
     def outcome(self) -> Literal["done", "cancelled"] | None:
@@ -580,23 +589,12 @@ class TaskCounters(Struct, array_like=True):
     """How many of the `retried` attempts have not failed."""
 
 
-_OUTCOMES = {
-    "done": {"done"},
-    "failed": {"failed"},
-    "cancelled": {"cancelled"},
-    "expired": {"expired"},
-    "acknowledged": {"acknowledged"},
-    "finished": {"done", "duplicate", "retried"},
-}
-"""The outcomes that the record of a job in each state can have."""
-
-
 class JobFilter(Struct, frozen=True, array_like=True):
     """Which jobs a search finds."""
 
     task: str | None = None
     states: Sequence[str] = ()
-    """The states, in the words of tasks, one of which a job must have; empty for all jobs."""
+    """The states, as users call them, one of which a job must have; empty for all jobs."""
     words: Sequence[str] = ()
     """These are case-folded."""
     since_ms: int | None = None
@@ -606,13 +604,13 @@ class JobFilter(Struct, frozen=True, array_like=True):
 
     def job_states(self) -> set[JobState]:
         """The states in which queues hold the jobs that it finds."""
-        return {held_as for state, held_as in QUEUE_STATES.items() if self.has_state(state)}
+        return {held_as for state, held_as in HELD_AS.items() if self.has_state(state)}
 
     def outcomes(self) -> set[str]:
         """The outcomes of the records that it finds."""
         if self.skips_records:
             return set()
-        return {outcome for state, outcomes in _OUTCOMES.items() if self.has_state(state) for outcome in outcomes}
+        return set(filter(self.has_state, get_args(RecordOutcome)))
 
     def has_state(self, state: str) -> bool:
         """Whether it finds the jobs in this state."""
@@ -651,9 +649,21 @@ class WorkerReport(Struct, frozen=True, array_like=True):
     profile: WorkerProfile = WorkerProfile()
 
 
-class QueueReport(QueueCounts, frozen=True, array_like=True):
-    """A queue at one moment."""
+class QueueReport(Struct, frozen=True, array_like=True):
+    """A queue at one moment. Brokers send it as an array, so add new fields at the end."""
 
+    group: str
+    topic: str
+    ready: int
+    """Includes the messages that the queue has not read yet. For those it is an estimate, as some may be delayed."""
+    delayed: int
+    """Includes the `waiting` jobs."""
+    running: int
+    dead: int
+    oldest_ready_ms: int | None
+    """Since when the oldest ready job has been waiting."""
+    next_due_ms: int | None
+    dead_letter_topic: str | None
     partitions: list[PartitionProgress]
     workers: list[WorkerReport]
     counters: QueueCounters
@@ -663,20 +673,30 @@ class QueueReport(QueueCounts, frozen=True, array_like=True):
     """Grows when the queue is created or its offsets are set (`QueueState.version`)."""
     paused: bool = False
     rate_limit: float | None = None
-    priorities: dict[int, int] = {}  # noqa: RUF012 - msgspec copies it
+    priorities: dict[int, int] = {}
     """For each priority other than 0, how many jobs could start now."""
     put_off: int = 0
     """How many jobs a worker has snoozed with a reason, or have a task that no worker has."""
-    tasks: dict[str, TaskCounters] = {}  # noqa: RUF012 - msgspec copies it
+    tasks: dict[str, TaskCounters] = {}
     waiting: int = 0
     """How many of the delayed jobs have yet to pass the gate."""
     unattended_ms: int = 0
     """For how long it has had both a ready job and no worker."""
-    failing_tasks: list[FailingTask] = []  # noqa: RUF012 - msgspec copies it
-    broken_tasks: list[BrokenTask] = []  # noqa: RUF012 - msgspec copies it
-    stalled_tasks: list[StalledTask] = []  # noqa: RUF012 - msgspec copies it
+    failing_tasks: list[FailingTask] = []
+    broken_tasks: list[BrokenTask] = []
+    stalled_tasks: list[StalledTask] = []
     oldest_key_wait_ms: int | None = None
     """Since when the oldest job that waits for its exclusive key has been due."""
+
+    def counts(self) -> dict[str, int]:
+        """The number of jobs in each `CountedState`."""
+        return {
+            "ready": self.ready,
+            "delayed": self.delayed - self.waiting,
+            "waiting": self.waiting,
+            "running": self.running,
+            "failed": self.dead,
+        }
 
 
 class QueueHistory(Struct, frozen=True, array_like=True):

@@ -89,7 +89,7 @@ class Storm:
             worker.process.terminate()
             assert worker.wait() == 0, worker.log.read_text()
         info = self._queue.info()
-        assert (info.ready, info.delayed, info.running, info.dead) == (0, 0, 0, 0)
+        assert (info.ready, info.delayed, info.waiting, info.running, info.failed) == (0, 0, 0, 0, 0)
         self._read_runs()
         return self._history
 

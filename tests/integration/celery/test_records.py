@@ -54,7 +54,7 @@ def test_outcomes_are_reported(url: str, namespace: str, log: logmq.Client, pool
         assert (record.finished - record.started).total_seconds() > 0.1
         assert record_of(log, namespace, failed.id).error.startswith("KeyError: 'on purpose'\nTraceback")
         assert record_of(log, namespace, flaky.id).outcome == "done"
-        assert log.queue(namespace, f"{namespace}.queue.celery").info().dead == 1
+        assert log.queue(namespace, f"{namespace}.queue.celery").info().failed == 1
         groups = {one.task: one for one in log.list_failures(group=namespace)}
         assert {task: (one.count, one.retryable) for task, one in groups.items()} == {
             "fail": (1, 0),

@@ -315,7 +315,7 @@ def test_requeueing_and_rejecting(url: str, namespace: str, log: logmq.Client, t
         log.topic(f"{namespace}.queue.celery").send(b"not from Celery")
         assert project.task("crash").delay(str(tmp_path / "crashed")).get(WAIT_S) == "survived"
         until(lambda: unfinished(log, namespace) == 0)
-        assert (len(lines(tmp_path / "refused")), queue_info(log, namespace).dead) == (16, 3)
+        assert (len(lines(tmp_path / "refused")), queue_info(log, namespace).failed) == (16, 3)
 
 
 @pytest.mark.slow
@@ -325,8 +325,8 @@ def test_dead_letters_have_their_tracebacks(url: str, namespace: str, log: logmq
         project.task("fail_for_good").delay()
         project.app.send_task("unknown")
         project.worker(pool=pool)
-        until(lambda: queue_info(log, namespace).dead == 2)
-    failed, unknown = log.queue(namespace, f"{namespace}.queue.celery").list_jobs("dead")
+        until(lambda: queue_info(log, namespace).failed == 2)
+    failed, unknown = log.queue(namespace, f"{namespace}.queue.celery").list_jobs("failed")
     assert failed.error.startswith("ValueError: no such customer\nTraceback")
     assert "in fail_for_good" in failed.error
     assert unknown.error.startswith("KeyError: 'unknown'")

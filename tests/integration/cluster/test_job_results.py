@@ -77,8 +77,8 @@ def test_every_broker_lists_waiting_jobs_and_their_keys(etcd: Etcd, tmp_path: Pa
             until(lambda: waiting.status().state == "waiting" and delayed.status().state == "delayed")
 
         for port in brokers.ports:
-            for is_waiting, job in ("true", waiting), ("false", delayed):
-                listed = http(port, "GET", f"{path}/jobs?state=delayed&waiting={is_waiting}&limit=1")["jobs"]
+            for state, job in ("waiting", waiting), ("delayed", delayed):
+                listed = http(port, "GET", f"{path}/jobs?state={state}&limit=1")["jobs"]
                 assert [one["id"] for one in listed] == [job.id]
             (key,) = http(port, "GET", f"{path}/keys")["keys"]
             assert (key["backlog"], key["first_job"], key["task"]) == (1, waiting.id, "export")

@@ -39,7 +39,7 @@ def test_every_broker_serves_the_queue(etcd: Etcd, tmp_path: Path) -> None:
                 _, receipt, attempt, _, payload = worker.lines(1)[0].split()
                 assert (attempt, payload) == (b"1", b"a")
                 http(there, "POST", f"{QUEUE}/reject", {"receipt": receipt.decode(), "reason": "no"})
-                (dead,) = http(here, "GET", f"{QUEUE}/jobs?state=dead")["jobs"]
+                (dead,) = http(here, "GET", f"{QUEUE}/jobs?state=failed")["jobs"]
                 assert http(there, "POST", f"{QUEUE}/jobs/retry", {"ids": [dead["id"]]}) == {"count": 1}
                 (job,) = http(there, "POST", f"{QUEUE}/take?timeout_ms=60000")["jobs"]
                 assert (dead["error"], job["id"], job["lock_ms"]) == ("no", dead["id"], 3_600_000)

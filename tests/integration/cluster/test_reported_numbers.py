@@ -68,7 +68,7 @@ def test_offsets_are_complete_during_a_rolling_restart(etcd: Etcd, tmp_path: Pat
                 with suppress(httpx.HTTPError):
                     offsets = client.get("/groups/g/offsets").raise_for_status().json()["offsets"]
                     (line,) = client.get("/groups").raise_for_status().json()["groups"]
-                    seen.add((len(offsets), line["lag"]))
+                    seen.add((len(offsets), line["lag_records"]))
         return seen
 
     with Brokers(tmp_path, etcd.address) as brokers, ThreadPoolExecutor() as threads:

@@ -29,7 +29,7 @@ def name(topic: bytes) -> str:
 
 def high_watermark(http: httpx.Client, topic: str) -> int:
     answer = http.get(f"/topics/{topic}/records", params={"offset": "latest"})
-    return int(answer.json()["high_watermark"]) if answer.status_code == 200 else 0
+    return int(answer.json()["last_stable_offset"]) if answer.status_code == 200 else 0
 
 
 def chunk(data: bytes) -> bytes:
@@ -56,7 +56,7 @@ def test_acknowledged_records_survive_kill_9(tmp_path: Path) -> None:
         broker.kill()
     with BrokerProcess(tmp_path / "data") as broker:
         page = httpx.get(f"http://127.0.0.1:{broker.port}/topics/t/records?offset=-2", timeout=60).json()
-        assert page["high_watermark"] == 1001
+        assert page["last_stable_offset"] == 1001
         assert [record["value"] for record in page["records"]] == ["x" * 1000, "raw"]
 
 

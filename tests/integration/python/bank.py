@@ -109,7 +109,7 @@ def has_handled_all(mq):
     accounts = mq.topic("accounts")
     end = len(list(accounts.read()))
     queues = [mq.queue(group, accounts).info() for group in GROUPS]
-    is_idle = not any(queue.ready or queue.running or queue.delayed for queue in queues)
+    is_idle = not any(queue.ready or queue.running or queue.delayed or queue.waiting for queue in queues)
     return is_idle and len(list(accounts.read())) == end
 
 

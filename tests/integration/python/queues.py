@@ -12,9 +12,9 @@ class Email:
 
 
 def counts(queue: Any) -> tuple[int, int, int, int]:
-    """Ready, delayed, running and dead jobs."""
+    """Ready, delayed, running and failed jobs."""
     info = queue.info()
-    return info.ready, info.delayed, info.running, info.dead
+    return info.ready, info.delayed, info.running, info.failed
 
 
 def filled(log: Any, name: str, *values: bytes, **settings: Any) -> tuple[Any, Any]:

@@ -192,7 +192,7 @@ async def test_rejections_and_a_worker_that_ends_are_not_slowed_down(simulation:
         logmq.current_job().reject()
 
     await asyncio.wait_for(simulation.work(sink.mq, **options), 20)
-    assert (await sink.queue.info()).dead == 32
+    assert (await sink.queue.info()).failed == 32
 
 
 @with_any_keys
@@ -209,7 +209,7 @@ async def test_batches_are_full_again_soon_after_a_bad_event(simulation: Simulat
             raise ValueError
 
     await sink.work()
-    assert [job.id for job in await sink.queue.list_jobs("dead")] == [f"0-{bad}"]
+    assert [job.id for job in await sink.queue.list_jobs("failed")] == [f"0-{bad}"]
     assert len(sink.batches) <= (6 if bad == 0 else 10), sink.sizes
 
 
@@ -294,7 +294,7 @@ async def test_batches_that_cannot_be_decoded_cause_no_pause(simulation: Simulat
     worker = asyncio.create_task(simulation.work(sink.mq, **slots))
     await asyncio.sleep(10)
     worker.cancel()
-    assert (await sink.queue.info()).dead == 256
+    assert (await sink.queue.info()).failed == 256
 
 
 @pytest.mark.slow
@@ -323,7 +323,7 @@ async def test_an_event_that_kills_its_workers_is_found_in_a_large_batch(simulat
         await asyncio.sleep(5)
 
     working.cancel()
-    assert [job.id for job in await sink.queue.list_jobs("dead")] == ["0-333"]
+    assert [job.id for job in await sink.queue.list_jobs("failed")] == ["0-333"]
     assert (sum(sink.sizes), crash_count) == (499, 6)
 
 
@@ -357,7 +357,7 @@ async def test_retries_wait_for_other_events_during_an_outage(simulation: Simula
         await asyncio.gather(sink.send(40), asyncio.sleep(0.2))
     await asyncio.sleep(15)
     worker.cancel()
-    assert ((await sink.queue.info()).dead, sum(sink.sizes)) == (0, 6000)
+    assert ((await sink.queue.info()).failed, sum(sink.sizes)) == (0, 6000)
 
 
 # -- waiting -----------------------------------------------------------------------------------------------------------
@@ -527,7 +527,7 @@ async def test_a_function_for_work_can_snooze(simulation: Simulation, batch_size
     await sink.topic.work(add, "sum", batch_size=batch_size, timeout=10, raise_errors=True)
     assert sink.sizes == [batch_size or 1] * 4
     assert [later - earlier for earlier, later in pairwise(sink.times_s)] == pytest.approx([7] * 3, abs=0.2)
-    assert ((await sink.queue.info()).dead, caplog.text) == (0, "")
+    assert ((await sink.queue.info()).failed, caplog.text) == (0, "")
 
 
 # -- every other option ------------------------------------------------------------------------------------------------

@@ -28,7 +28,7 @@ async def numbers_of(mq: logmq.AsyncClient, sent=range(16), key=three_keys):
 
 async def failed_in(mq: logmq.AsyncClient) -> list[tuple[int, int]]:
     return [
-        (job.message.value, job.attempts) for job in await mq.queue("sum", mq.topic("numbers", int)).list_jobs("dead")
+        (job.message.value, job.attempts) for job in await mq.queue("sum", mq.topic("numbers", int)).list_jobs("failed")
     ]
 
 

@@ -70,7 +70,7 @@ async def test_a_handler_gets_only_its_types_or_a_warning(simulation: Simulation
     await orders.send_many([Moved(), None, Paid()], key="a")
     await simulation.work(mq, timeout=1)
     assert (shipped, billed) == ([Paid()], [Moved(), None, Paid()])
-    assert (await mq.queue("shipping", orders).info()).dead == 0
+    assert (await mq.queue("shipping", orders).info()).failed == 0
     (warning,) = [text for text in caplog.messages if "is also called" in text]
     assert warning.startswith("handler bill takes Paid, but is also called for Moved; pass types=Paid")
 

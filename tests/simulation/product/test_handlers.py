@@ -98,7 +98,7 @@ async def test_a_failing_event_holds_up_only_its_own_key(simulation: Simulation)
         await orders.send(order, key=order[0])
     await simulation.work(mq, timeout=5)
     assert handled == ["a1", "b1", "b2", "a1", "a1", "a2"]
-    assert [job.message.value for job in await mq.queue("billing", orders).list_jobs("dead")] == ["a1"]
+    assert [job.message.value for job in await mq.queue("billing", orders).list_jobs("failed")] == ["a1"]
 
 
 @on_one_broker

@@ -81,17 +81,17 @@ async def test_parked_jobs_wait_for_as_long_as_snoozed_ones(simulation: Simulati
     jobs = await app.backlog(change)
     app.start(app.old)
     await simulation.pass_minutes(57)
-    assert (await app.queue.info()).dead == 0
+    assert (await app.queue.info()).failed == 0
 
     await app.send.enqueue(-1, **change)
     await simulation.pass_minutes(39)
-    assert (await app.queue.info()).dead == COUNT
+    assert (await app.queue.info()).failed == COUNT
 
     await app.queue.retry(jobs[-1].id)
     await simulation.pass_minutes(57)
     assert (await jobs[-1].status()).state != "failed"
     await simulation.pass_minutes(75)
-    assert (await app.queue.info()).dead == COUNT + 1
+    assert (await app.queue.info()).failed == COUNT + 1
 
 
 @on_one_broker
@@ -102,7 +102,7 @@ async def test_the_time_without_workers_does_not_count(simulation: Simulation) -
     await asyncio.sleep(30)
     simulation.skip(5400)
     await app.start(app.old, timeout=0)
-    assert (await app.queue.info()).dead == 0
+    assert (await app.queue.info()).failed == 0
 
 
 @on_one_broker

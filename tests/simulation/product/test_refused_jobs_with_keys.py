@@ -142,9 +142,9 @@ async def test_refused_jobs_without_places_fail_after_an_hour(simulation: Simula
     await app.enqueue(range(6), **NEW_VALUE)
     app.start(app.old)
     await simulation.pass_minutes(57)
-    assert (await app.queue.info()).dead == 0
+    assert (await app.queue.info()).failed == 0
     await simulation.pass_minutes(39)
-    assert (await app.queue.info()).dead == 6
+    assert (await app.queue.info()).failed == 6
 
 
 @either_change

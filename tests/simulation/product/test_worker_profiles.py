@@ -346,7 +346,7 @@ async def test_a_job_fails_when_the_workers_have_lacked_its_task_for_too_long(si
     await simulation.pass_minutes(15)
     assert [(await job.status()).state for job in (first, later)] == ["ready", "ready"]
     await simulation.pass_minutes(54)
-    assert (await old.queue.info()).dead == 2
+    assert (await old.queue.info()).failed == 2
 
 
 # -- why a job has not started -----------------------------------------------------------------------------------------

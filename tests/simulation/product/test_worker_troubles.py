@@ -52,7 +52,7 @@ async def test_a_worker_whose_threads_are_stuck_is_not_reported_as_busy(simulati
     await asyncio.sleep(35)
 
     (queue,) = (await simulation.http("GET", "/queues")).json["queues"]
-    assert (queue["dead"], queue["unattended_ms"] > 30_000) == (len(jobs), True)
+    assert (queue["failed"], queue["unattended_ms"] > 30_000) == (len(jobs), True)
     assert "takes no jobs, since too many of its jobs are stuck" in queue["problems"][0]
 
     may_end.set()

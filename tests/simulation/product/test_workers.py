@@ -84,7 +84,7 @@ async def test_a_task_past_its_time_limit_is_cancelled(simulation: Simulation) -
 
     await mq.topic("t").work(hang, "g", time_limit=60, timeout=0)
     assert durations_s == pytest.approx({1: 60, 2: 60, 3: 60}, abs=0.01)
-    assert "in hang\n    await asyncio.Event().wait()" in (await queue.list_jobs("dead"))[0].error
+    assert "in hang\n    await asyncio.Event().wait()" in (await queue.list_jobs("failed"))[0].error
 
 
 @on_one_broker
@@ -137,7 +137,7 @@ async def test_only_the_job_that_kills_its_workers_fails_among_long_suspects(sim
         await asyncio.sleep(6)
 
     await mq.topic("t").work(handle, "g", concurrency=50, timeout=1)
-    assert [job.id for job in await mq.queue("g", "t").list_jobs("dead")] == [f"0-{place}"]
+    assert [job.id for job in await mq.queue("g", "t").list_jobs("failed")] == [f"0-{place}"]
 
 
 @on_one_broker
@@ -151,7 +151,7 @@ async def test_which_connection_keeps_a_lock(simulation: Simulation) -> None:
 
     async def delayed_and_running() -> tuple[int, int]:
         info = await queue.info()
-        assert (info.ready, info.dead) == (0, 0)
+        assert (info.ready, info.failed) == (0, 0)
         return info.delayed, info.running
 
     lock_ms = 30_000

@@ -64,7 +64,7 @@ def test_a_job_is_shown_with_its_progress_and_then_its_result(log: Client, name:
         until(lambda: group(capsys, "job", name, name, job.id)[1].endswith('\n\nprogress: {"step": "\\u009bü"}\n'))
         job.set_result(None)
     _, out, _ = group(capsys, "job", name, name, job.id)
-    assert (out.splitlines()[1].split()[:2], out.splitlines()[2:]) == (["0-0", "finished"], ["", "result: null"])
+    assert (out.splitlines()[1].split()[:2], out.splitlines()[2:]) == (["0-0", "done"], ["", "result: null"])
 
 
 def test_a_snoozed_job_is_shown_with_its_reason(log: Client, name: str, capsys: Any) -> None:
@@ -152,7 +152,7 @@ def test_work_keeps_the_output_as_text(log: Client, name: str, server: str, capf
     queue = log.queue(name, name)
     assert group(capfd, "wait", name, name, "0-0", server)[1] == "".join(f"{n + 1}\n" for n in range(30000))
     assert queue.job("0-1").result == ""
-    errors = [job.error.partition(":")[0] for job in queue.list_jobs("dead")]
+    errors = [job.error.partition(":")[0] for job in queue.list_jobs("failed")]
     assert errors == ["its output is not UTF-8", *["its output is too large"] * 2]
 
 

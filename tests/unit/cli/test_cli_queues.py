@@ -65,7 +65,7 @@ def worker_process(name: str, script: str, *options: str, **streams: int) -> Ite
 def test_exit_code_decides_the_outcome_of_a_job(log: Broker, name: str, capfd: Any) -> None:
     _, queue = filled(log, name, b"exit 0", b"echo bad >&2; exit 65", b"exit 3", b"kill -9 $$", backoff=3600)
     assert work(name, 'eval "$(cat)"') == 0
-    assert [one.error for one in queue.list_jobs("dead")] == ["exit code 65: bad"]
+    assert [one.error for one in queue.list_jobs("failed")] == ["exit code 65: bad"]
     assert [one.error for one in queue.list_jobs("delayed")] == ["exit code 3", "killed by signal 9 (Killed)"]
     assert counts(queue) == (0, 2, 0, 1)
     assert "bad\nlogmq: job 0-1 failed (exit code 65); it will not be retried\n" in capfd.readouterr().err
@@ -89,7 +89,7 @@ def test_command_gets_the_value_and_job_details_unchanged(log: Broker, name: str
 def test_a_command_may_ignore_its_input_and_write_much(log: Broker, name: str) -> None:
     _, queue = filled(log, name, bytes(500_000), max_attempts=1)
     assert work(name, "seq 1 50000 >&2; exit 1") == 0
-    (dead,) = queue.list_jobs("dead")
+    (dead,) = queue.list_jobs("failed")
     assert dead.error.endswith("49999\n50000")
     assert len(dead.error) < 1_100
 
@@ -250,24 +250,24 @@ def test_group_shows_retries_and_cancels_jobs(log: Broker, name: str, capsys: An
     jobs = topic.jobs(name, name="w1")
     next(jobs).reject("no\n\x1b[2J")
     held = next(jobs)
-    assert f"\n{name} 1 1 1 1 1 0\n" in printed(capsys, "group", "list")
+    assert f"\n{name} 1 1 0 1 1 1 0\n" in printed(capsys, "group", "list")
     assert printed(capsys, "group", "describe", name).splitlines()[2:] == [
-        "TOPIC READY DELAYED RUNNING DEAD READY SINCE NEXT DUE", f"{name} 1 1 1 1 T T", "",
-        "WORKER TOPIC RUNNING SINCE", f"w1 {name} 1 T", "", f"dead letters are in dlq.{name}.{name}",
+        "TOPIC READY DELAYED WAITING RUNNING FAILED READY SINCE NEXT DUE", f"{name} 1 1 0 1 1 T T", "",
+        "WORKER TOPIC RUNNING SINCE", f"w1 {name} 1 T", "", f"copies of the failed jobs are in dlq.{name}.{name}",
     ]  # fmt: skip
-    assert json.loads(printed(capsys, "group", "describe", name, "--format", "json"))["queues"][0]["dead"] == 1
+    assert json.loads(printed(capsys, "group", "describe", name, "--format", "json"))["queues"][0]["failed"] == 1
     assert printed(capsys, "group", "jobs", name, name).splitlines() == [
         "ID STATE ATTEMPTS TIME WORKER VALUE ERROR",
         "0-2 ready 0 T - three -",
         "0-3 delayed 0 T - four -",
         "0-1 running 1 T w1 two -",
-        r"0-0 dead 1 T - one \u001b[2J no \u001b[2J",
+        r"0-0 failed 1 T - one \u001b[2J no \u001b[2J",
     ]
     assert f"\n{name} Queue 1 1 0 - -\n" in printed(capsys, "top", "--interval", "200ms")
     assert logmq("group", "cancel", name, name, held.id) == 1
     assert "is running" in capsys.readouterr().err
     held.done()
-    assert printed(capsys, "group", "retry", name, name, "--all", "dead") == (
+    assert printed(capsys, "group", "retry", name, name, "--all", "failed") == (
         "1 job made ready\njob 0-0 has not started: it is ready, but no worker serves its queue\n"
     )
     assert "more ready jobs" in printed(capsys, "group", "jobs", name, name, "--limit", "1")
@@ -305,7 +305,7 @@ def test_produce_sets_due_times_and_ids(log: Broker, name: str) -> None:
         ("produce t --dedup-id x", "needs a MESSAGE"),
         ("produce t x --priority 101", "-100"),
         ("group retry g t", "name either"),
-        ("group cancel g t 0-1 --all dead", "name either"),
+        ("group cancel g t 0-1 --all failed", "name either"),
         ("group cancel g t --all ready", "--yes"),
         ("work t -- true", "--group"),
         ("work t -g g", "COMMAND"),
@@ -327,7 +327,7 @@ def test_priorities_pauses_and_single_jobs(log: Broker, name: str, capsys: Any) 
     assert printed(capsys, "group", "resume", name, name).startswith("resumed")
     next(log.topic(name).jobs(name, prefetch=0)).reject("KeyError: 1\nTraceback (most recent call last):\n  File x")
     listed = printed(capsys, "group", "jobs", name, name, "--search", "keyerror")
-    assert listed == "ID STATE ATTEMPTS PRIORITY TIME VALUE ERROR\n0-1 dead 1 7 T urgent KeyError: 1\n"
+    assert listed == "ID STATE ATTEMPTS PRIORITY TIME VALUE ERROR\n0-1 failed 1 7 T urgent KeyError: 1\n"
     assert printed(capsys, "group", "job", name, name, "0-1").endswith("last):\n File x\n")
 
 

@@ -110,7 +110,7 @@ def test_screen_fits_the_terminal(width: int, height: int) -> None:
 
 @pytest.mark.parametrize(("count", "last_column"), [(18_000, ["WAITING", "18,000"]), (0, ["GROWTH/S", "-"])])
 def test_jobs_that_wait_for_others_get_a_column(count: int, last_column: list[str]) -> None:
-    line = answer(GroupLine, group="shop", jobs=answer(GroupJobs, ready=2, delayed=count, waiting=count))
+    line = answer(GroupLine, group="shop", jobs=answer(GroupJobs, ready=2, waiting=count))
     sample = Sample(0.0, counters(0), {}, {"shop": line})
     written = io.StringIO()
     Console(file=written, width=80).print(picture("LogMQ", rates(sample, sample), "r", 24))
@@ -128,7 +128,7 @@ def test_lag_in_bytes_is_not_ranked_against_lag_in_messages() -> None:
     """Each has its own columns, and the groups that are furthest behind in either come first."""
     lags = {"a": (None, 9000), "b": (None, 8000), "c": (5, None), "d": (0, 0), "e": (7, 10)}
     groups = {
-        name: answer(GroupLine, group=name, lag=-1, lag_records=records, lag_records_exact=name != "e", lag_bytes=size)
+        name: answer(GroupLine, group=name, lag_records=records, lag_records_exact=name != "e", lag_bytes=size)
         for name, (records, size) in lags.items()
     }
     rows = group_rows(rates(Sample(0, None, {}, groups), Sample(1, None, {}, groups)), "r")

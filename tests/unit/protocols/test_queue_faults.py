@@ -136,8 +136,8 @@ async def test_a_job_stays_dead_if_its_dead_letter_is_refused(
     assert await worker.tell("reject", *await worker.take()) == "OK"
     (problem,) = (await http.client.get(QUEUE)).json()["problems"]
     assert "failed" in problem
-    assert (await counts(http), values((await listed(http, "dead"))["jobs"])) == ((0, 0, 0, 1), ["a"])
-    assert await tell(http, "jobs/retry", states=["dead"]) == 1
+    assert (await counts(http), values((await listed(http, "failed"))["jobs"])) == ((0, 0, 0, 1), ["a"])
+    assert await tell(http, "jobs/retry", states=["failed"]) == 1
     assert [(job.attempt, job.value) for job in await worker.take()] == [(1, "a")]
 
 

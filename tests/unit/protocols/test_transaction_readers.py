@@ -67,16 +67,16 @@ async def test_pages_of_records(http: HttpStage, nc: Nc) -> None:
     """They end where readers have to wait, and say so: a client that reads up to the end comes to one."""
     await put(http, data("a"), part(7, 0, "b"), part(8, 0, "c"), marker(7, Role.ABORT))
     page = await http.read("t")
-    assert (values(page), page["next_offset"], page["high_watermark"]) == (["a"], 2, 2)
+    assert (values(page), page["next_offset"], page["last_stable_offset"]) == (["a"], 2, 2)
     reading = asyncio.ensure_future(http.read("t", offset="latest", timeout_ms=60_000))
     assert await is_quiet(http)
     await put(http, marker(8, Role.COMMIT))
     page = await reading
-    assert (values(page), page["next_offset"], page["high_watermark"]) == (["c"], 5, 5)
+    assert (values(page), page["next_offset"], page["last_stable_offset"]) == (["c"], 5, 5)
     assert values(await http.read("t", offset="-1")) == ["c"]
     await put(http, part(7, 1, *"d" * 3000), marker(7, Role.ABORT))
     page = await http.read("t", offset=3)
-    assert (values(page), page["next_offset"], page["high_watermark"]) == ([], 3006, 3006)
+    assert (values(page), page["next_offset"], page["last_stable_offset"]) == ([], 3006, 3006)
     assert values(await http.read("t", offset="-1")) == ["c"]
 
 

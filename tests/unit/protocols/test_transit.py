@@ -243,7 +243,7 @@ async def test_the_large_requests_of_all_protocols_wait_in_one_line(http, staged
     await eventually(lambda: kafka.transport.reading and text.transport.reading)
     kafka.receive(request[1000:])
     await asyncio.gather(kafka.response(), text.say("\n"), posting)
-    assert (await http.read("t"))["high_watermark"] == 5
+    assert (await http.read("t"))["last_stable_offset"] == 5
     assert transit.size == 0
 
 

@@ -19,7 +19,6 @@ from logmq.wire.http.groups import GroupAnswer
 from logmq.wire.http.queues import LIST_JOBS, JobPage, JobsQuery
 from logmq.wire.http.records import READ_KEY, KeyQuery
 from logmq.wire.http.topics import COPY_TOPIC, CREATE_TOPIC, DESCRIBE_TOPIC, NewCopy, NewTopic, TopicAnswer
-from logmq.wire.jobs import JobState
 
 MODULES = [import_module(f"{http.__name__}.{module.name}") for module in iter_modules(http.__path__)]
 CALLS = {name: value for module in MODULES for name, value in vars(module).items() if isinstance(value, Call)}
@@ -36,8 +35,8 @@ def test_every_call_has_a_route() -> None:
 
 
 def test_paths_and_parameters_are_percent_encoded() -> None:
-    request = LIST_JOBS(JobsQuery(JobState.DEAD, after="0-1&"), group="a/b ü", topic="orders")
-    assert request.target == "/groups/a%2Fb%20%C3%BC/queues/orders/jobs?state=dead&after=0-1%26"
+    request = LIST_JOBS(JobsQuery("failed", after="0-1&"), group="a/b ü", topic="orders")
+    assert request.target == "/groups/a%2Fb%20%C3%BC/queues/orders/jobs?state=failed&after=0-1%26"
     assert READ_KEY(KeyQuery(base64=True), topic="t", key="?").target == "/topics/t/keys/%3F?base64=true"
 
 

@@ -5,30 +5,28 @@ import { prospectsOf, sampleOfQueue } from "../../api/prospects";
 import { changeJobs, changeRemainingJobs, newIdempotencyKey, type JobAction, type QueueName } from "../../api/queues";
 import type { Job, JobState, ListedState } from "../../api/types";
 import { plural } from "../../logic/format";
-import { isBeingCancelled, stateWord } from "../../logic/jobs";
 import { retriedText, withProspects, type Prospect } from "../../logic/prospects";
 import { FormDialog } from "../../ui/form-dialog";
 
 /** What can be done with many jobs at once. */
-export const ACTIONS: Record<Job["state"] | ListedState, JobAction[]> = {
+export const ACTIONS: Record<ListedState, JobAction[]> = {
   ready: ["cancel"],
   delayed: ["retry", "cancel"],
   waiting: ["cancel"],
   running: [],
-  dead: ["retry", "cancel"],
-  finished: [],
+  failed: ["retry", "cancel"],
 };
 
 /** Running jobs are cancelled one at a time. A job that waits for others cannot be made to run. */
 export function actionsOf(job: Job): JobAction[] {
-  if (job.waits_for) return ACTIONS.waiting;
-  return job.state === "running" && !isBeingCancelled(job) ? ["cancel"] : ACTIONS[job.state];
+  if (!job.in_queue || job.state === "cancelled") return [];
+  return job.state === "running" ? ["cancel"] : ACTIONS[job.state as ListedState];
 }
 
 /** A delayed job may never have been tried, so it is not "retried". */
-export function verbOf(action: JobAction, state: Job["state"] | ListedState): string {
+export function verbOf(action: JobAction, state: JobState): string {
   if (action === "cancel") return "Cancel";
-  return state === "dead" ? "Retry" : "Run";
+  return state === "failed" ? "Retry" : "Run";
 }
 
 export interface Question {
@@ -51,13 +49,13 @@ interface ConfirmProps extends Question {
 
 export function Confirm({ action, state, ids, search, queue, fresh, onDone, onClose }: ConfirmProps) {
   const isOne = ids?.length === 1;
-  const what = ids === null ? `all ${stateWord(state)} jobs` : isOne ? `job ${ids[0]}` : plural(ids.length, "job");
+  const what = ids === null ? `all ${state} jobs` : isOne ? `job ${ids[0]}` : plural(ids.length, "job");
   const verb = fresh ? "Restart" : verbOf(action, state);
   // After a lost response, the button repeats the same request, and keeps its label.
   const [key] = useState(newIdempotencyKey);
   const submittedCount = useRef<number | null>(null);
   const change = () => {
-    if (ids === null) return changeJobs(queue, action, { states: [state as JobState] }, key);
+    if (ids === null) return changeJobs(queue, action, { states: [state] }, key);
     if (state === "running") return changeJobs(queue, action, { ids, running: true }, key);
     if (fresh) return changeJobs(queue, action, { ids, fresh }, key);
     return isOne ? changeJobs(queue, action, { ids }, key) : changeRemainingJobs(queue, action, ids, key);
@@ -72,7 +70,7 @@ export function Confirm({ action, state, ids, search, queue, fresh, onDone, onCl
     const jobs = isOne && changed === 1 ? what : plural(changed, "job");
     const skipped = (ids?.length ?? changed) - changed;
     const done = action === "cancel" ? `Cancelled ${jobs}` : retriedText(jobs, prospects);
-    return withProspects(skipped > 0 ? `${done}; ${plural(skipped, "job was", "jobs were")} no longer ${stateWord(state)}` : done, prospects);
+    return withProspects(skipped > 0 ? `${done}; ${plural(skipped, "job was", "jobs were")} no longer ${state}` : done, prospects);
   };
   return (
     <FormDialog
@@ -93,7 +91,7 @@ export function Confirm({ action, state, ids, search, queue, fresh, onDone, onCl
         <p>The workers of this group will never get {isOne ? "it" : "them"}. No messages are deleted, and other groups are not affected.</p>
       ) : (
         <p>
-          {isOne ? "It becomes" : "They become"} ready now{state === "dead" && ", starting again with the first attempt"}. A job with a key or a parent may still have to wait
+          {isOne ? "It becomes" : "They become"} ready now{state === "failed" && ", starting again with the first attempt"}. A job with a key or a parent may still have to wait
           for other jobs. Other groups are not affected.
         </p>
       )}

@@ -5,9 +5,9 @@ import type { ComponentChildren } from "preact";
 import { brokerNow } from "../../api/clock";
 import { getOriginal } from "../../api/prospects";
 import { getJob, type JobWithTexts, type QueueName } from "../../api/queues";
-import type { Job, JobRecord, JobState } from "../../api/types";
+import type { Job, JobRecord, ListedState } from "../../api/types";
 import { ago, count, span, timestamp } from "../../logic/format";
-import { hasParents, isBeingCancelled, isTaskQueue, partsOfError, shownState, type ShownState } from "../../logic/jobs";
+import { hasParents, isBeingCancelled, isTaskQueue, partsOfError } from "../../logic/jobs";
 import { canRunAgain } from "../../logic/tasks";
 import { useResource } from "../../resource";
 import { useMayUseTopic } from "../../session";
@@ -24,13 +24,15 @@ import { CopyNotice, RunAgain, type Copy } from "./run-again";
 import { StateBadge } from "./state-badge";
 import { summaryFacts } from "./summary";
 
-/** How often a job in each state is asked for again. A finished one does not change. */
-const REFRESH_MS: Record<Job["state"], number | undefined> = { ready: 3000, delayed: 3000, running: 1000, dead: 3000, finished: undefined };
+/** How often a job is asked for again. A job that has left its queue does not change. */
+const refreshMsOf = (job: Job) => (!job.in_queue ? undefined : job.worker ? 1000 : 3000);
 
 const ATTEMPTS_SHOWN = 100;
 
 /** What a job's time means in each state. */
-export const TIMES: Record<Job["state"], string> = { ready: "Ready since", delayed: "Due", running: "Started", dead: "Failed", finished: "Finished" };
+export const TIMES: Record<ListedState, string> = { ready: "Ready since", delayed: "Due", waiting: "Due", running: "Started", failed: "Failed" };
+
+const timeLabelOf = (job: Job) => (!job.in_queue ? "Ended" : isBeingCancelled(job) ? TIMES.running : TIMES[job.state as ListedState]);
 
 interface JobProps {
   queue: QueueName;
@@ -38,20 +40,18 @@ interface JobProps {
   /** The job as a list has it, which is shown until the broker answers. */
   listed: Job | undefined;
   buttons: (job: Job) => ComponentChildren[];
-  /** By default, the state is shown in the words of queues. */
-  stateOf?: (job: Job) => ShownState;
   onClose: () => void;
 }
 
 /** A job with the buttons that its state allows. The dialog gives way to the question that a button asks. */
-export function JobDialog({ queue, id, listed, buttons, stateOf = shownState, onClose }: JobProps) {
-  const state = useSignal<Job["state"]>("ready");
+export function JobDialog({ queue, id, listed, buttons, onClose }: JobProps) {
+  const refresh_ms = useSignal<number | undefined>(3000);
   const load = async (signal: AbortSignal) => {
     const found = await getJob(queue, id, signal);
-    state.value = found.state;
+    refresh_ms.value = refreshMsOf(found);
     return found;
   };
-  const { data, error, reload } = useResource(id, load, REFRESH_MS[state.value]);
+  const { data, error, reload } = useResource(id, load, refresh_ms.value);
   const job = data.value ?? listed;
   const actions = job ? buttons(job) : [];
 
@@ -60,7 +60,7 @@ export function JobDialog({ queue, id, listed, buttons, stateOf = shownState, on
   const copy = useSignal<Copy | null>(null);
   const mayCopy = useMayUseTopic(job && canRunAgain(queue, job) ? queue.topic : undefined, "read", "write");
   if (job && isCopying.value) return <RunAgain queue={queue} job={job} onEnqueued={(made) => (copy.value = made)} onClose={() => (isCopying.value = false)} />;
-  if (job && isRestarting.value) return <Confirm fresh action="retry" state={job.state as JobState} ids={[job.id]} search="" queue={queue} onDone={reload} onClose={onClose} />;
+  if (job && isRestarting.value) return <Confirm fresh action="retry" state={job.state as ListedState} ids={[job.id]} search="" queue={queue} onDone={reload} onClose={onClose} />;
   const mayChange = actions.length > 0;
   if (mayChange && job?.bookmark !== undefined && actionsOf(job).includes("retry")) {
     actions.unshift(
@@ -80,12 +80,12 @@ export function JobDialog({ queue, id, listed, buttons, stateOf = shownState, on
     <Dialog title={(isTaskQueue(queue) && job?.task) || `Job ${job?.id ?? id}`} look="wide" actions={actions.length > 0 && actions} onClose={onClose}>
       {error.value !== null && <Problem error={error.value} onRetry={reload} />}
       {copy.value && <CopyNotice queue={queue} copy={copy.value} />}
-      {job ? <JobDetails queue={queue} job={job} stateOf={stateOf} /> : error.value === null && <Waiting />}
+      {job ? <JobDetails queue={queue} job={job} /> : error.value === null && <Waiting />}
     </Dialog>
   );
 }
 
-function JobDetails({ queue, job, stateOf }: { queue: QueueName; job: JobWithTexts; stateOf: (job: Job) => ShownState }) {
+function JobDetails({ queue, job }: { queue: QueueName; job: JobWithTexts }) {
   const { ended, record } = job;
   const when = (time_ms: number | null | undefined) => time_ms && time_ms > 0 && `${timestamp(time_ms)} (${ago(time_ms, brokerNow())})`;
   const call: [string, ComponentChildren][] = record
@@ -98,20 +98,20 @@ function JobDetails({ queue, job, stateOf }: { queue: QueueName; job: JobWithTex
   const whyNotStarted = ended && !ended.attempts && ended.error;
   const isOnlyWaiting = job.waits_for && (job.time_ms ?? 0) <= brokerNow();
   const facts: [string, ComponentChildren][] = [
-    ["State", <StateBadge state={stateOf(job)} />],
+    ["State", <StateBadge state={job.state} />],
     ["Waits for", job.waits_for && <WithJobLinks queue={queue} text={job.waits_for} />],
     ["Reason", whyNotStarted && <WithJobLinks queue={queue} text={whyNotStarted} />],
     ...call,
     ["Id", isTaskQueue(queue) && job.task && job.id],
     ["Duplicate of", ended?.duplicate_of && <JobLink queue={queue} id={ended.duplicate_of} />],
-    ["Attempts", ended?.attempts ? count(ended.attempts) : job.state !== "finished" && count(job.attempts)],
+    ["Attempts", ended?.attempts ? count(ended.attempts) : job.in_queue && count(job.attempts)],
     ["Runs", runsOf(ended ?? job)],
     ["Enqueued", when(ended?.enqueued_ms ?? record?.timestamp_ms)],
     ["Last started", when(ended?.started_ms)],
-    [TIMES[job.state], !isOnlyWaiting && when(ended?.finished_ms ?? job.time_ms)],
+    [timeLabelOf(job), !isOnlyWaiting && when(ended?.finished_ms ?? job.time_ms)],
     ["Duration", ended?.started_ms && span(ended.finished_ms - ended.started_ms)],
     ["Worker", job.worker ?? ended?.worker],
-    ["Release", job.state !== "running" && (job.history?.at(-1) ?? ended)?.release],
+    ["Release", !job.worker && (job.history?.at(-1) ?? ended)?.release],
     ["Lock expires", when(job.lock_expires_ms)],
   ];
   const error = job.error ?? (ended?.outcome === "failed" ? ended.error : null);
@@ -120,7 +120,7 @@ function JobDetails({ queue, job, stateOf }: { queue: QueueName; job: JobWithTex
   return (
     <div class="message job">
       <Facts facts={facts.filter(([, value]) => value)} />
-      {job.state === "finished" && !job.outcome && !ended && <Notice>This job has ended, and no result is kept for it.</Notice>}
+      {job.state === "finished" && <Notice>This job has ended, and no record says how.</Notice>}
       {isBeingCancelled(job) && <Notice tone="warn">This job was cancelled, and its worker has yet to stop it. It will not be retried.</Notice>}
       {whyWaiting && (
         <Notice tone={job.snooze_reason ? "warn" : "plain"}>
@@ -131,28 +131,28 @@ function JobDetails({ queue, job, stateOf }: { queue: QueueName; job: JobWithTex
       {job.progressText !== undefined && <JsonPart title="Progress" text={job.progressText} />}
       {job.resultText !== undefined && <JsonPart title="Result" text={job.resultText} fileName={`result-${job.id}.json`} />}
       {error && !whyNotStarted && <LastError error={error} />}
-      {ended?.unique && <Original queue={queue} merged={job} stateOf={stateOf} />}
+      {ended?.unique && <Original queue={queue} merged={job} />}
       {hasParents(job) && <Parents queue={queue} job={job} />}
       {history.length > (ended ? 1 : 0) && <Attempts history={history} />}
-      {job.record ? <Contents record={job.record} fileName={`job-${job.id}`} /> : job.state !== "finished" && <Notice>Its message is no longer stored.</Notice>}
+      {job.record ? <Contents record={job.record} fileName={`job-${job.id}`} /> : job.in_queue && <Notice>Its message is no longer stored.</Notice>}
     </div>
   );
 }
 
 /** The state, the result and the error of the job that does the work of a merged call. */
-function Original({ queue, merged, stateOf }: { queue: QueueName; merged: JobWithTexts; stateOf: (job: Job) => ShownState }) {
-  const state = useSignal<Job["state"]>("ready");
+function Original({ queue, merged }: { queue: QueueName; merged: JobWithTexts }) {
+  const refresh_ms = useSignal<number | undefined>(3000);
   const load = async (signal: AbortSignal) => {
     const found = (await getOriginal(queue, merged, signal)).job;
-    state.value = found.state;
+    refresh_ms.value = refreshMsOf(found);
     return found;
   };
-  const job = useResource(merged.id, load, REFRESH_MS[state.value]).data.value;
+  const job = useResource(merged.id, load, refresh_ms.value).data.value;
   if (!job || job.task !== merged.task) return null; // all tasks of a queue share their deduplication ids
   return (
     <>
       <Notice>
-        This call was merged into another job, which is <StateBadge state={stateOf(job)} />
+        This call was merged into another job, which is <StateBadge state={job.state} />
       </Notice>
       {job.resultText !== undefined && <JsonPart title="Result" text={job.resultText} fileName={`result-${job.id}.json`} />}
       {job.error && <LastError error={job.error} />}
@@ -228,6 +228,6 @@ function runsOf({ attempts = 0, snoozes = 0, interruptions = 0 }: Job | JobRecor
 
 /** Why a job has not started. The broker includes why it was put off only while the job is delayed. */
 function reasonsOf(job: { state: string; wait_reason?: string | null; snooze_reason?: string | null }): string {
-  const putOff = job.state === "delayed" && job.wait_reason ? null : job.snooze_reason;
+  const putOff = job.state !== "ready" && job.wait_reason ? null : job.snooze_reason;
   return [job.wait_reason, putOff].filter(Boolean).join("; ");
 }

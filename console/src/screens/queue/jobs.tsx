@@ -7,10 +7,9 @@ import { words } from "../../api/client";
 import { brokerNow } from "../../api/clock";
 import { prospectsOf } from "../../api/prospects";
 import { changeJobs, newIdempotencyKey, type JobAction } from "../../api/queues";
-import { NO_FILTER } from "../../api/tasks";
-import type { Job, JobState, ListedState, Queue } from "../../api/types";
+import type { Job, ListedState, Queue } from "../../api/types";
 import { ago, compact, count, plural, timestamp } from "../../logic/format";
-import { isBeingCancelled, isTaskQueue, namesJob, partsOfError, queueName, stateWord } from "../../logic/jobs";
+import { isBeingCancelled, isTaskQueue, namesJob, partsOfError } from "../../logic/jobs";
 import { areReady, withProspects } from "../../logic/prospects";
 import { useRested } from "../../resource";
 import { remember } from "../../router";
@@ -18,7 +17,6 @@ import { Button, SearchBox } from "../../ui/controls";
 import { Grid, type Column } from "../../ui/grid";
 import { Empty, Notice, Problem, Waiting } from "../../ui/page";
 import { say } from "../../ui/toast";
-import { ChangeJobs } from "../tasks/change-jobs";
 import { Marked } from "../topic/payload-view";
 import { JobDialog, TIMES } from "./job";
 import { ACTIONS, actionsOf, Confirm, verbOf, type Question } from "./job-actions";
@@ -33,7 +31,7 @@ const MEANINGS: Record<ListedState, string> = {
   delayed: "Delayed jobs wait for their due time or their next attempt.",
   waiting: "Waiting jobs wait for their parents, or for other jobs that hold their exclusive key.",
   running: "Workers hold the running jobs. If a lock expires, its job is retried.",
-  dead: "Failed jobs were rejected or have no attempts left.",
+  failed: "Failed jobs were rejected or have no attempts left.",
 };
 
 interface JobsProps {
@@ -92,7 +90,7 @@ function AllJobs(props: ListProps) {
       {error !== null && <Problem error={error} onRetry={reload} />}
       {jobs === null && error === null && <Waiting />}
       {jobs?.length === 0 && !previous && (
-        <Empty icon="queues" title={`No job is ${stateWord(state)}.`}>
+        <Empty icon="queues" title={`No job is ${state}.`}>
           <p>{MEANINGS[state]}</p>
         </Empty>
       )}
@@ -146,7 +144,7 @@ function FoundJobs(props: ListProps) {
         <Notice tone="warn">The search may have covered only the first {count(READY_LISTED)} ready jobs. You can open a later one by its id.</Notice>
       )}
       {jobs.length === 0 && after === null && !isPartial && (
-        <Empty icon="search" title={`No ${stateWord(state)} job contains this text.`}>
+        <Empty icon="search" title={`No ${state} job contains this text.`}>
           <p>The search looks at ids, keys, values, headers and errors.</p>
         </Empty>
       )}
@@ -176,7 +174,7 @@ function JobList({ queue, state, search, isTyping, jobs, status, mayChange, open
       const changed = await changeJobs(queue, action, { ids }, newIdempotencyKey());
       const prospects = changed ? await prospectsOf(queue.group, ids.map((id) => ({ topic: queue.topic, id }))) : [];
       const retried = `Job ${ids[0]} ${areReady(prospects) ? "is ready" : "was retried"}`;
-      say(changed ? withProspects(retried, prospects) : `Job ${ids[0]} is no longer ${stateWord(state)}`);
+      say(changed ? withProspects(retried, prospects) : `Job ${ids[0]} is no longer ${state}`);
       onChanged(ids);
     } catch (refusal) {
       failure.value = words(refusal);
@@ -185,7 +183,7 @@ function JobList({ queue, state, search, isTyping, jobs, status, mayChange, open
   // The second click of a double click would hit the next job, which has moved up by then.
   const buttons = (job: Job, look: "plain" | "quiet") =>
     (mayChange ? actionsOf(job) : []).map((action) => (
-      <Button key={action} look={look} onClick={(event) => event.detail < 2 && void act(action, job.state as JobState, [job.id])}>
+      <Button key={action} look={look} onClick={(event) => event.detail < 2 && void act(action, job.state as ListedState, [job.id])}>
         {verbOf(action, job.state)}
         <span class={look === "quiet" ? "unseen" : undefined}> job {job.id}</span>
       </Button>
@@ -200,8 +198,6 @@ function JobList({ queue, state, search, isTyping, jobs, status, mayChange, open
     );
   };
   const question = asking.value;
-  // A queue's own calls for all delayed jobs would change the waiting ones too. Those of a search tell the two apart.
-  const needsSearch = question?.ids === null && (state === "waiting" || (state === "delayed" && queue.waiting > 0));
   const closing = { onDone: () => onChanged(question?.ids ?? null), onClose: () => (asking.value = null) };
 
   return (
@@ -227,15 +223,14 @@ function JobList({ queue, state, search, isTyping, jobs, status, mayChange, open
       {open !== null && namesJob(open) && (
         <JobDialog key={open} queue={queue} id={open} listed={jobs.find((job) => job.id === open)} buttons={(job) => buttons(job, "plain")} onClose={() => onOpen(null)} />
       )}
-      {question && needsSearch && <ChangeJobs filter={{ ...NO_FILTER, group: queue.group, queue: queueName(queue), state }} action={question.action} {...closing} />}
-      {question && !needsSearch && <Confirm {...question} queue={queue} {...closing} />}
+      {question && <Confirm {...question} queue={queue} {...closing} />}
     </>
   );
 }
 
 function columnsOf(state: ListedState, hasTasks: boolean, search: string, buttons: (job: Job) => ComponentChildren): Column<Job>[] {
   const error: Column<Job> = {
-    title: state === "dead" ? "Last error" : "Note",
+    title: state === "failed" ? "Last error" : "Note",
     name: "note",
     cell: (job) => {
       const note = job.waits_for ? `waits for ${job.waits_for}` : (job.snooze_reason ?? job.error);
@@ -251,7 +246,7 @@ function columnsOf(state: ListedState, hasTasks: boolean, search: string, button
     { title: "Message", name: "value", cell: value },
     state === "running" ? worker : error,
     { title: "Attempts", name: "attempts", end: true, cell: (job) => count(job.attempts) },
-    { title: TIMES[state === "waiting" ? "delayed" : state], name: "time", end: true, cell: time },
+    { title: TIMES[state], name: "time", end: true, cell: time },
     { title: "Actions", name: "actions", end: true, untitled: true, cell: actions },
   ];
 }

@@ -6,14 +6,14 @@ import type { QueueName } from "../../api/queues";
 import type { ListedState, QueueRow } from "../../api/types";
 import { isUnattended } from "../../logic/attention";
 import { compact, count, duration } from "../../logic/format";
-import { countIn, rateText } from "../../logic/jobs";
+import { rateText } from "../../logic/jobs";
 import { sorted } from "../../logic/sorting";
 import { go, link } from "../../router";
 import { Figure } from "../../ui/figure";
 import { Grid, type Column, type Sorting } from "../../ui/grid";
 import { Badge } from "../../ui/page";
 
-export const STATES: Record<ListedState, string> = { ready: "Ready", delayed: "Delayed", waiting: "Waiting", running: "Running", dead: "Failed" };
+export const STATES: Record<ListedState, string> = { ready: "Ready", delayed: "Delayed", waiting: "Waiting", running: "Running", failed: "Failed" };
 export const JOB_STATES = Object.keys(STATES) as ListedState[];
 
 /** Without a tab, the page opens at the ready jobs. */
@@ -48,7 +48,7 @@ const COLUMNS: Column<QueueRow>[] = [
       name: state,
       end: true,
       sortable: true,
-      cell: (row) => <Figure value={countIn(row, state)} show={compact} />,
+      cell: (row) => <Figure value={row[state]} show={compact} />,
     }),
   ),
   {
@@ -65,7 +65,7 @@ const keyOf = (row: QueueRow) => `${row.topic} ${row.group}`;
 
 const SORT_KEYS: Record<string, (row: QueueRow) => string | number> = {
   name: keyOf,
-  ...Object.fromEntries(JOB_STATES.map((state) => [state, (row: QueueRow) => countIn(row, state)])),
+  ...Object.fromEntries(JOB_STATES.map((state) => [state, (row: QueueRow) => row[state]])),
   wait: (row) => -(row.oldest_ready_ms ?? Number.MAX_SAFE_INTEGER),
   workers: (row) => row.worker_count,
 };

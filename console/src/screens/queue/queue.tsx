@@ -7,7 +7,7 @@ import { getQueue, type QueueName } from "../../api/queues";
 import type { Queue, QueueWorker } from "../../api/types";
 import { isUnattended } from "../../logic/attention";
 import { count, duration, plural } from "../../logic/format";
-import { countIn, isTaskQueue, queueName, rateText, TASK_GROUP } from "../../logic/jobs";
+import { isTaskQueue, queueName, rateText, TASK_GROUP } from "../../logic/jobs";
 import { useResource } from "../../resource";
 import { link } from "../../router";
 import { Badge, Empty, Notice, Page, Problem, Tabs, Waiting } from "../../ui/page";
@@ -85,7 +85,7 @@ export function QueueScreen({ group, topic, tab, query }: QueueProps) {
 
 function countOfTab(queue: Queue, tab: Tab): number | undefined {
   if (tab === "keys" || tab === "schedules") return undefined;
-  return tab === "workers" ? queue.worker_count : countIn(queue, tab);
+  return tab === "workers" ? queue.worker_count : queue[tab];
 }
 
 function NoWorker({ queue }: { queue: Queue }) {
@@ -115,7 +115,7 @@ function QueueFacts({ queue }: { queue: Queue }) {
       {queue.oldest_key_wait_ms !== null && <a href={queueLink(queue, "keys")}>longest wait for a key {duration(brokerNow() - queue.oldest_key_wait_ms)}</a>}
       {isTaskQueue(queue) && <a href={tasksLink("jobs", { group: queue.group, queue: queueName(queue) })}>all jobs</a>}
       <a href={link("topics", queue.topic)}>topic</a>
-      {queue.dead_letter_topic !== null && queue.dead > 0 && <a href={link("topics", queue.dead_letter_topic)}>topic of failed jobs</a>}
+      {queue.dead_letter_topic !== null && queue.failed > 0 && <a href={link("topics", queue.dead_letter_topic)}>topic of failed jobs</a>}
     </>
   );
 }

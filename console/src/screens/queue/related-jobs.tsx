@@ -5,7 +5,7 @@ import { getParents, type QueueName } from "../../api/queues";
 import { findJob } from "../../api/tasks";
 import type { Job, Parent } from "../../api/types";
 import { count } from "../../logic/format";
-import { isUuid, shownState, splitAtUuids } from "../../logic/jobs";
+import { isUuid, splitAtUuids } from "../../logic/jobs";
 import { useResource } from "../../resource";
 import { Button } from "../../ui/controls";
 import { Badge, Problem, Waiting } from "../../ui/page";
@@ -32,14 +32,14 @@ export function WithJobLinks({ queue, text }: { queue: QueueName; text: string }
   return <span class="job-links">{splitAtUuids(text).map((part) => (isUuid(part) ? <JobLink queue={queue} id={part} /> : part))}</span>;
 }
 
-const isDone = ({ job }: Parent) => job !== null && shownState(job) === "done";
+const isDone = ({ job }: Parent) => job?.state === "done";
 
 export function Parents({ queue, job }: { queue: QueueName; job: Job }) {
   /** How many parents come before each page, up to the one that is shown. */
   const starts = useSignal([0]);
   const wanted = starts.value.at(-1)!;
   const load = async (signal: AbortSignal) => ({ start: wanted, ...(await getParents(queue, job.id, wanted, signal)) });
-  const { data, error, reload } = useResource(`${wanted} ${job.state}`, load, job.state === "finished" ? undefined : REFRESH_MS);
+  const { data, error, reload } = useResource(`${wanted} ${job.state}`, load, job.in_queue ? REFRESH_MS : undefined);
   if (data.value === null) return error.value === null ? <Waiting /> : <Problem error={error.value} onRetry={reload} />;
 
   const { start, parents, total, next } = data.value;
@@ -78,7 +78,7 @@ export function Parents({ queue, job }: { queue: QueueName; job: Job }) {
 function ParentLine({ group, uuid, job }: Parent & { group: string }) {
   return (
     <li>
-      {job ? <StateBadge state={shownState(job)} /> : <Badge title="It is in no queue yet, has left no record, or you may not read it">unknown</Badge>}
+      {job ? <StateBadge state={job.state} /> : <Badge title="It is in no queue yet, has left no record, or you may not read it">unknown</Badge>}
       <div>
         {job?.topic && <a href={jobLink({ group, topic: job.topic }, job.uuid ?? job.id)}>{job.task ?? `job ${job.id}`}</a>} <span class="mono quiet">{uuid}</span>
       </div>

@@ -38,7 +38,7 @@ export function RunAgain({ queue, job, onEnqueued, onClose }: Props) {
           This job had parents, but the new job has none. It gets no results from <code>parents()</code>, so its own result may differ.
         </Notice>
       )}
-      {job.state === "dead" && <p>Job {job.id} stays failed. To run that job itself, retry it instead.</p>}
+      {job.state === "failed" && job.in_queue && <p>Job {job.id} stays failed. To run that job itself, retry it instead.</p>}
     </FormDialog>
   );
 }

@@ -1,19 +1,18 @@
 /** The state of a job, or the outcome of an attempt. */
 
-import type { ShownState } from "../../logic/jobs";
+import type { JobState } from "../../api/types";
 import { Badge, type Tone } from "../../ui/page";
 
-const TONES: Partial<Record<ShownState, Tone>> = {
+const TONES: Partial<Record<JobState, Tone>> = {
   delayed: "warn",
   waiting: "warn",
   running: "accent",
-  finished: "good",
   done: "good",
   retried: "warn",
   failed: "bad",
   expired: "warn",
 };
 
-export function StateBadge({ state }: { state: ShownState }) {
+export function StateBadge({ state }: { state: JobState }) {
   return <Badge tone={TONES[state] ?? "plain"}>{state}</Badge>;
 }

@@ -5,7 +5,7 @@ import { getQueues } from "../../api/queues";
 import type { Scope } from "../../api/tasks";
 import type { QueueRow } from "../../api/types";
 import { compact } from "../../logic/format";
-import { countIn, isTaskQueue, queueName, stateWord, TASK_GROUP } from "../../logic/jobs";
+import { isTaskQueue, queueName, TASK_GROUP } from "../../logic/jobs";
 import { useResource } from "../../resource";
 import { go } from "../../router";
 import { Select } from "../../ui/controls";
@@ -73,8 +73,8 @@ function Counts({ scope, queues, outboxes }: { scope: Scope; queues: QueueRow[];
     <>
       {outboxes.length > 0 && <a href={tasksLink("workers", scope)}>{outboxCount(outboxes)}</a>}
       {JOB_STATES.map((state) => (
-        <a key={state} href={tasksLink("jobs", scope, { state: stateWord(state) })}>
-          {compact(queues.reduce((sum, row) => sum + countIn(row, state), 0))} {stateWord(state)}
+        <a key={state} href={tasksLink("jobs", scope, { state })}>
+          {compact(queues.reduce((sum, row) => sum + row[state], 0))} {state}
         </a>
       ))}
     </>

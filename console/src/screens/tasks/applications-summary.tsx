@@ -5,7 +5,6 @@ import { query, words } from "../../api/client";
 import { brokerNow } from "../../api/clock";
 import type { ListedState, QueueRow } from "../../api/types";
 import { compact, count, duration, plural } from "../../logic/format";
-import { countIn } from "../../logic/jobs";
 import { useResource } from "../../resource";
 import { link } from "../../router";
 import { Chart } from "../../ui/chart";
@@ -37,7 +36,7 @@ function Summary({ group, queues, withChart }: { group: string; queues: QueueRow
   const hour = data.value?.hour;
   const now_ms = brokerNow();
   const wait_ms = now_ms - Math.min(...queues.map((queue) => queue.oldest_ready_ms ?? now_ms));
-  const sum = (state: ListedState) => count(total(queues.map((queue) => countIn(queue, state))));
+  const sum = (state: ListedState) => count(total(queues.map((queue) => queue[state])));
   return (
     <section class="panel jobs-summary" aria-label={`Jobs of ${group}`}>
       <h2>

@@ -6,9 +6,9 @@ import { brokerNow } from "../../api/clock";
 import type { JobAction } from "../../api/queues";
 import { getTasks } from "../../api/application";
 import { BY_ATTEMPTS, findJob, type FoundJob, type JobFilter, type Scope } from "../../api/tasks";
-import type { Job, JobState } from "../../api/types";
+import type { Job, ListedState } from "../../api/types";
 import { ago, count, span, timestamp } from "../../logic/format";
-import { isUuid, OTHER_TASKS, partsOfError, shownState, type ShownState } from "../../logic/jobs";
+import { isUuid, OTHER_TASKS, partsOfError } from "../../logic/jobs";
 import { parseTime } from "../../logic/time";
 import { useResource, useRested } from "../../resource";
 import { remember } from "../../router";
@@ -22,7 +22,7 @@ import { Marked } from "../topic/payload-view";
 import { applies, ChangeJobs, useMayChange } from "./change-jobs";
 import { keyOf, useFoundJobs } from "./found-jobs";
 
-const STATES = ["ready", "delayed", ...Object.keys(BY_ATTEMPTS), "waiting", "running", "done", "failed", "cancelled", "expired", "finished", "acknowledged"];
+const STATES = ["ready", "delayed", ...Object.keys(BY_ATTEMPTS), "waiting", "running", "done", "failed", "cancelled", "expired", "duplicate", "acknowledged", "retried"];
 const FIELDS = ["search", "argument", "task", "state", "since", "until", "release", "failure", "schedule"] as const;
 /** Only links set these two. */
 const LINKED_FIELDS = ["failure", "schedule"] as const;
@@ -158,18 +158,11 @@ function OpenJob({ group, place, mayChange, onChange, onClose }: OpenJobProps) {
 
   const buttons = (job: Job) =>
     (mayChange ? actionsOf(job) : []).map((action) => (
-      <Button key={action} onClick={() => (asking.value = { action, state: job.state as JobState, ids: [job.id], search: "" })}>
+      <Button key={action} onClick={() => (asking.value = { action, state: job.state as ListedState, ids: [job.id], search: "" })}>
         {verbOf(action, job.state)} job {job.id}
       </Button>
     ));
-  return <JobDialog queue={{ group, topic }} id={id} listed={undefined} buttons={buttons} stateOf={(job) => taskState(group, job)} onClose={onClose} />;
-}
-
-/** The state in the words of tasks, as a search has it. Only in the group `tasks` does `done` need a result. */
-function taskState(group: string, job: Job): ShownState {
-  const state = job.outcome === "cancelled" ? job.outcome : shownState(job);
-  const lacksResult = state === "done" && group === "tasks" && job.outcome !== "done";
-  return lacksResult || state === "duplicate" ? "finished" : state;
+  return <JobDialog queue={{ group, topic }} id={id} listed={undefined} buttons={buttons} onClose={onClose} />;
 }
 
 function columnsOf(search: string): Column<FoundJob>[] {

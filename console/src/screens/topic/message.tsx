@@ -79,7 +79,7 @@ export function Message({ topic, record, search, onDraft, onHistory, onOpen }: M
   );
 }
 
-/** Only the key, the value and the headers. The download comes from the page, since a dead job outlives its message in the topic. */
+/** Only the key, the value and the headers. The download comes from the page, since a failed job outlives its message in the topic. */
 export function Contents({ record, fileName }: { record: Message; fileName: string }) {
   const download = (isJson: boolean) => save(`${fileName}${isJson ? ".json" : ""}`, [payloadBytes(record.value).slice()], "application/octet-stream");
   return (

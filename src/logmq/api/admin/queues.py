@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from datetime import datetime, timedelta
 from functools import partial
 from math import inf
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple, TypeAlias, TypeVar, get_args
 from uuid import UUID
 
 import msgspec
@@ -65,8 +65,8 @@ from logmq.wire.http.queues import (
     QueueAnswer,
 )
 from logmq.wire.http.tasks import short_name_warning
-from logmq.wire.job_state import as_queue_word
-from logmq.wire.jobs import JobId, JobReport, JobState
+from logmq.wire.job_state import CountedState, DroppedState, RetriedState
+from logmq.wire.jobs import JobId, JobReport
 
 A = TypeVar("A")
 
@@ -96,8 +96,7 @@ _UNATTENDED_S = 5.0
 """How long a wait lasts before it asks whether the queue has a worker."""
 _WORKER_CHECK_S = 60.0
 """The shortest time between two such questions of a client about one queue."""
-_ENDED = frozenset({"finished", "dead"})
-_STATES = {"retry": ("dead", "delayed"), "cancel": ("ready", "delayed", "dead"), "list": tuple(map(str, JobState))}
+_STATES = {"retry": RetriedState, "cancel": DroppedState}
 
 
 class InvalidDuration(InvalidSetting, ValueError):
@@ -247,7 +246,7 @@ class QueueAdmin:
         return None if report is None else job_info_of(self._topic, report, decodes_result=self._decodes_results)
 
     async def wait(self, job: JobReference, wait_s: float | None, spent_s: float = 0.0) -> JobInfo[Any]:
-        """One job, once it is finished or failed. The client's own timeout limits how long an outage may last.
+        """One job, once it has ended. The client's own timeout limits how long an outage may last.
 
         `spent_s` is the part of `wait_s` that has already passed.
         """
@@ -331,17 +330,19 @@ class QueueAdmin:
             return str(error)
         finally:
             self._admin.last_looks.release()
-        if found.state in _ENDED:
+        if found.has_ended:
             watch.end(found)
         if found.wait_reason is not None:
             return found.wait_reason
+        if found.state == "cancelled":
+            return "it was cancelled, but its worker has yet to stop it"
         return f"it is {found.state}" if found.waits_for is None else f"it waits for {found.waits_for}"
 
     async def _if_ended(self, id: JobId) -> JobAnswer | None:
         """The job if it has ended."""
         with suppress(UnknownQueue):
             found = await self._look_up(id)
-            if found.state in _ENDED:
+            if found.has_ended:
                 return found
         return None
 
@@ -350,12 +351,12 @@ class QueueAdmin:
         with self._unknown_as_queue():
             return await self._admin.caller(f"wait for job {id} in {self._name}").try_once(request)
 
-    async def list_jobs(self, state: str, limit: int | None, search: str) -> list[JobInfo[Any]]:
+    async def list_jobs(self, state: CountedState, limit: int | None, search: str) -> list[JobInfo[Any]]:
         """The jobs in a state, with bytes as their values."""
-        (state,) = _checked_states([state], "list")
+        check_states([state], CountedState)
         if limit is not None:
             limit = check_count(limit, "limit", 1)
-        query = JobsQuery(JobState(state), search=checked(search, str, "search"))
+        query = JobsQuery(state, search=checked(search, str, "search"))
         caller = self._admin.caller(f"list the jobs in {self._name}")
         with self._unknown_as_queue():
             jobs, _ = await listed_jobs(caller, self._group, self._topic, query, limit, list[JobAnswer])
@@ -378,7 +379,8 @@ class QueueAdmin:
 
     async def change_all(self, action: str, states: Sequence[str], *, fresh: bool = False) -> int:
         """Retry or cancel all jobs in some states."""
-        return await self._change_jobs(action, None, _checked_states(states, action), fresh)
+        check_states(states, _STATES[action])
+        return await self._change_jobs(action, None, list(states), fresh)
 
     async def _change_jobs(self, action: str, ids: list[str] | None, states: list[Any] | None, fresh: bool) -> int:
         if action == "retry":
@@ -459,6 +461,7 @@ class QueueAdmin:
         return JobInfo(
             id=job.id,
             state=job.state,
+            in_queue=job.in_queue,
             attempts=job.attempts,
             time=time_or_none(job.time_ms),
             error=job.error,
@@ -493,7 +496,8 @@ def job_info_of(topic: str, job: JobReport, *, decodes_result: bool) -> JobInfo[
     decode = msgspec.json.decode if decodes_result else msgspec.Raw
     return JobInfo(
         id=str(job.id),
-        state="finished" if job.state is None else job.state.value,
+        state=job.word,
+        in_queue=job.state is not None,
         attempts=job.attempts,
         time=time_or_none(job.time_ms),
         error=job.error or None,
@@ -532,12 +536,12 @@ def job_record_of(record: job_records.JobRecord) -> JobRecord:
     )
 
 
-def _checked_states(states: Sequence[str], action: str) -> list[str]:
-    """The states in the words of queues. Raises: TypeError, ValueError."""
+def check_states(states: Sequence[object], accepted: object) -> None:
+    """Check that all states are in the Literal `accepted`. Raises: TypeError, ValueError."""
+    allowed = get_args(accepted)
     for state in states:
-        if as_queue_word(checked(state, str, "a state")) not in _STATES[action]:
-            raise ValueError(f"the state must be one of {', '.join(_STATES[action])}, not {state!r}")
-    return list(map(as_queue_word, states))
+        if checked(state, str, "a state") not in allowed:
+            raise ValueError(f"the state must be one of {', '.join(allowed)}, not {state!r}")
 
 
 def time_or_none(time_ms: int | None) -> datetime | None:
@@ -551,8 +555,9 @@ def _queue_info(queue: QueueAnswer) -> QueueInfo:
         topic=queue.topic,
         ready=queue.ready,
         delayed=queue.delayed,
+        waiting=queue.waiting,
         running=queue.running,
-        dead=queue.dead,
+        failed=queue.failed,
         oldest_ready=time_or_none(queue.oldest_ready_ms),
         next_due=time_or_none(queue.next_due_ms),
         dead_letter_topic=queue.dead_letter_topic,

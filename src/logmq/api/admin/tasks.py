@@ -11,7 +11,7 @@ from uuid import UUID
 
 from msgspec.structs import replace
 
-from logmq.api.admin.queues import job_record_of, time_or_none
+from logmq.api.admin.queues import check_states, job_record_of, time_or_none
 from logmq.api.admin.topics import Admin
 from logmq.api.arguments import positions
 from logmq.api.arguments.json_values import json_encoder
@@ -25,13 +25,13 @@ from logmq.values.arguments import check_count, checked
 from logmq.wire.http import tasks as calls
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.job_records import as_uuid
-from logmq.wire.job_state import as_task_word
+from logmq.wire.job_state import CountedState, RetriedState
 from logmq.wire.jobs import JobId
 
 A = TypeVar("A")
 C = TypeVar("C", calls.TaskList, calls.TaskHistory, calls.FailureList)
 
-_STATES = {"retry": calls.RetriedState, "cancel": calls.CancelledState}
+_STATES = {"retry": RetriedState, "cancel": CountedState}
 _UNSTARTED_STATES = frozenset({"ready", "delayed", "waiting"})
 
 
@@ -139,7 +139,7 @@ class TaskAdmin:
         _check_names(given, SearchArguments, "search_jobs")
         limit = check_count(given.get("limit", 100), "limit", 1)
         if (state := given.get("state")) is not None:
-            _check_states([state], calls.SearchedState)
+            check_states([state], calls.SearchedState)
         filters = self._filters(given)
         search = checked(words, str, "words")
         query = calls.JobSearchQuery(self._group, self._queue, _task_name(given.get("task")), state, search, **filters)
@@ -153,7 +153,7 @@ class TaskAdmin:
     ) -> int:
         """Retry or cancel the jobs that match and are in some states."""
         _check_names(given, ChangeArguments, f"{action}_jobs")
-        _check_states(states, _STATES[action])
+        check_states(states, _STATES[action])
         fields = (_task_name(task), self._group, self._queue, list(states) or None)
         options = self._filters(given) | {
             "search": checked(given.get("words", ""), str, "words"),
@@ -240,13 +240,6 @@ def _argument_text(argument: object) -> str | None:
         case (str() | int() as name, value) if not isinstance(name, bool) and "=" not in str(name):
             return f"{name}={json_encoder()(value).decode()}"
     raise TypeError("argument must be a name or a position with a value, such as ('user_id', 37)")
-
-
-def _check_states(states: Sequence[object], accepted: object) -> None:
-    allowed = calls.offered_states(accepted)
-    for state in states:
-        if as_task_word(checked(state, str, "a state")) not in allowed:
-            raise ValueError(f"the state must be one of {', '.join(allowed)}, not {state!r}")
 
 
 def _task_info(task: calls.TaskLine) -> TaskInfo:

@@ -185,7 +185,8 @@ class Admin:
         found = await self.call(f"describe group {group}", DESCRIBE_GROUP(group=group_name(group)))
         lags = [_lag(one) for one in found.offsets if one.topic == topic]
         if found.type == "share":
-            lags = [one.ready + one.delayed + one.running for one in await self.queues_of(group) if one.topic == topic]
+            queues = [one for one in await self.queues_of(group) if one.topic == topic]
+            lags = [one.ready + one.delayed + one.waiting + one.running for one in queues]
         if not lags:
             lags = [one.end_offset - one.start_offset for one in (await self.describe_topic(topic)).partitions]
         return sum(lags)

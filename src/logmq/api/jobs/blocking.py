@@ -9,7 +9,7 @@ from typing import Any, Generic, Self, TypeVar, Unpack
 from logmq.api import hooks
 from logmq.api.admin.queues import JobReference, QueueAdmin
 from logmq.api.arguments.values import Duration, ValueCodec, group_name, wait_seconds
-from logmq.api.job_reports import GivenState, JobInfo, JobRecord, QueueInfo, QueueSettings, SettingChanges
+from logmq.api.job_reports import JobInfo, JobRecord, QueueInfo, QueueSettings, SettingChanges
 from logmq.api.jobs.attempt import CONCLUDED, Attempt
 from logmq.api.jobs.blocking_waits import blocking_wait
 from logmq.api.jobs.direct import DirectThreadWorker
@@ -23,6 +23,7 @@ from logmq.client.errors import ClientClosed
 from logmq.errors import LogMQError
 from logmq.runtime.clock import monotonic
 from logmq.runtime.turns import run_now
+from logmq.wire.job_state import CANCELLED_BY_DEFAULT, RETRIED_BY_DEFAULT, CountedState, DroppedState, RetriedState
 from logmq.wire.jobs import Ack, Outcome
 
 T = TypeVar("T")
@@ -276,8 +277,8 @@ class Queue(Generic[T]):
         """Return the number of jobs in each state, the workers, and any problems."""
         return self._call(lambda admin: admin.info())
 
-    def list_jobs(self, state: GivenState, *, limit: int | None = None, search: str = "") -> list[JobInfo[T]]:
-        """Return the jobs that are `"ready"`, `"delayed"`, `"running"` or `"dead"`: all, or the first `limit`.
+    def list_jobs(self, state: CountedState, *, limit: int | None = None, search: str = "") -> list[JobInfo[T]]:
+        """Return the jobs that are `"ready"`, `"delayed"`, `"waiting"`, `"running"` or `"failed"`, up to `limit`.
 
         They are ordered by partition and offset. Of a long backlog, only the first 100,000 ready jobs are listed.
         With `search`, only those are returned whose id, error, key, value or headers contain this text, in any case.
@@ -285,10 +286,10 @@ class Queue(Generic[T]):
         return [job._typed(self._codec) for job in self._call(lambda admin: admin.list_jobs(state, limit, search))]
 
     def job(self, job: JobReference) -> JobInfo[T]:
-        """Return one job: its state, which can also be `"finished"`, its attempts, last error, progress and result.
+        """Return one job: its state, attempts, last error, progress and result.
 
-        `job` is an id such as `"0-17"`, a `JobInfo`, or the `Receipt` that `send` returned. A job is finished if it was
-        done, cancelled, skipped as a duplicate, discarded or lost. Raises `UnknownJob` if there never was such a job.
+        `job` is an id such as `"0-17"`, a `JobInfo`, or the `Receipt` that `send` returned. The state is `"finished"`
+        if the job has ended, and no record says how. Raises `UnknownJob` if there never was such a job.
         """
         return self._call(lambda admin: admin.job(job))._typed(self._codec)
 
@@ -297,7 +298,7 @@ class Queue(Generic[T]):
         return self._call(lambda admin: admin.history(job))
 
     def wait(self, job: JobReference, timeout: Duration | None = None) -> JobInfo[T]:
-        """Wait until a job is `"finished"` or `"dead"`, and return it as `job` does, with its result or its error.
+        """Wait until a job has ended, and return it as `job` does, with its result or its error.
 
         The broker answers as soon as the job ends. If the group's first worker has not started yet, this waits for
         that too. Raises `TimedOut` after `timeout` (seconds or a `timedelta`), which does not affect the job.
@@ -331,26 +332,26 @@ class Queue(Generic[T]):
         """
         return self._call(lambda admin: admin.change_jobs("retry", jobs, fresh=fresh))
 
-    def retry_all(self, *states: GivenState, fresh: bool = False) -> int:
+    def retry_all(self, *states: RetriedState, fresh: bool = False) -> int:
         """Make all failed jobs ready now, and return their number. `retry_all("delayed")` does so for delayed ones."""
-        return self._call(lambda admin: admin.change_all("retry", states or ["dead"], fresh=fresh))
+        return self._call(lambda admin: admin.change_all("retry", states or RETRIED_BY_DEFAULT, fresh=fresh))
 
     def cancel(self, *jobs: JobReference, running: bool = False) -> int:
         """Drop these jobs, for this group only, and return their number.
 
         A running job raises `WrongJobState`, unless `running` is true. Its handler then sees `job.is_cancelled`, and
-        the job is finished when that attempt ends, in whichever way. It is never retried, and keeps no result.
+        the job ends when that attempt ends, in whichever way. It is never retried, and keeps no result.
 
         The arguments and errors are those of `retry`. This creates the queue if no worker has done so yet.
         """
         return self._call(lambda admin: admin.change_jobs("cancel", jobs, running))
 
-    def cancel_all(self, *states: GivenState) -> int:
-        """Drop all jobs in these states, by default `"ready"` and `"delayed"`, and return their number.
+    def cancel_all(self, *states: DroppedState) -> int:
+        """Drop all jobs in these states, by default `"ready"`, `"delayed"` and `"waiting"`, and return their number.
 
         This creates the queue if no worker has done so yet.
         """
-        return self._call(lambda admin: admin.change_all("cancel", states or ["ready", "delayed"]))
+        return self._call(lambda admin: admin.change_all("cancel", states or CANCELLED_BY_DEFAULT))
 
     def settings(self) -> QueueSettings:
         """Return the group's settings, with this queue's own limits. The queue does not have to exist."""

@@ -34,7 +34,7 @@ from logmq.values.arguments import checked
 from logmq.wire.http.outboxes import RefusedRow
 from logmq.wire.job_lookups import JobLookup
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, as_uuid, identity_in
-from logmq.wire.job_state import TaskState, task_state
+from logmq.wire.job_state import TaskState
 from logmq.wire.jobs import JobId, JobReport
 
 if TYPE_CHECKING:
@@ -76,14 +76,14 @@ class _RecordSlot:
 class TaskStatus(_RecordSlot, Generic[R_co]):
     """What is known about a job of a task.
 
-    `state` is `"ready"`, `"delayed"`, `"waiting"` or `"running"`, and in the end `"done"`, `"failed"`, `"cancelled"` or
-    `"expired"`. It is `"finished"` if the job has ended without a result: none was kept, the result has expired, or the
-    job had a repeated `dedup_id`. `waits_for` says for which other jobs it is waiting. A unique job that was merged
-    into another has the status of that one.
+    `state` is `"ready"`, `"delayed"`, `"waiting"` or `"running"`, and in the end `"done"`, `"failed"`, `"cancelled"`,
+    `"expired"`, or `"duplicate"` for a repeated `dedup_id`. It is `"finished"` if the job has ended, and no record says
+    how. `waits_for` says for which other jobs it is waiting. A unique job that was merged into another has the status
+    of that one.
 
     `attempts` includes a running one, and is 0 once the job has ended without failing. `progress` is what a running job
-    has last reported, `result` is the return value of one that is done, and `error` says why the last attempt failed,
-    with its traceback.
+    has last reported, `result` is the return value of one that is done and keeps its result, and `error` says why the
+    last attempt failed, with its traceback.
 
     `problem` says what is wrong between versions of your code: that workers have put the job off because they lack its
     task, or that `result` is None because the stored value no longer fits the return type.
@@ -263,7 +263,7 @@ class _JobOfTask(Generic[R_co]):
 
     def _note_ended(self, job: JobInfo[bytes]) -> None:
         """Keep the description of a job if it has ended, so that `status` and `result` need no request."""
-        if job.state in {"finished", "dead"}:
+        if job.has_ended:
             self._ended = job
 
     async def _merged_into(
@@ -348,9 +348,9 @@ class _JobOfTask(Generic[R_co]):
             return await self._handle_of(original)._sighting_of(admin, original.job)
         if (uuid := self._uuid or job.uuid) is None:
             raise self._unknown()
-        if job.state in {"finished", "dead"}:
-            return Sighting(uuid, task_state(job), look_again=partial(self._sight_again, admin))
-        return Sighting(uuid, task_state(job), partial(self._sight_at_end, admin))
+        if job.has_ended:
+            return Sighting(uuid, _state_of(job), look_again=partial(self._sight_again, admin))
+        return Sighting(uuid, _state_of(job), partial(self._sight_at_end, admin))
 
     async def _sight_again(self, admin: Admin) -> Sighting:
         """Look up a job that had ended once more, and describe it for `subscribe`."""
@@ -424,7 +424,7 @@ class _JobOfTask(Generic[R_co]):
         job: JobInfo[bytes] = JobInfo(
             self.uuid, "delayed" if is_delayed else "ready", 0, None, None, None, None, uuid=uuid, task=task
         )
-        return replace(job, wait_reason="it is still in the outbox")
+        return replace(job, in_queue=True, wait_reason="it is still in the outbox")
 
     async def _find_in_queue(
         self, admin: Admin, wait_s: float, *, cancels_refused: bool = False
@@ -533,7 +533,7 @@ class _JobOfTask(Generic[R_co]):
 
     async def _cancel_work(self, admin: Admin, job: JobInfo[bytes]) -> bool:
         """Cancel a job that was found in its queue; for a duplicate, its original. Returns False if that has ended."""
-        if job.state not in {"finished", "dead"}:
+        if not job.has_ended:
             try:
                 return await self._queue(admin).change_jobs("cancel", [job.id], running=True) > 0
             except JobFinished:  # it may have been merged since it was found
@@ -552,7 +552,7 @@ class _JobOfTask(Generic[R_co]):
         job = await self._find(admin)
         if (original := await self._merged_into(admin, job)) is not None:
             return await self._handle_of(original)._retry(admin, fresh)
-        if job.state != "dead":
+        if job.state != "failed" or not job.in_queue:
             return False
         try:
             return await self._queue(admin).change_jobs("retry", [job.id], fresh=fresh) > 0
@@ -581,10 +581,10 @@ class _JobOfTask(Generic[R_co]):
 
     def _status_of(self, job: JobInfo[bytes]) -> TaskStatus[R_co]:
         """Convert the broker's description of a job into a `TaskStatus`, with the result decoded if the job is done."""
-        state = task_state(job)
+        state = _state_of(job)
         attempts = job.attempts
         error = job.error
-        if state == "failed" and job.state == "finished" and job.ended is not None:  # without a dead letter
+        if state == "failed" and not job.in_queue and job.ended is not None:  # without a dead letter
             attempts = job.ended.attempts
             error = job.ended.error
         if state in {"cancelled", "expired"} and job.ended is not None and not job.ended.attempts:
@@ -592,7 +592,7 @@ class _JobOfTask(Generic[R_co]):
 
         result = None
         problem = job.snooze_reason
-        if state == "done":
+        if job.outcome == "done":
             try:
                 result = self._definition.signature.decode_result(job.result)
             except TypeError as misfit:
@@ -620,7 +620,7 @@ class _JobOfTask(Generic[R_co]):
 
     def _result_of(self, job: JobInfo[bytes]) -> R_co:
         """The return value of a job that has ended. Raises: TaskFailed, if the job has no result; TypeError."""
-        if task_state(job) == "done":
+        if job.outcome == "done":
             return self._decoded(job.result)
 
         status = self._status_of(job)
@@ -632,9 +632,16 @@ class _JobOfTask(Generic[R_co]):
             how = f"has expired: {status.error}"
         elif status.ended is not None and status.ended.duplicate_of is not None:
             how = f"has no result, since it was a duplicate of job {status.ended.duplicate_of}"
+        elif status.state == "done":
+            how = "is done, but has no result: none was kept"
         else:
             how = "has no result: none was kept, it has expired, or the job was a duplicate"
         raise TaskFailed(f"job {self.id} of task {self._task.name} {how}", status)
+
+
+def _state_of(job: JobInfo[bytes]) -> TaskState:
+    """The state of a task's job. Only the jobs of Celery have further states."""
+    return cast(TaskState, job.state)
 
 
 @cache

@@ -61,7 +61,7 @@ def list_groups(server: Address, output: OutputFormat) -> None:
 def _print_groups(groups: Sequence[Mapping[str, Any]]) -> None:
     """Print a table of the groups that read logs, and one of those that work on queues."""
     readers = [
-        [one["name"], one["state"], one["members"], *([_lag_text(one)] if "lag" in one else [])]
+        [one["name"], one["state"], one["members"], *([_lag_text(one)] if "lag_bytes" in one else [])]
         for one in groups
         if "jobs" not in one
     ]
@@ -71,14 +71,14 @@ def _print_groups(groups: Sequence[Mapping[str, Any]]) -> None:
     if readers and workers:
         click.echo()
     if workers:
-        print_table(["GROUP", *group_queues.state_headers(), "WORKERS", "PROBLEMS"], workers)
+        print_table(["GROUP", *group_queues.STATE_HEADERS, "WORKERS", "PROBLEMS"], workers)
     for one in groups:
         if one.get("has_losses"):
             loss = f"messages were deleted before group {one['name']} had read them"
             click.echo(visible_line(f"{loss}; `logmq group describe` says how many"), err=True)
 
 
-def _worker_row(name: str, jobs: Mapping[str, int | None]) -> list[Cell]:
+def _worker_row(name: str, jobs: Mapping[str, int]) -> list[Cell]:
     return [name, *group_queues.state_cells(jobs), jobs["workers"], jobs["problems"]]
 
 
@@ -232,7 +232,7 @@ def _lag_text(lag: Mapping[str, Any]) -> str:
     counts = {"message": count_cell(lag["lag_messages"], exact=lag["lag_messages_exact"]), "byte": lag["lag_bytes"]}
     spec = "," if sys.stdout.isatty() else ""
     parts = [f"{count:{spec}} {unit}{'' if count == 1 else 's'}" for unit, count in counts.items() if count is not None]
-    return " and ".join(parts) or f"{lag.get('lag', 0):{spec}}"
+    return " and ".join(parts) or "0"
 
 
 def _print_description(document: dict[str, Any]) -> None:

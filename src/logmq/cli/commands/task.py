@@ -12,7 +12,7 @@ from logmq.api.admin.tasks import found_jobs, fully_counted
 from logmq.cli.app import CommandGroup
 from logmq.cli.exits import ExitCode
 from logmq.cli.jobs import task_changes, task_failures, task_job, task_keys, task_outboxes, task_starting
-from logmq.cli.jobs.group_queues import counted_jobs, first_line, one_line
+from logmq.cli.jobs.group_queues import counted_jobs, first_line, one_line, state_choice
 from logmq.cli.jobs.task_applications import name_others, name_others_with_workers, suggest_or_name_others
 from logmq.cli.jobs.task_selection import (
     SINCE_HELP,
@@ -24,7 +24,6 @@ from logmq.cli.jobs.task_selection import (
     report_options,
     since_option,
     single_option,
-    state_choice,
     time_ms,
 )
 from logmq.cli.options.parameters import CountParameter, OutputFormat, Position, argument

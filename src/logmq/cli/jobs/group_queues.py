@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 import shlex
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from math import inf
-from typing import Any
+from typing import Any, get_args
 
 import click
 from msgspec import Raw
@@ -36,7 +36,6 @@ from logmq.client.address import Address
 from logmq.client.http_link import HttpLink
 from logmq.client.listings import listed_jobs
 from logmq.errors import LogMQError, NotAuthorized, UnknownGroup, UnknownTopic
-from logmq.remote.admin import STATES
 from logmq.remote.calls import call
 from logmq.remote.known_names import corrections
 from logmq.values.escaping import visible_line
@@ -61,18 +60,17 @@ from logmq.wire.http.records import RecordAnswer, bytes_of
 from logmq.wire.http.tasks import short_name_warning
 from logmq.wire.http.topics import DESCRIBE_TOPIC
 from logmq.wire.job_records import JobRecord
-from logmq.wire.job_state import JobState, StalledTask, as_queue_word, as_task_word, run_count
+from logmq.wire.job_state import COUNTED_STATES, CountedState, DroppedState, RetriedState, StalledTask, run_count
 from logmq.wire.unset_marks import hide_marks
 
-_SHOWN_STATES = ("ready", "delayed", "waiting", "running", "dead")
-"""The states that a person reads. For the broker and for scripts, a waiting job is delayed."""
+STATE_HEADERS = [state.upper() for state in COUNTED_STATES]
 _PREVIEW_SIZE = 40
 _TASK_SIZE = 80
 _ERROR_SIZE = 200
 _TRACEBACK = "\nTraceback (most recent call last):"
 
 # The exit codes with which `wait` tells what became of a job. They differ from those for the command's own failures.
-_DEAD_CODE = 4
+_FAILED_CODE = 4
 _CANCELLED_CODE = 5
 _UNFINISHED_CODE = 124  # as for timeout(1)
 
@@ -84,17 +82,9 @@ _ids_argument = argument("ids", nargs=-1, metavar="[ID]...", help="The ids of jo
 _id_argument = argument("id", metavar="ID", help="The job's id, such as 0-17, its uuid, or a receipt.")
 
 
-class StateChoice(click.Choice):
-    """One of some states. `dead` is accepted for `failed`, and `usual_word` picks the one that the command gets."""
-
-    def __init__(self, states: Sequence[str], usual_word: Callable[[str], str] = as_queue_word) -> None:
-        super().__init__(list(map(as_task_word, states)))
-        self._usual_word = usual_word
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """The state by its usual word."""
-        word = as_task_word(value)
-        return self._usual_word(super().convert(word if word in self.choices else value, param, ctx))
+def state_choice(accepted: object) -> click.Choice:
+    """The type of an option for the states in the Literal `accepted`."""
+    return click.Choice(get_args(accepted))
 
 
 def topic_of(server: Address, group: str, name: str) -> str:
@@ -112,7 +102,7 @@ def topic_of(server: Address, group: str, name: str) -> str:
 
 def print_queues(queues: Sequence[QueueAnswer]) -> None:
     """Print the counts of some queues, their workers and their problems."""
-    print_table(["TOPIC", *state_headers(), "READY SINCE", "NEXT DUE"], list(map(_queue_row, queues)))
+    print_table(["TOPIC", *STATE_HEADERS, "READY SINCE", "NEXT DUE"], list(map(_queue_row, queues)))
     workers = [
         (worker.name, queue.topic, worker.running, local_time(worker.since_ms))
         for queue in queues
@@ -121,8 +111,8 @@ def print_queues(queues: Sequence[QueueAnswer]) -> None:
     if workers:
         click.echo()
         print_table(["WORKER", "TOPIC", "RUNNING", "SINCE"], workers)
-    copies = "copies of the failed jobs" if sys.stdout.isatty() else "dead letters"
-    notes = [f"{copies} are in {one.dead_letter_topic}" for one in queues if one.dead and one.dead_letter_topic]
+    letter_topics = [one.dead_letter_topic for one in queues if one.failed and one.dead_letter_topic]
+    notes = [f"copies of the failed jobs are in {topic}" for topic in letter_topics]
     notes += [f"{one.topic} is paused" for one in queues if one.paused]
     notes += [f"{one.topic} starts at most {one.rate_limit:g} jobs per second" for one in queues if one.rate_limit]
     notes += [_key_wait_note(one) for one in queues if one.oldest_key_wait_ms is not None]
@@ -145,22 +135,9 @@ def stall_warning(stalled: StalledTask, queue: str) -> str:
     return f"{stalled.task} has {counted_jobs(stalled.jobs)} without progress: {example}"
 
 
-def in_table(state: str) -> str:
-    """A person reads `failed`, while scripts rely on `dead`."""
-    return as_task_word(state) if sys.stdout.isatty() else state
-
-
-def state_headers() -> list[str]:
-    """The headers of a table's columns that count jobs by state. Scripts rely on a table without WAITING."""
-    return [in_table(state).upper() for state in (_SHOWN_STATES if sys.stdout.isatty() else STATES)]
-
-
 def state_cells(counts: Mapping[str, Any]) -> list[Cell]:
-    """The cells under `state_headers`, from the broker's counts, whose delayed jobs include the waiting ones."""
-    if not sys.stdout.isatty():
-        return [counts[state] for state in STATES]
-    shown = {**counts, "delayed": counts["delayed"] - counts["waiting"]}
-    return [shown[state] for state in _SHOWN_STATES]
+    """The cells under `STATE_HEADERS`."""
+    return [counts[state] for state in COUNTED_STATES]
 
 
 def _queue_row(queue: QueueAnswer) -> Sequence[Cell]:
@@ -175,7 +152,7 @@ def _queue_row(queue: QueueAnswer) -> Sequence[Cell]:
 @group_argument
 @topic_argument
 @click.option(
-    "states", "--state", type=StateChoice(_SHOWN_STATES), multiple=True, help="Only this state; can be repeated."
+    "states", "--state", type=state_choice(CountedState), multiple=True, help="Only this state; can be repeated."
 )
 @click.option("--limit", type=CountParameter(min=1), default=20, help="Maximum number of jobs in each state.")
 @click.option("--search", metavar="TEXT", default="", help="Only jobs with this text in their message or error.")
@@ -185,29 +162,27 @@ def _queue_row(queue: QueueAnswer) -> Sequence[Cell]:
 def jobs(
     name: str,
     topic: str,
-    states: tuple[str, ...],
+    states: tuple[CountedState, ...],
     limit: int,
     search: str,
     tasks: bool,
     server: Address,
     output: OutputFormat,
 ) -> None:
-    """List the unfinished jobs in a queue.
+    """List the unfinished and the failed jobs in a queue.
 
     TIME is when a job became ready, is due, started or failed. The JSON format has the whole messages.
 
-    A waiting job waits for its key or a parent. In JSON, and if the output is not a terminal, such a job is shown as
-    delayed, and `--state delayed` lists it too.
+    A waiting job waits for its key or a parent.
     """
     topic = topic_of(server, name, topic)
     kind: type[list[Any]] = list[dict[str, Any]] if output is OutputFormat.JSON else list[JobAnswer]
 
-    async def listed(link: HttpLink, wanted: Sequence[str]) -> dict[str, tuple[list[Any], bool]]:
-        queries = {state: _jobs_query(state, search, splits_delayed=splits_delayed) for state in wanted}
-        return {state: await listed_jobs(link, name, topic, query, limit, kind) for state, query in queries.items()}
+    async def listed(link: HttpLink) -> dict[str, tuple[list[Any], bool]]:
+        queries = [JobsQuery(state, search=search) for state in states or COUNTED_STATES]
+        return {query.state: await listed_jobs(link, name, topic, query, limit, kind) for query in queries}
 
-    splits_delayed = "waiting" in states or (sys.stdout.isatty() and output is not OutputFormat.JSON)
-    pages = call(server, lambda link: listed(link, states or (_SHOWN_STATES if splits_delayed else STATES)))
+    pages = call(server, listed)
     found = [job for page, _ in pages.values() for job in page]
     if output is OutputFormat.JSON:
         print_json(found)
@@ -215,18 +190,9 @@ def jobs(
         _print_jobs(found, with_tasks=tasks or sys.stdout.isatty())
     else:
         matching = " with this text" if search else ""
-        click.echo(f"there are no {' or '.join(map(as_task_word, states)) or 'unfinished'} jobs{matching}", err=True)
+        click.echo(f"there are no {' or '.join(states) or 'unfinished'} jobs{matching}", err=True)
     if cut := [state for state, (_, has_more) in pages.items() if has_more]:
-        click.echo(
-            f"... there are more {' and '.join(map(as_task_word, cut))} jobs; raise --limit to see them", err=True
-        )
-
-
-def _jobs_query(state: str, search: str, *, splits_delayed: bool) -> JobsQuery:
-    """The query for the jobs in a state. With `splits_delayed`, the delayed jobs do not include the waiting ones."""
-    if splits_delayed and state in {"delayed", "waiting"}:
-        return JobsQuery(JobState.DELAYED, search=search, waiting=state == "waiting")
-    return JobsQuery(JobState(state), search=search)
+        click.echo(f"... there are more {' and '.join(cut)} jobs; raise --limit to see them", err=True)
 
 
 @click.command()
@@ -239,8 +205,8 @@ def _jobs_query(state: str, search: str, *, splits_delayed: bool) -> JobsQuery:
 def job(name: str, topic: str, id: str, history: bool, server: Address, output: OutputFormat) -> None:
     """Show a job's state, progress, result and error.
 
-    A job is finished if it was done, cancelled, skipped as a duplicate or discarded. For a task, GROUP is the name of
-    its application, tasks by default, and TOPIC can be the name of its queue:
+    A job is finished if it has ended, and no record says how. For a task, GROUP is the name of its
+    application, tasks by default, and TOPIC can be the name of its queue:
 
     \b
         logmq group job tasks default 0-17
@@ -249,35 +215,14 @@ def job(name: str, topic: str, id: str, history: bool, server: Address, output: 
     if output is OutputFormat.JSON:
         print_json(call(server, request.with_answer(dict)))
         return
-    found = call(server, request)
-    print_job(found, _shown_state(found) if history or sys.stdout.isatty() else None)
+    print_job(call(server, request), is_for_a_person=history or sys.stdout.isatty())
 
 
-def _shown_state(job: JobAnswer) -> str:
-    """The state for a person: `waiting` if the job waits for others, and the outcome of one that is finished."""
-    if job.waits_for:
-        return "waiting"
-    if job.state != "finished":
-        return job.state
-    return outcome_of(job) or job.state
-
-
-def outcome_of(job: JobAnswer) -> str | None:
-    """How a finished job has ended. Its record, if it has one, tells more outcomes apart."""
-    return job.outcome if job.ended is None else job.ended.outcome
-
-
-def print_job(found: JobAnswer, shown_state: str | None) -> None:
-    """Print all that is known about a job.
-
-    `shown_state` is the state for a person. Without it, the columns and the state are those that scripts rely on.
-    """
-    is_for_a_person = shown_state is not None
-    row: Any = replace(found, error=None)
-    if is_for_a_person:
-        row = replace(row, state=shown_state)
-        if found.state == "finished" and found.ended is not None:
-            row = replace(row, attempts=found.ended.attempts)
+def print_job(found: JobAnswer, *, is_for_a_person: bool = True) -> None:
+    """Print all that is known about a job. A script gets fewer columns and lines."""
+    row = replace(found, error=None)
+    if is_for_a_person and not found.in_queue and found.ended is not None:
+        row = replace(row, attempts=found.ended.attempts)
     _print_jobs([row], with_tasks=is_for_a_person)
     last_attempt = found.history[-1] if found.history else found.ended
     if is_for_a_person and last_attempt is not None and last_attempt.release:
@@ -299,7 +244,7 @@ def print_job(found: JobAnswer, shown_state: str | None) -> None:
     if found.ended is not None and found.ended.duplicate_of is not None:
         click.echo(f"job {found.id} was a duplicate of job {found.ended.duplicate_of}", err=True)
     if found.outcome == "cancelled":
-        rest = ", and its worker has yet to stop it" if found.state == "running" else ""
+        rest = ", and its worker has yet to stop it" if found.in_queue else ""
         click.echo(f"job {found.id} was cancelled{rest}", err=True)
 
 
@@ -352,8 +297,8 @@ wait_timeout_option = click.option(
 def wait(name: str, topic: str, id: str, timeout_ms: int | None, server: Address, output: OutputFormat) -> None:
     """Wait until a job has ended, and print its result.
 
-    The exit code is 0 if it is finished, 4 if it has failed its last attempt, 5 if it was cancelled or has expired,
-    and 124 if the time is over. The JSON format has the whole job.
+    The exit code is 4 if it has failed its last attempt, 5 if it was cancelled or has expired, 0 if it has ended in
+    any other way, and 124 if the time is over. The JSON format has the whole job.
 
     \b
         logmq group wait tasks default 0-17 --timeout 1m
@@ -393,13 +338,15 @@ def print_end(
 
 def _ending_of(job: JobAnswer, timeout_s: float) -> tuple[int, str]:
     """The exit code for a job without a result, and what to say about it."""
-    if job.state == "dead":
-        return _DEAD_CODE, f"has failed: {job.error or 'its error is not known'}"
+    if job.state == "failed" and job.in_queue:
+        return _FAILED_CODE, f"has failed: {job.error or 'its error is not known'}"
     if job.ended is not None and job.ended.outcome == "failed":  # in a group without dead letters, or of Celery
         if job.ended.started_ms is not None and has_header(job, CELERY_HEADER):  # the same code as before its report
             return ExitCode.OK, f"was acknowledged, and its task has failed: {job.ended.error}"
-        return _DEAD_CODE, f"has failed: {job.ended.error}"
-    if job.state != "finished":
+        return _FAILED_CODE, f"has failed: {job.ended.error}"
+    if job.state == "cancelled" and job.in_queue:
+        return _UNFINISHED_CODE, f"has not ended within {timeout_s:g} s: it was cancelled, but is still running"
+    if job.in_queue:
         news = f"it is {job.state}" if job.waits_for is None else f"it waits for {job.waits_for}"
         return _UNFINISHED_CODE, f"has not ended within {timeout_s:g} s: {job.wait_reason or news}"
     if job.ended is not None and job.ended.outcome == "expired":
@@ -407,13 +354,13 @@ def _ending_of(job: JobAnswer, timeout_s: float) -> tuple[int, str]:
     if job.outcome == "cancelled":
         return _CANCELLED_CODE, "was cancelled"
     if job.ended is not None and job.ended.duplicate_of is not None:
-        return ExitCode.OK, f"is finished, and has no result: it was a duplicate of job {job.ended.duplicate_of}"
+        return ExitCode.OK, f"has no result: it was a duplicate of job {job.ended.duplicate_of}"
     if job.ended is not None and job.ended.outcome == "acknowledged":
         return ExitCode.OK, "was acknowledged, and may still run or have failed; ask Celery's result backend"
     if job.ended is not None and job.ended.outcome == "retried":
         reason = job.ended.error or "its task has asked for that"
         return ExitCode.OK, f"was acknowledged, and is retried by Celery in a new job: {reason}"
-    return ExitCode.OK, "is finished, and has no result"
+    return ExitCode.OK, f"is {job.state}, and has no result"
 
 
 def _print_result(result: object) -> None:
@@ -430,7 +377,7 @@ def _print_jobs(found: Sequence[JobAnswer], *, with_tasks: bool) -> None:
     show_value = _arguments_or_value_of if with_tasks else _value_of
     columns: dict[str, list[Cell]] = {
         "ID": [job.id for job in found],
-        "STATE": ["waiting" if job.waits_for and sys.stdout.isatty() else in_table(job.state) for job in found],
+        "STATE": [job.state for job in found],
         "ATTEMPTS": [job.attempts for job in found],
         "PRIORITY": [_priority_of(job.record) for job in found],
         "TIME": [local_time(job.time_ms) for job in found],
@@ -489,12 +436,12 @@ def one_line(text: str, size_max: int) -> str:
 @group_argument
 @topic_argument
 @_ids_argument
-@click.option(
-    "states", "--all", type=StateChoice(["dead", "delayed"]), multiple=True, help="Retry all jobs in this state."
-)
+@click.option("states", "--all", type=state_choice(RetriedState), multiple=True, help="Retry all jobs in this state.")
 @fresh_option
 @server_option
-def retry(name: str, topic: str, ids: tuple[str, ...], states: tuple[str, ...], fresh: bool, server: Address) -> None:
+def retry(
+    name: str, topic: str, ids: tuple[str, ...], states: tuple[RetriedState, ...], fresh: bool, server: Address
+) -> None:
     """Make failed or delayed jobs ready now.
 
     A failed job starts again with its first attempt. Other groups are not affected. If the jobs cannot start at once,
@@ -527,9 +474,9 @@ def report_retry(server: Address, group: str, count: int, sample: Sequence[JobRe
 @click.option(
     "states",
     "--all",
-    type=StateChoice(["ready", "delayed", "dead"]),
+    type=state_choice(DroppedState),
     multiple=True,
-    help="Cancel all jobs in this state; can be repeated. The delayed jobs include the waiting ones.",
+    help="Cancel all jobs in this state; can be repeated.",
 )
 @click.option("--running", is_flag=True, help="Cancel these jobs even if they are running.")
 @yes_option
@@ -547,8 +494,7 @@ def cancel(
     suggest_before_creating()
     topic = topic_of(server, name, topic)
     if states and not yes:
-        shown = [*states, "waiting"] if "delayed" in states else states
-        ask_to_delete(f"all {' and '.join(map(as_task_word, shown))} jobs of group {name} in {topic}")
+        ask_to_delete(f"all {' and '.join(states)} jobs of group {name} in {topic}")
 
     count = call(server, CANCEL_JOBS(chosen, group=name, topic=topic)).count
     click.echo(f"{counted_jobs(count)} cancelled", err=True)

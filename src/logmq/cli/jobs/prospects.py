@@ -25,7 +25,7 @@ from logmq.wire.http.queues import (
     JobsQuery,
     QueuesQuery,
 )
-from logmq.wire.job_state import QUEUE_STATES, JobState
+from logmq.wire.job_state import CountedState
 
 SAMPLE_SIZE = 10
 """How many retried jobs are looked at, for each queue and state. Each takes a request or two."""
@@ -54,12 +54,12 @@ class Prospect(NamedTuple):
 # -- choosing jobs, before a retry changes their state -----------------------------------------------------------------
 
 
-def sample_of_queue(server: Address, group: str, topic: str, states: Sequence[str]) -> list[JobRef]:
+def sample_of_queue(server: Address, group: str, topic: str, states: Sequence[CountedState]) -> list[JobRef]:
     """The first jobs of a queue in each of these states."""
     sample = []
     with suppress(LogMQError):
         for state in states:
-            page = call(server, LIST_JOBS(JobsQuery(JobState(state), limit=SAMPLE_SIZE), group=group, topic=topic))
+            page = call(server, LIST_JOBS(JobsQuery(state, limit=SAMPLE_SIZE), group=group, topic=topic))
             sample += [JobRef(topic, job.id) for job in page.jobs]
     return sample
 
@@ -70,7 +70,7 @@ def sample_of_search(server: Address, change: calls.TaskToRetry) -> list[JobRef]
     with suppress(LogMQError):
         for queue in call(server, LIST_QUEUES_OF_GROUP(group=change.group)).queues:
             name = calls.queue_name(change.group, queue.topic)
-            states = [state for state in change.chosen_states() if getattr(queue, QUEUE_STATES[state])]
+            states = [state for state in change.chosen_states() if getattr(queue, state)]
             for state in states if change.queue in {None, name, queue.topic} else ():
                 fields: dict[str, Any] = {**change.filters(), "queue": name, "state": state}
                 query = calls.JobSearchQuery(change.group, limit=SAMPLE_SIZE, **fields)
@@ -105,7 +105,7 @@ def prospect_after(server: Address, group: str, topic: str, found: JobAnswer) ->
 
     name = found.uuid or found.id
     merged_into = None if job is found else job.uuid or job.id
-    if job.state == "delayed":
+    if job.state in {"delayed", "waiting"}:
         reason = job.wait_reason or ("it is delayed" if job.waits_for is None else f"it waits for {job.waits_for}")
         reasons = [reason, *_obstacles_of_queue(server, group, topic)]
         return Prospect(name, merged_into, f"has not started: {'; also, '.join(reasons)}", is_ready=False)

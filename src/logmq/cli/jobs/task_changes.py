@@ -10,7 +10,7 @@ import click
 from msgspec.structs import replace
 
 from logmq.cli.jobs import group_queues, task_failures, task_outboxes
-from logmq.cli.jobs.group_queues import counted_jobs
+from logmq.cli.jobs.group_queues import counted_jobs, state_choice
 from logmq.cli.jobs.prospects import JobRef, sample_of_search
 from logmq.cli.jobs.task_applications import application_option, suggest_or_name_others
 from logmq.cli.jobs.task_selection import (
@@ -22,7 +22,6 @@ from logmq.cli.jobs.task_selection import (
     queue_option,
     since_option,
     single_option,
-    state_choice,
 )
 from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import F, Position, argument, ask_to_delete, confirm_or_exit, stacked, yes_option
@@ -34,6 +33,7 @@ from logmq.values.escaping import visible_line
 from logmq.wire.http import tasks as calls
 from logmq.wire.http.queues import CANCEL_JOBS, RETRY_JOBS, JobsToCancel, JobsToRetry
 from logmq.wire.job_records import as_uuid
+from logmq.wire.job_state import CANCELLED_BY_DEFAULT, RETRIED_BY_DEFAULT, CountedState, RetriedState
 
 _Change: TypeAlias = calls.TaskToRetry | calls.TaskToCancel
 
@@ -71,7 +71,7 @@ def _states_option(accepted: object, default: Sequence[str]) -> Callable[[F], F]
 
 @click.command()
 @_target_argument
-@_states_option(calls.RetriedState, calls.RETRIED_BY_DEFAULT)
+@_states_option(RetriedState, RETRIED_BY_DEFAULT)
 @group_queues.fresh_option
 @_selection_options
 @_change_options
@@ -101,7 +101,7 @@ def retry(server: Address, yes: bool, fresh: bool, **options: Any) -> None:
 
 @click.command()
 @_target_argument
-@_states_option(calls.CancelledState, calls.CANCELLED_BY_DEFAULT)
+@_states_option(CountedState, CANCELLED_BY_DEFAULT)
 @_selection_options
 @click.option("--refused", is_flag=True, help="Drop the rows of the outbox that the broker refuses, 100 at a time.")
 @_change_options

@@ -5,7 +5,6 @@ from __future__ import annotations
 from math import inf
 
 import click
-import msgspec
 
 from logmq.cli.jobs import group_queues
 from logmq.cli.jobs.group_queues import one_line
@@ -37,23 +36,18 @@ def job(uuid: str, group: str, queue: str | None, server: Address, output: Outpu
     topic, id = locate_job(server, group, queue, uuid)
     request = DESCRIBE_JOB(JobQuery(history=True), group=group, topic=topic, job=id)
     if output is OutputFormat.JSON:
-        _print_as_json(group, call(server, request.with_answer(msgspec.Raw)))
+        print_json(call(server, request.with_answer(dict)))
         return
 
     found = call(server, request)
-    group_queues.print_job(found, calls.found_state(group, found))
+    group_queues.print_job(found)
     if has_header(found, AFTER):
         _print_parents(group, _parents_of(server, group, topic, id))
 
     original = last_original(server, group, topic, found)
     if original.job is not found:
         click.echo("\nmerged into this job:")
-        group_queues.print_job(original.job, calls.found_state(group, original.job))
-
-
-def _print_as_json(group: str, answer: msgspec.Raw) -> None:
-    state = calls.found_state(group, decode_answer(answer, JobAnswer))
-    print_json(decode_answer(answer, dict) | {"state": state})
+        group_queues.print_job(original.job)
 
 
 def _parents_of(server: Address, group: str, topic: str, id: str) -> list[ParentAnswer]:
@@ -77,21 +71,14 @@ def _print_parents(group: str, parents: list[ParentAnswer]) -> None:
 
 
 def _has_succeeded(job: JobAnswer | None) -> bool:
-    if job is None or job.state != "finished":
-        return False
-    return group_queues.outcome_of(job) in {"done", "acknowledged"}
+    return job is not None and job.state in {"done", "acknowledged"}
 
 
 def _parent_row(group: str, parent: ParentAnswer) -> list[Cell]:
     job = parent.job
     if job is None or job.topic is None:
         return [parent.uuid, "-", "-", "unknown"]
-    return [
-        parent.uuid,
-        one_line(job.task or "-", 250),
-        calls.queue_name(group, job.topic),
-        calls.found_state(group, job),
-    ]
+    return [parent.uuid, one_line(job.task or "-", 250), calls.queue_name(group, job.topic), job.state]
 
 
 @click.command()
@@ -123,5 +110,5 @@ def wait_and_print(
             break
         topic, id = original.topic, original.job.id
     if answer is not None and output is OutputFormat.JSON:
-        _print_as_json(group, answer)
+        print_json(decode_answer(answer, dict))
     group_queues.print_end(server, group, topic, id, answer, timeout_s, output)

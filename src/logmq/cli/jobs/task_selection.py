@@ -9,7 +9,6 @@ from typing import Any, TypeVar
 import click
 
 from logmq.cli.jobs import task_outboxes
-from logmq.cli.jobs.group_queues import StateChoice
 from logmq.cli.jobs.task_applications import application_option
 from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import Position, format_option, stacked
@@ -20,7 +19,6 @@ from logmq.errors import InvalidJobId, UnknownGroup, UnknownJob
 from logmq.remote.calls import call
 from logmq.wire.http import tasks as calls
 from logmq.wire.http.queues import FIND_JOB, LIST_QUEUES_OF_GROUP
-from logmq.wire.job_state import as_task_word
 from logmq.wire.jobs import JobId
 
 A = TypeVar("A")
@@ -63,11 +61,6 @@ def filter_fields(
     """Turn the values of the filter options into the fields of a request."""
     failure = ",".join(failures) if failures else None
     return {"since_ms": time_ms(since), "until_ms": time_ms(until), "failure": failure, **names}
-
-
-def state_choice(accepted: object) -> StateChoice:
-    """The type of a --state option, for the states in the Literal `accepted`."""
-    return StateChoice(calls.offered_states(accepted), as_task_word)
 
 
 def time_ms(position: str | None) -> int | None:

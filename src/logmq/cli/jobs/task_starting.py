@@ -238,7 +238,7 @@ def rerun(uuid: str, queue: str | None, yes: bool, group: str, server: Address, 
         raise click.UsageError(visible_line(f"{uuid} is neither the uuid nor the id of a job; {advice}"))
     topic, id = locate_job(server, group, queue, uuid)
     original = call(server, DESCRIBE_JOB(group=group, topic=topic, job=id))
-    if has_header(original, AFTER) and original.state in {"finished", "dead"}:  # the broker refuses any other state
+    if has_header(original, AFTER) and original.has_ended:  # the broker refuses any other state
         _confirm_without_parents(uuid, is_confirmed=yes)
 
     with _noting_lost_answer(group, original.task):

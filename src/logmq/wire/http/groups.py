@@ -25,23 +25,22 @@ class GroupsQuery(Query, frozen=True):
 
 
 class GroupJobs(Struct, frozen=True):
-    """The sums over the queues of a share group. `waiting` counts the `delayed` jobs that wait for other jobs."""
+    """The sums over the queues of a share group."""
 
     ready: int
     delayed: int
+    waiting: int
     running: int
-    dead: int
+    failed: int
     worker_count: int
     problem_count: int
-    waiting: int
 
 
 class GroupLine(Struct, frozen=True):
     """A group in a list, and what it has yet to read, including partitions without a committed offset.
 
     `lag_records` is for its batch topics, and an upper bound unless `lag_records_exact`. `lag_bytes` is for its plain
-    topics. Each is null if it has no such topic. `lag` is deprecated: it adds up records and bytes, and leaves out
-    partitions without a committed offset.
+    topics. Each is null if it has no such topic.
 
     Only a share group has `jobs`. Its `lag_records` counts its unfinished jobs, in topics of either format.
     """
@@ -51,7 +50,6 @@ class GroupLine(Struct, frozen=True):
     state: str
     member_count: int
     topic_count: int
-    lag: int
     lag_records: int | None
     lag_records_exact: bool
     lag_bytes: int | None
@@ -89,7 +87,6 @@ class OffsetAnswer(Struct, frozen=True):
 
     `lag` is the distance between offsets, in the topic's `offset_unit`. Like `offset` and `committed_ms`, it is null if
     nothing was committed. `lag_records` or `lag_bytes` is what remains to be read, as for a group in a list.
-    `high_watermark` is a deprecated name of `last_stable_offset`.
 
     `lost` is what was deleted before the group had read it, in the `offset_unit`. The lag does not include it. What
     retention has deleted still counts for an hour after the group has moved past it.
@@ -103,7 +100,6 @@ class OffsetAnswer(Struct, frozen=True):
     log_start_offset: int
     last_stable_offset: int
     log_end_offset: int
-    high_watermark: int
     lag: int | None
     lag_records: int | None
     lag_records_exact: bool

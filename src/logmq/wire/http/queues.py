@@ -17,12 +17,17 @@ from logmq.limits import (
 from logmq.wire.http.call import Call, Query
 from logmq.wire.http.records import DecodingQuery, RecordAnswer, Values
 from logmq.wire.job_records import JobRecord
-from logmq.wire.job_state import BrokenTask, FailingTask, JobState, QueueCounts, StalledTask
+from logmq.wire.job_state import (
+    BrokenTask,
+    CountedState,
+    DroppedState,
+    FailingTask,
+    FoundState,
+    RetriedState,
+    StalledTask,
+)
 
 _Secrets = Annotated[bool, Meta(description="true unmasks `record`; false also masks Celery's pickled bodies")]
-_Waiting = Annotated[
-    bool, Meta(description="only the delayed jobs that wait for a key or a parent; with false, only the other jobs")
-]
 
 
 class QueuesQuery(Query, frozen=True):
@@ -34,22 +39,31 @@ class QueuesQuery(Query, frozen=True):
     limit: Annotated[int, Meta(ge=1, le=HTTP_PAGE_GROUPS_MAX, description="queues in one page")] = HTTP_PAGE_GROUPS_MAX
 
 
-class QueueLine(QueueCounts, frozen=True):
+class QueueLine(Struct, frozen=True):
     """A queue in a list, with the number of its jobs in each state.
 
     `ready` is an estimate while the queue has a long backlog that it has not read yet. `oldest_ready_ms` is the time
     since which the oldest ready job has been waiting. `problems` are for an operator to look into. A queue that is
     `paused` hands out no jobs, and `rate_limit` is how many may start per second. `put_off` counts the jobs that
-    wait for a worker with other code, up to a limit. `waiting` counts those of the `delayed` jobs that wait for a key
-    or a parent. `oldest_key_wait_ms` is the time since which the oldest job that waits for its key has been due.
+    wait for a worker with other code, up to a limit. A `waiting` job waits for its key or a parent.
+    `oldest_key_wait_ms` is the time since which the oldest job that waits for its key has been due.
     """
 
+    group: str
+    topic: str
+    ready: int
+    delayed: int
+    waiting: int
+    running: int
+    failed: int
+    oldest_ready_ms: int | None
+    next_due_ms: int | None
+    dead_letter_topic: str | None
     worker_count: int
     problems: list[str]
     paused: bool
     rate_limit: float | None
     put_off: int
-    waiting: int
     unattended_ms: Annotated[int, Meta(description="for how long it has had ready jobs and no worker; 0 if paused")]
     failing_tasks: Annotated[list[FailingTask], Meta(description="those most of whose latest attempts have failed")]
     broken_tasks: Annotated[list[BrokenTask], Meta(description="those of them that fail for most of their latest jobs")]
@@ -66,7 +80,7 @@ class QueuePage(Struct, frozen=True):
 
 
 class QueuePartition(Struct, frozen=True):
-    """All jobs before `start_offset` are finished; `unfinished` counts those that are ready, delayed or running."""
+    """All jobs before `start_offset` have ended; `unfinished` counts the jobs that have not."""
 
     partition: int
     start_offset: int
@@ -88,7 +102,7 @@ class CountersAnswer(Struct, frozen=True):
     done: int
     retried: int
     expired: int
-    dead: int
+    failed: int
     cancelled: int
     duplicates: int
     lost: int
@@ -139,7 +153,7 @@ class JobQuery(DecodingQuery, frozen=True):
     values: Annotated[Values, Meta(description="json: values that are JSON are given as JSON")] = "text"
     timeout_ms: Annotated[
         int,
-        Meta(ge=0, le=HTTP_READ_TIME_MAX_MS, description="long poll: how long to wait until it is finished or dead"),
+        Meta(ge=0, le=HTTP_READ_TIME_MAX_MS, description="long poll: how long to wait until the job has ended"),
     ] = 0
     history: Annotated[bool, Meta(description="add the records of all its attempts")] = False
     secrets: _Secrets | None = None
@@ -157,26 +171,27 @@ class FindJobQuery(JobQuery, frozen=True):
 class JobsQuery(DecodingQuery, frozen=True):
     """Which jobs to list."""
 
-    state: Annotated[JobState, Meta(description="ready, delayed, running or dead")]
+    state: Annotated[CountedState, Meta(description="ready, delayed, waiting, running or failed")]
     after: Annotated[str, Meta(description="pagination cursor: the `next` of the previous page")] = ""
     limit: Annotated[int, Meta(ge=1, le=JOBS_LISTED_MAX, description="jobs in one page")] = 100
     values: Annotated[Values, Meta(description="json: values that are JSON are given as JSON")] = "text"
     search: Annotated[str, Meta(description="a case-insensitive substring of the id, message or error")] = ""
     secrets: _Secrets | None = None
-    waiting: _Waiting | None = None
 
 
 class JobAnswer(Struct, frozen=True, omit_defaults=True):
     """A job. `attempts` includes a running one, and `error` says why the last one failed.
 
-    `time_ms` is when the job became ready, is due, started or died, depending on its state. `record` is null if its
-    message can no longer be read. `outcome` is `done` if the job has a `result`, and `cancelled` if it was
-    cancelled, even while it still runs; both expire. `progress` is what a running job has last reported.
-    `snooze_reason` says why a worker has put the job off, until it starts again. `waits_for` says for which other jobs
-    a delayed job waits. `wait_reason` is a sentence that says why a ready or delayed job has not started; lists leave
-    it out.
+    `in_queue` says that the queue still holds the job: it is unfinished, or has failed and can be retried, or was
+    cancelled and is still running. So the job has ended if it is `failed`, or no longer `in_queue`.
 
-    The job of a task has its `task` and its `uuid`. `ended` is the record of a job that is finished or dead, and
+    `time_ms` is when the job became ready, is due, started or failed, depending on its state. `record` is null if its
+    message can no longer be read. `outcome` is `done` if the job has a `result`, and `cancelled` if it was
+    cancelled; both expire. `progress` is what a running job has last reported. `snooze_reason` says why a worker has
+    put the job off, until it starts again. `waits_for` says for which other jobs a waiting job waits. `wait_reason` is
+    a sentence that says why a job has not started; lists leave it out.
+
+    The job of a task has its `task` and its `uuid`. `ended` is the record of a job that has ended, and
     `history` has those of all its attempts. `topic` is given if the job was found in any queue of its group.
     `masked` says that `record` has `**********` in place of secret arguments.
 
@@ -185,7 +200,8 @@ class JobAnswer(Struct, frozen=True, omit_defaults=True):
     """
 
     id: str
-    state: Literal["ready", "delayed", "running", "dead", "finished"]
+    state: FoundState
+    in_queue: bool
     attempts: int
     time_ms: int | None
     error: str | None
@@ -207,6 +223,11 @@ class JobAnswer(Struct, frozen=True, omit_defaults=True):
     bookmark: Any = None
     snoozes: int = 0
     interruptions: int = 0
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the job has failed, or has left its queue."""
+        return self.state == "failed" or not self.in_queue
 
 
 class ParentsQuery(Query, frozen=True):
@@ -277,7 +298,7 @@ class JobsToRetry(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     """Either the `ids` or uuids of some jobs, or `states` for all jobs in them."""
 
     ids: JobIds | None = None
-    states: Annotated[list[Literal["delayed", "dead"]], Meta(min_length=1)] | None = None
+    states: Annotated[list[RetriedState], Meta(min_length=1)] | None = None
     fresh: Annotated[bool, Meta(description="drop their bookmarks, so that they start from the beginning")] = False
 
 
@@ -285,7 +306,7 @@ class JobsToCancel(Struct, frozen=True, forbid_unknown_fields=True, omit_default
     """Either the `ids` or uuids of some jobs, or `states` for all jobs in them. With `running`, they may be running."""
 
     ids: JobIds | None = None
-    states: Annotated[list[Literal["ready", "delayed", "dead"]], Meta(min_length=1)] | None = None
+    states: Annotated[list[DroppedState], Meta(min_length=1)] | None = None
     running: bool = False
 
 

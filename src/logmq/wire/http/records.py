@@ -124,8 +124,7 @@ class ReadQuery(DecodingQuery, frozen=True):
 class RecordsAnswer(Struct, frozen=True):
     """Records of a partition, and the offset from which to read the next ones.
 
-    Reading stops at `last_stable_offset`, which is below `log_end_offset` while a transaction is open. `high_watermark`
-    is a deprecated name of `last_stable_offset`.
+    Reading stops at `last_stable_offset`, which is below `log_end_offset` while a transaction is open.
     """
 
     topic: str
@@ -133,7 +132,6 @@ class RecordsAnswer(Struct, frozen=True):
     log_start_offset: int
     last_stable_offset: int
     log_end_offset: int
-    high_watermark: int
     records: list[RecordAnswer]
     next_offset: int
 

@@ -7,7 +7,7 @@ the name of its topic.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, Literal, TypeAlias, get_args
+from typing import Annotated, Literal, TypeAlias
 
 from msgspec import Meta, Struct
 
@@ -15,19 +15,12 @@ from logmq.limits import FAILURE_GROUPS_LISTED_MAX, JOB_SEARCH_PAGE_MAX, JOB_SEA
 from logmq.model import TASK_TOPIC_PREFIX
 from logmq.wire.http.call import Call, Query
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, JobRecord
-from logmq.wire.job_state import DescribedJob, TaskState, as_task_word, task_state
+from logmq.wire.job_state import CANCELLED_BY_DEFAULT, RETRIED_BY_DEFAULT, CountedState, FoundState, RetriedState
 
 DEFAULT_GROUP = "tasks"
 
-FoundState: TypeAlias = Literal[TaskState, "acknowledged"]
-"""A job of Celery is `acknowledged` until its worker reports how the task has run."""
-SearchedState: TypeAlias = Literal[FoundState, "dead"]
-RetriedState: TypeAlias = Literal["failed", "delayed", "waiting", "dead"]
-CancelledState: TypeAlias = Literal["ready", "delayed", "waiting", "running", "failed", "dead"]
-"""In these three, `dead` is accepted as another word for `failed`."""
-
-RETRIED_BY_DEFAULT = ("failed",)
-CANCELLED_BY_DEFAULT = ("ready", "delayed", "waiting")
+SearchedState: TypeAlias = Literal[CountedState, "done", "cancelled", "expired", "duplicate", "acknowledged", "retried"]
+"""A search cannot find a `finished` job, since such a job has no record."""
 
 _TIME_MAX_MS = 1 << 53
 _Group = Annotated[str, Meta(description="the group of the application")]
@@ -94,7 +87,7 @@ class TaskLine(Struct, frozen=True):
     `schedule` is given for a task with `cron` or `every`. Running that schedule runs the task now.
 
     `queues` are those of its jobs and its schedule, or all queues of its workers if the task has had neither.
-    `queued` counts the jobs that are ready or delayed now. It is a lower bound unless `queued_exact`. `lacks_worker`
+    `queued` counts the jobs that have yet to start. It is a lower bound unless `queued_exact`. `lacks_worker`
     says that the task has such jobs, or a schedule, in a queue none of whose running workers has the task.
     """
 
@@ -197,7 +190,7 @@ class JobSearchQuery(ApplicationQuery, frozen=True):
     """Which jobs to find. The times apply to `time_ms`."""
 
     task: Annotated[str | None, Meta(description="only the jobs of the task with this full name")] = None
-    state: Annotated[SearchedState | None, Meta(description="only the jobs in this state")] = None
+    state: Annotated[FoundState | None, Meta(description="only the jobs in this state")] = None
     search: _Words = ""
     since_ms: Annotated[int, Meta(ge=0, le=_TIME_MAX_MS, description="only from this time on")] | None = None
     until_ms: Annotated[int, Meta(ge=0, le=_TIME_MAX_MS, description="only before this time")] | None = None
@@ -344,9 +337,9 @@ class TaskToRetry(JobChange, frozen=True):
     fresh: Annotated[bool, Meta(description="drop their bookmarks, so that they start from the beginning")] = False
 
     def chosen_states(self) -> list[str]:
-        """`states` or their default, in the words of tasks."""
+        """`states` or their default."""
         default = ("delayed",) if self.retrying else RETRIED_BY_DEFAULT
-        return sorted(set(map(as_task_word, self.states or default)))
+        return sorted(set(self.states or default))
 
 
 class TaskToCancel(JobChange, frozen=True):
@@ -356,12 +349,12 @@ class TaskToCancel(JobChange, frozen=True):
     unless `retrying` is true.
     """
 
-    states: Annotated[list[CancelledState], Meta(min_length=1)] | None = None
+    states: Annotated[list[CountedState], Meta(min_length=1)] | None = None
 
     def chosen_states(self) -> list[str]:
-        """`states` or their default, in the words of tasks."""
+        """`states` or their default."""
         default = ("failed",) if (self.release or self.failure) and not self.retrying else CANCELLED_BY_DEFAULT
-        return sorted(set(map(as_task_word, self.states or default)))
+        return sorted(set(self.states or default))
 
 
 class ChangedJobs(Struct, frozen=True, omit_defaults=True):
@@ -382,24 +375,6 @@ def short_name_warning(group: str, topic: str) -> str | None:
         return None
     problem = f"the limit has no effect, since there is no topic {topic}"
     return f"{problem}; for the queue {topic} of your tasks, set it for {TASK_TOPIC_PREFIX}{topic}"
-
-
-def offered_states(accepted: object) -> list[str]:
-    """The states of one of the types above, without the other word for `failed`."""
-    return [state for state in get_args(accepted) if state == as_task_word(state)]
-
-
-def found_state(group: str, job: DescribedJob) -> FoundState:
-    """The state of a job in the words of tasks, for the application with this group.
-
-    Applications in other groups than the default keep their results elsewhere, so a job is `done` if its record says
-    so.
-    """
-    state = task_state(job)
-    recorded = None if state != "finished" or job.ended is None else job.ended.outcome
-    if recorded == "acknowledged":
-        return "acknowledged"
-    return "done" if recorded == "done" and group != DEFAULT_GROUP else state
 
 
 LIST_TASKS = Call("GET", "/tasks", query=ApplicationQuery, answer=TaskList)

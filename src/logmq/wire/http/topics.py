@@ -78,15 +78,13 @@ class TopicChange(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
 class PartitionAnswer(Struct, frozen=True):
     """Where a partition begins and ends, its number of records (as for a topic in a list), and its size on disk.
 
-    Readers stop at `last_stable_offset`, which is below `log_end_offset` while a transaction is open. `high_watermark`
-    is a deprecated name of `last_stable_offset`.
+    Readers stop at `last_stable_offset`, which is below `log_end_offset` while a transaction is open.
     """
 
     partition: int
     log_start_offset: int
     last_stable_offset: int
     log_end_offset: int
-    high_watermark: int
     record_count: int | None
     record_count_exact: bool
     size_bytes: int

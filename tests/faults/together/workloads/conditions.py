@@ -41,7 +41,9 @@ class Conditions(Workload):
     def settle(self) -> None:
         def unfinished() -> list[object]:
             queues = [self.stage.deployment.call("GET", _path(topic)) for topic in _TOPICS]
-            return [queue for queue in queues if queue["ready"] or queue["delayed"] or queue["running"]]
+            return [
+                queue for queue in queues if queue["ready"] or queue["delayed"] or queue["waiting"] or queue["running"]
+            ]
 
         self.stage.until(lambda: not unfinished(), lambda: f"empty queues: {unfinished()}")
 
@@ -49,7 +51,7 @@ class Conditions(Workload):
         for job in self._history.jobs.values():
             found = self.stage.deployment.call("GET", f"/groups/{_GROUP}/jobs/{job.uuid}")
             ended = msgspec.convert(found["ended"], JobRecord)
-            state = JobState.DEAD if found["state"] == "dead" else None
+            state = JobState.DEAD if found["in_queue"] else None
             job.final = JobReport(JobId.parse(found["id"]), state, ended.attempts, None, ended=ended)
         print(f"{len(self._history.jobs)} jobs with conditions")
         return self._history.anomalies()

@@ -29,8 +29,6 @@ from logmq.api.task_queue.declared import check_all
 from logmq.api.worker.machine import Machine
 from logmq.django.declared import Declarations
 from logmq.django.job_keys import JobKeys
-from logmq.storage.member_features import ALL_FEATURES
-from logmq.storage.sole_member import SoleMember
 
 NUMBERS = itertools.count()
 DAY = timedelta(days=1)
@@ -185,7 +183,7 @@ class Tasks(WithBroker, SimpleTestCase):
         self.assertRegex(group.place, r"^jobs.py:\d+ in succeed_in$")
         self.assertEqual((result.status, result.errors[0].exception_class), ("FAILED", ValueError))
         self.assertTrue(result.errors[0].traceback.endswith("ValueError: attempt 1\n"))
-        self.assertIn("ValueError: attempt 1\nTraceback", self.queue.list_jobs("dead")[0].error)
+        self.assertIn("ValueError: attempt 1\nTraceback", self.queue.list_jobs("failed")[0].error)
         self.queue.retry_all()
         self.assertEqual(finished(result).return_value, [result.id, "RUNNING"])
         self.assertEqual((result.attempts, len(result.errors)), (2, 1))
@@ -213,7 +211,7 @@ class Tasks(WithBroker, SimpleTestCase):
         topic = self.broker.topic(f"{self.name}.queue.default")
         topic.send_many([b'{"task": "jobs.not_a_task"}', b'{"task": "gone.task"}', b'{"args": 1}', b"\xff"])
         work()
-        reasons = [job.error for job in self.queue.list_jobs("dead")]
+        reasons = [job.error for job in self.queue.list_jobs("failed")]
         parts = ["is not a task", "cannot import", "not a Django", "not a Django"]
         for reason, part in zip(reasons, parts, strict=True):
             self.assertIn(part, reason.splitlines()[0])
@@ -232,7 +230,7 @@ class Tasks(WithBroker, SimpleTestCase):
         with mock.patch.object(Machine, "_time_out", time_out_after_start):
             result = finished(jobs.wait_for_gate.enqueue(), "--time-limit=0.05")
         self.assertEqual((result.status, result.errors[0].exception_class), ("FAILED", TimeoutError))
-        self.assertIn("exceeded the time limit of 0.05 s\nTraceback", self.queue.list_jobs("dead")[0].error)
+        self.assertIn("exceeded the time limit of 0.05 s\nTraceback", self.queue.list_jobs("failed")[0].error)
 
     def test_the_time_limit_cancels_an_async_task(self):
         with mock.patch.object(Machine, "_time_out", time_out_after_start):
@@ -356,7 +354,6 @@ class Tasks(WithBroker, SimpleTestCase):
         self.queue.cancel(result.id)
         result.refresh()
         self.assertEqual((result.status, result.finished_at), ("FAILED", self.queue.job(result.id).ended.finished))
-
 
     def test_a_task_that_has_failed_without_a_dead_letter_was_not_cancelled(self):
         result = jobs.echo.enqueue()

@@ -416,7 +416,7 @@ def test_the_type_checker_knows_the_values(tmp_path: Path) -> None:
                         assert_type(job.value, Order)
                 async for held in aio.topic("orders", type=Order).jobs("packers"):
                     assert_type(held.value, Order)
-                assert_type(log.queue("packers", orders).list_jobs("dead")[0].message, logmq.Record[Order] | None)
+                assert_type(log.queue("packers", orders).list_jobs("failed")[0].message, logmq.Record[Order] | None)
                 log.queue("packers", orders).configure(max_attempts="3")  # type: ignore[arg-type]
                 orders.send_many([Order(1)], key=lambda order: str(order.id))
                 orders.work(pack_all, "packers")  # type: ignore[arg-type]

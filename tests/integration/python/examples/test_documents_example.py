@@ -74,7 +74,7 @@ def test_documents_are_read_for_their_tenants_and_each_index_is_rebuilt_once(log
     }
     assert (ocr.paths.count("/acme/1/1"), ocr.paths.count("/acme/3/0")) == (2, 1)
     assert len(broker.search_jobs(task="documents.search.rebuild_index", state="done")) == 2
-    assert {job.task for job in broker.search_jobs(state="dead")} == {
+    assert {job.task for job in broker.search_jobs(state="failed")} == {
         "documents.reading.read_page",
         "documents.reading.store_text",
     }

@@ -78,7 +78,7 @@ def test_a_message_of_another_type_fails_alone(mq, numbers, is_declared, caplog)
     else:
         numbers.work(add, "sum", batch_size=4, timeout=0)
     assert handled == [0, 1, 3]
-    assert [job.id for job in mq.queue("sum", "numbers").list_jobs("dead")] == ["0-2"]
+    assert [job.id for job in mq.queue("sum", "numbers").list_jobs("failed")] == ["0-2"]
     assert len([one for one in caplog.records if one.levelno == logging.ERROR]) == 1
 
 
@@ -177,7 +177,7 @@ def test_a_bad_event_is_found_in_processes(mq, numbers, tmp_path, start_method, 
     assert code == 0, output
     added = [line for line in output.splitlines() if line.startswith("added")]
     assert added == ["added [0, 1]", "added [3]", "added [0, 1, 2, 3]"]
-    assert [job.id for job in mq.queue("sum", numbers).list_jobs("dead")] == ["0-2"]
+    assert [job.id for job in mq.queue("sum", numbers).list_jobs("failed")] == ["0-2"]
 
 
 def test_a_list_without_a_batch_size_gets_a_warning(mq, numbers, caplog):

@@ -121,7 +121,7 @@ def test_middleware_surrounds_a_handler_and_hears_of_its_failure(mq, orders):
     orders.send(Order(1), headers={"tenant": "acme"})
     mq.work(timeout=0)
     assert seen == [("bill", "orders", None, {"tenant": "acme"}, {"order": Order(1)}), "ValueError('a session')"]
-    assert mq.queue("billing", orders).info().dead == 1
+    assert mq.queue("billing", orders).info().failed == 1
 
 
 def test_middleware_hears_of_a_handler_that_is_past_its_time_limit(mq, orders):
@@ -176,7 +176,7 @@ def test_an_event_of_another_type_is_set_aside(mq, orders):
     orders.send(Order(1), key="ada")
     mq.work(timeout=0)
     assert handled == [Order(1)]
-    (dead,) = mq.queue("billing", "orders").list_jobs("dead")
+    (dead,) = mq.queue("billing", "orders").list_jobs("failed")
     assert "is not of type Order" in dead.error
 
 

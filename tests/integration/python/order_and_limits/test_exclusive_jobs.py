@@ -109,7 +109,7 @@ def test_equal_models_exclude_each_other_and_share_a_partition(broker, options):
         jobs = [deposit.enqueue(Account(id=id)), deposit.enqueue(Account(id=id, region="eu"))]
         assert len({job.id.partition("-")[0] for job in jobs}) == 1
     info = broker.queue("tasks", TOPIC).info()
-    assert (info.ready, info.delayed) == (5, 5)
+    assert (info.ready, info.waiting) == (5, 5)
 
 
 def test_a_message_key_or_a_partition_takes_precedence_over_the_exclusive_key(broker):

@@ -39,14 +39,16 @@ def test_a_waiting_job_is_shown_with_the_parents_that_have_not_succeeded(broker,
     assert rest == "... and 2 more"
 
     for_scripts = output_of("group", "job", "tasks", "default", child.uuid)
-    assert for_scripts.splitlines()[1].split()[1] == "delayed"
+    assert for_scripts.splitlines()[1].split()[1] == "waiting"
     assert "PARENT" not in for_scripts
 
 
-def test_searches_and_the_shell_name_each_state_as_the_job_does(broker, output_of):
+def test_every_interface_names_each_state_as_the_job_does(broker, output_of):
     divide = broker.task(name="divide", max_attempts=1)(lambda number: 1 // number)
     forget = broker.task(name="forget", keep_result=False)(lambda: 1)
-    jobs = {"done": divide.enqueue(1), "failed": divide.enqueue(0), "finished": forget.enqueue()}
+    jobs = {"done": divide.enqueue(1), "failed": divide.enqueue(0), "without result": forget.enqueue()}
+    jobs["first"] = divide.using(dedup_id="once").enqueue(1)
+    jobs["duplicate"] = divide.using(dedup_id="once").enqueue(1)
     broker.work(timeout=0)
     jobs["expired"] = divide.using(expires=1).enqueue(1)
     jobs["cancelled"] = divide.enqueue(1)
@@ -57,9 +59,13 @@ def test_searches_and_the_shell_name_each_state_as_the_job_does(broker, output_o
     jobs["waiting"] = divide.using(after=jobs["delayed"]).enqueue(1)
     jobs["ready"] = divide.enqueue(1)
 
-    for state, job in jobs.items():
-        assert job.status().state == state
-        assert [(found.uuid, found.state) for found in broker.search_jobs(state=state)] == [(job.uuid, state)]
+    queue = broker.queue("tasks", "tasks.queue.default")
+    for name, job in jobs.items():
+        state = "done" if name in {"without result", "first"} else name
+        assert job.status().state == queue.job(job.uuid).state == state
+        assert (job.uuid, state) in [(found.uuid, found.state) for found in broker.search_jobs(state=state)]
+        assert {found.state for found in broker.search_jobs(state=state)} == {state}
+        assert output_of("group", "job", "tasks", "default", job.uuid).splitlines()[1].split()[1] == state
         assert output_of("task", "jobs", f"--state={state}").splitlines()[1].split()[3] == state
         assert output_of("task", "job", job.uuid).splitlines()[1].split()[1] == state
         assert json.loads(output_of("task", "job", job.uuid, "--format=json"))["state"] == state
@@ -67,18 +73,20 @@ def test_searches_and_the_shell_name_each_state_as_the_job_does(broker, output_o
     assert (broker.cancel_jobs("divide", "waiting"), jobs["delayed"].status().state) == (1, "delayed")
 
 
-def test_tasks_and_queues_accept_each_others_word_for_a_failed_job(broker, output_of):
+def test_tasks_and_queues_have_one_word_for_a_failed_job(broker, output_of):
     job = broker.task(name="divide", max_attempts=1)(lambda number: 1 // number).enqueue(0)
     queue = broker.queue("tasks", "tasks.queue.default")
     broker.work(timeout=0)
 
-    assert [found.state for found in broker.search_jobs(state="dead")] == ["failed"]
-    assert output_of("task", "jobs", "--state=dead").splitlines()[1].split()[3] == "failed"
+    assert [found.state for found in broker.search_jobs(state="failed")] == ["failed"]
+    assert output_of("task", "jobs", "--state=failed").splitlines()[1].split()[3] == "failed"
     assert '"failed"' in output_of("task", "wait", job.uuid, "--format=json", code=4).partition('"state"')[2][:11]
-    assert [found.state for found in queue.list_jobs("failed")] == ["dead"]
-    assert output_of("group", "jobs", "tasks", "default", "--state=failed").splitlines()[1].split()[1] == "dead"
+    assert [found.state for found in queue.list_jobs("failed")] == ["failed"]
+    assert output_of("group", "jobs", "tasks", "default", "--state=failed").splitlines()[1].split()[1] == "failed"
 
-    assert broker.retry_jobs("divide", "dead") == 1
+    with pytest.raises(ValueError, match="failed, delayed, waiting"):
+        queue.retry_all("dead")
+    assert broker.retry_jobs("divide", "failed") == 1
     broker.work(timeout=0)
     assert queue.retry_all("failed") == 1
     broker.work(timeout=0)

@@ -265,6 +265,6 @@ def test_a_unique_job_that_repeats_the_dedup_id_of_another_task_is_finished_with
 
     for job in (skipped, index.job(skipped.uuid), index.job(skipped.id)):
         status = job.status()
-        assert (status.state, status.uuid, status.ended.duplicate_of) == ("finished", skipped.uuid, first.uuid)
+        assert (status.state, status.uuid, status.ended.duplicate_of) == ("duplicate", skipped.uuid, first.uuid)
         with pytest.raises(logmq.TaskFailed, match=f"it was a duplicate of job {first.uuid}"):
             job.result(60)

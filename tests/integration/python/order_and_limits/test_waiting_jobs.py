@@ -12,6 +12,7 @@ from tests.support.exposition import Exposition
 from tests.unit.cli.logmq_command import logmq as command
 
 import logmq
+from logmq.storage.sole_member import SoleMember
 
 QUEUE = "/groups/tasks/queues/tasks.queue.default"
 SECRET = "hunter2-hunter2"
@@ -58,24 +59,69 @@ def run(broker, capsys, monkeypatch):
     return run
 
 
-def pages(get, **query):
-    """The ids of the delayed jobs, read two at a time."""
+def pages(get, state, **query):
+    """The ids of the jobs in a state, read two at a time."""
     ids, after = [], ""
     while after is not None:
-        page = get(f"{QUEUE}/jobs", state="delayed", limit=2, after=after, **query).json()
+        page = get(f"{QUEUE}/jobs", state=state, limit=2, after=after, **query).json()
         ids += [job["id"] for job in page["jobs"]]
         after = page["next"]
     return ids
 
 
-def test_the_list_of_delayed_jobs_can_be_split(get):
-    assert pages(get, waiting="true") == ["0-1", "0-2", "0-3", "0-5", "0-8"]
-    assert pages(get, waiting="false") == ["0-6", "0-7"]
-    assert pages(get, waiting="true", search="bolt") == ["0-5"]
-    assert len(pages(get)) == 7
-    assert [job["id"] for job in get(f"{QUEUE}/jobs", state="delayed", waiting="false", limit=1).json()["jobs"]] == [
-        "0-6"
-    ]
+def test_waiting_and_delayed_jobs_are_listed_apart(get):
+    assert pages(get, "waiting") == ["0-1", "0-2", "0-3", "0-5", "0-8"]
+    assert pages(get, "delayed") == ["0-6", "0-7"]
+    assert pages(get, "waiting", search="bolt") == ["0-5"]
+
+
+def test_waiting_and_delayed_jobs_are_counted_apart(broker, get):
+    expected = {"ready": 2, "delayed": 2, "waiting": 5, "running": 0, "failed": 0}
+    info = broker.queue("tasks", "tasks.queue.default").info()
+    assert {state: getattr(info, state) for state in expected} == expected
+    assert get(QUEUE).json().items() >= expected.items()
+    assert get("/groups").json()["groups"][0]["jobs"].items() >= expected.items()
+    assert broker.lag("tasks", "tasks.queue.default") == 9
+
+    (family,) = [one for one in Exposition(get("/metrics").text).families if one.name == "logmq_queue_jobs"]
+    assert {sample.labels["state"]: sample.value for sample in family.samples} == expected
+
+
+@pytest.mark.parametrize(
+    ("states", "count", "left"),
+    [
+        ((), 9, (0, 0, 0)),
+        (("delayed",), 2, (2, 0, 5)),
+        (("waiting",), 5, (2, 2, 0)),
+        (("ready", "waiting"), 7, (0, 2, 0)),
+        (("delayed", "waiting"), 7, (2, 0, 0)),
+    ],
+)
+def test_cancel_all_drops_only_the_jobs_in_the_named_states(broker, states, count, left):
+    queue = broker.queue("tasks", "tasks.queue.default")
+    assert queue.cancel_all(*states) == count
+    info = queue.info()
+    assert (info.ready, info.delayed, info.waiting) == left
+
+
+def test_cancelling_the_ready_and_delayed_jobs_lets_the_waiting_ones_have_their_keys(broker):
+    queue = broker.queue("tasks", "tasks.queue.default")
+    assert queue.cancel_all("ready", "delayed") == 4
+    assert [job.id for job in queue.list_jobs("ready")] == ["0-1", "0-5"]
+
+
+def test_retry_all_changes_only_the_jobs_in_the_named_states(broker):
+    queue = broker.queue("tasks", "tasks.queue.default")
+    assert (queue.retry_all("waiting"), queue.info().delayed) == (5, 2)
+    assert (queue.retry_all("delayed"), queue.info().delayed) == (2, 0)
+
+
+def test_beside_a_broker_of_protocol_3_waiting_and_delayed_jobs_are_only_changed_together(broker, monkeypatch):
+    """Such a broker might coordinate the queue, and would change both."""
+    monkeypatch.setattr(SoleMember, "protocol", 3)
+    url = f"http://{broker.address}{QUEUE}/jobs/cancel"
+    assert "upgraded" in httpx.post(url, json={"states": ["delayed"]}, verify=False).text
+    assert httpx.post(url, json={"states": ["delayed", "waiting"]}, verify=False).json() == {"count": 7}
 
 
 def test_keys_are_listed_by_their_backlogs_as_hashes_and_without_secrets(get):
@@ -103,21 +149,19 @@ def test_the_metric_has_the_age_of_the_oldest_job_that_waits_for_its_key(broker,
     assert age_s() == 0
 
 
-def test_tables_count_waiting_jobs_apart_only_for_a_person(run):
-    assert run("group", "describe", "tasks", on_terminal=True)[3][:4] == ["tasks.queue.default", "2", "2", "5"]
-    assert run("group", "describe", "tasks")[3][:4] == ["tasks.queue.default", "2", "7", "0"]
-    assert run("group", "list", on_terminal=True)[1] == ["tasks", "2", "2", "5", "0", "0", "0", "0"]
-    assert run("group", "list")[1] == ["tasks", "2", "7", "0", "0", "0", "0"]
+@pytest.mark.parametrize("on_terminal", [True, False])
+def test_a_person_and_a_script_read_the_same_states(run, on_terminal):
+    def states(*options):
+        return [row[1] for row in run("group", "jobs", "tasks", "default", *options, on_terminal=on_terminal)[1:]]
 
-
-def test_jobs_are_listed_as_waiting_for_a_person_and_as_delayed_for_a_script(run):
-    def states(*options, **where):
-        return [row[1] for row in run("group", "jobs", "tasks", "default", *options, **where)[1:]]
-
-    assert states(on_terminal=True) == ["ready"] * 2 + ["delayed"] * 2 + ["waiting"] * 5
-    assert states("--state=delayed", on_terminal=True) == ["delayed"] * 2
-    assert states("--state=delayed") == ["delayed"] * 7
-    assert states("--state=waiting") == ["delayed"] * 5
+    assert run("group", "describe", "tasks", on_terminal=on_terminal)[3][:4] == ["tasks.queue.default", "2", "2", "5"]
+    assert run("group", "list", on_terminal=on_terminal) == [
+        ["GROUP", "READY", "DELAYED", "WAITING", "RUNNING", "FAILED", "WORKERS", "PROBLEMS"],
+        ["tasks", "2", "2", "5", "0", "0", "0", "0"],
+    ]
+    assert states() == ["ready"] * 2 + ["delayed"] * 2 + ["waiting"] * 5
+    assert states("--state=delayed") == ["delayed"] * 2
+    assert states("--state=waiting") == ["waiting"] * 5
 
 
 @pytest.mark.parametrize("words", [("task", "keys"), ("group", "keys", "tasks", "default")])

@@ -40,7 +40,7 @@ def test_a_result_is_stored_with_the_outcome_and_survives_a_restart(tmp_path: Pa
             job.set_result("too late")
     with logmq.Broker(tmp_path) as log:
         found = log.queue("q", "q").job("0-0")
-        assert (found.state, found.outcome) == ("finished", "done")
+        assert (found.state, found.outcome) == ("done", "done")
         assert found.result == {"pages": 3, "at": "2030-01-01T00:00:00Z"}
 
 
@@ -56,7 +56,7 @@ def test_a_failed_attempt_keeps_no_result(log, name: str) -> None:
     job.set_result(1)
     job.reject("no good")
     found = queue.wait(job.id)
-    assert (found.state, found.error, found.outcome, found.result) == ("dead", "no good", None, None)
+    assert (found.state, found.error, found.outcome, found.result) == ("failed", "no good", None, None)
 
 
 def test_bad_results_and_progress_raise_in_the_handler(log, name: str) -> None:
@@ -176,11 +176,11 @@ def test_a_cancelled_job_is_finished_however_its_attempt_ends(log, name: str, en
     assert not job.is_cancelled
     assert queue.cancel(job.id, running=True) == 1
     until(lambda: job.is_cancelled)
-    assert (queue.job(job.id).state, queue.job(job.id).outcome) == ("running", "cancelled")
+    assert (queue.job(job.id).state, queue.job(job.id).outcome) == ("cancelled", "cancelled")
     job.set_result("half of it")
     getattr(job, ending)()
     found = queue.wait(job.id, 0)
-    assert (found.state, found.outcome, found.result) == ("finished", "cancelled", None)
+    assert (found.state, found.outcome, found.result) == ("cancelled", "cancelled", None)
 
 
 def test_a_job_sees_that_its_worker_is_stopping(log, name: str) -> None:

@@ -122,7 +122,7 @@ def test_cancel_all_and_a_failure_without_dead_letters_are_told_apart_from_succe
     jobs.append(task.enqueue(2))
     queue.cancel_all()
 
-    assert [job.status().state for job in jobs] == ["finished", "failed", "cancelled"]
+    assert [job.status().state for job in jobs] == ["done", "failed", "cancelled"]
     assert [queue.wait(job.uuid).ended.outcome for job in jobs] == ["done", "failed", "cancelled"]
     with pytest.raises(logmq.TaskFailed, match="ZeroDivisionError"):
         jobs[1].result()
@@ -132,7 +132,7 @@ def test_a_duplicate_names_the_job_that_does_the_work(broker):
     task = broker.task(report).using(dedup_id="once")
     first, second = task.enqueue("Ada"), task.enqueue("Ada")
     status = second.status()
-    assert (status.state, status.ended.duplicate_of) == ("finished", first.uuid)
+    assert (status.state, status.ended.duplicate_of) == ("duplicate", first.uuid)
     with pytest.raises(logmq.TaskFailed, match=f"duplicate of job {first.uuid}"):
         second.result()
 

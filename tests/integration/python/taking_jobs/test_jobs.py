@@ -54,7 +54,7 @@ def test_an_exception_retries_the_job_and_the_loop_goes_on(log: Any, name: str, 
             if job.value == b"bad":
                 raise ValueError("no such address")
     assert sorted(seen) == [(b"bad", 1), (b"bad", 2), (b"good", 1)]
-    (dead,) = queue.list_jobs("dead")
+    (dead,) = queue.list_jobs("failed")
     assert (dead.message.value, dead.attempts) == (b"bad", 2)
     assert dead.error.startswith("ValueError: no such address\nTraceback (most recent call last):\n")
     assert 'raise ValueError("no such address")' in dead.error
@@ -136,7 +136,7 @@ def test_jobs_can_be_acknowledged_explicitly(log: Any, name: str) -> None:
     reject.reject("never")
     release.release()
     assert (counts(queue), log.lag(name, name)) == ((1, 1, 0, 1), 2)
-    assert [queue.list_jobs(state)[0].error for state in ("delayed", "dead")] == ["busy", "never"]
+    assert [queue.list_jobs(state)[0].error for state in ("delayed", "failed")] == ["busy", "never"]
     for again in (done.done, done.retry, reject.done):
         with pytest.raises(logmq.JobFinished, match="has already been"):
             again()
@@ -155,7 +155,7 @@ def test_a_value_of_another_type_becomes_a_dead_letter(log: Any, name: str) -> N
     (job,) = emails.jobs(name, timeout=0)
     job.done()
     assert job.value == Email("a")
-    (dead,) = queue.list_jobs("dead")
+    (dead,) = queue.list_jobs("failed")
     assert dead.message.value == b"not json"
     assert "is not of type Email" in dead.error
 
@@ -349,7 +349,7 @@ def test_dead_jobs_are_retried_and_cancelled(log: Any, name: str) -> None:
     topic, queue = filled(log, name, b"a", b"b", b"c")
     for job in topic.jobs(name, timeout=0):
         job.reject()
-    dead = queue.list_jobs("dead")
+    dead = queue.list_jobs("failed")
     assert (queue.retry(), queue.cancel()) == (0, 0)  # an empty selection is not "all"
     assert (queue.retry(dead[0]), counts(queue)) == (1, (1, 0, 0, 2))
     assert (queue.retry_all(), counts(queue)) == (2, (3, 0, 0, 0))
@@ -405,7 +405,7 @@ def test_settings(log: Any, name: str) -> None:
         (lambda _, queue: queue.cancel(17), TypeError, "must be an id"),
         (lambda _, queue: queue.cancel(["0-1"]), TypeError, "unpack"),
         (lambda _, queue: queue.cancel("17"), logmq.RequestError, "not a job id"),
-        (lambda _, queue: queue.cancel_all("running"), ValueError, "ready, delayed, dead"),
+        (lambda _, queue: queue.cancel_all("running"), ValueError, "ready, delayed, waiting, failed"),
         (lambda _, queue: queue.list_jobs("broken"), ValueError, "not 'broken'"),
         (lambda _, queue: queue.configure(attempts=3), TypeError, "max_attempts"),
         (lambda _, queue: queue.configure(key_order=1), TypeError, "must be bool"),

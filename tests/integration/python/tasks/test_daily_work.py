@@ -6,7 +6,6 @@ import asyncio
 import io
 import json
 import pickle
-import re
 import select
 import socket
 import sys
@@ -507,10 +506,3 @@ def test_a_worker_suggests_the_queue_or_the_group_that_was_meant(mq):
 )
 def test_nothing_is_suggested_for_a_known_a_numbered_or_a_different_name(typed, known):
     assert did_you_mean(typed, known) is None
-
-
-@pytest.mark.parametrize(("is_terminal", "word"), [(False, "DEAD"), (True, "FAILED")])
-def test_a_person_reads_failed_and_a_script_reads_dead(mq, run, monkeypatch, is_terminal, word):
-    mq.task(make_invoice).enqueue(1)
-    monkeypatch.setattr(sys.stdout, "isatty", lambda: is_terminal)
-    assert re.findall("DEAD|FAILED", run("group", "list")[1]) == [word]

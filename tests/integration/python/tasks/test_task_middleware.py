@@ -270,7 +270,7 @@ def test_an_exception_of_middleware_counts_as_the_tasks(log):
     jobs = [task.enqueue(how) for how in ("snooze", "suppress", "fail to commit")]
     log.work(timeout=0)
     statuses = [(job.status().state, job.status().result) for job in jobs]
-    assert statuses == [("delayed", None), ("finished", None), ("failed", None)]
+    assert statuses == [("delayed", None), ("done", None), ("failed", None)]
 
 
 def test_middleware_can_refuse_a_call_but_cannot_hide_that(log):

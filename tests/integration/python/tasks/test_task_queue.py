@@ -247,7 +247,7 @@ def read() -> str:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("client", ["Client", "AsyncClient"])
-@pytest.mark.parametrize(("signal_count", "state"), [(1, "finished"), (2, "ready")])
+@pytest.mark.parametrize(("signal_count", "state"), [(1, "done"), (2, "ready")])
 def test_the_command_waits_for_a_task_until_a_second_signal(logmq_own_broker, tmp_path, client, signal_count, state):
     (tmp_path / "app.py").write_text(STOPPED_APP.format(client))
     logmq_own_broker.topic("tasks.queue.default", dict).send({"task": "app.read"})

@@ -155,7 +155,7 @@ def test_no_view_shows_the_secret_of_a_failed_job_and_no_search_finds_it(broker,
 
     log_in.enqueue(LOGIN)
     broker.work(timeout=0)
-    place = ("tasks", "tasks.queue.default", "dead")
+    place = ("tasks", "tasks.queue.default", "failed")
 
     for view in [*views_of(broker, capsys, *place), caplog.text]:
         assert "log_in" in view

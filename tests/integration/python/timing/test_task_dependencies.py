@@ -64,7 +64,7 @@ def test_a_fan_in_waits_for_all_parents_and_gets_their_results_in_the_given_orde
     assert (status.state, status.attempts) == ("waiting", 0)
     assert status.waits_for == f"1 of its 300 parents, such as {late.uuid}"
     queue = broker.queue("tasks", TOPIC).info()
-    assert (queue.ready, queue.delayed, queue.next_due) == (0, 1, None)
+    assert (queue.ready, queue.waiting, queue.next_due) == (0, 1, None)
 
     broker.move_time(60)
     broker.work(timeout=0)
@@ -151,7 +151,7 @@ def test_a_parent_that_fails_without_a_dead_letter_fails_its_child(broker, app):
 def test_running_delayed_jobs_now_does_not_run_a_job_before_its_parent(broker, app):
     page = app.read.using(delay=60).enqueue(1)
     merged = app.merge.using(after=page, delay=3600).enqueue("all")
-    broker.queue("tasks", TOPIC).retry_all("delayed")
+    broker.queue("tasks", TOPIC).retry_all("delayed", "waiting")
     broker.work(timeout=0)
     assert app.ran == []
 

@@ -50,7 +50,7 @@ def test_only_the_job_that_kills_its_worker_becomes_a_dead_letter(broker: Broker
     """
     while run(program(text))[0]:
         until(lambda: not queue.info().running)
-    assert [job.message.value for job in queue.list_jobs("dead")] == [b"bad"]
+    assert [job.message.value for job in queue.list_jobs("failed")] == [b"bad"]
     assert counts(queue) == (0, 0, 0, 1)
 
 
@@ -165,7 +165,7 @@ def test_a_frozen_worker_loses_its_job_after_the_time_limit(broker: Broker, name
     with subprocess.Popen(program(text)) as worker:
         try:
             (running,) = until(lambda: queue.list_jobs("running"))
-            (dead,) = until(lambda: queue.list_jobs("dead"))
+            (dead,) = until(lambda: queue.list_jobs("failed"))
         finally:
             worker.kill()
     assert "expired" in dead.error

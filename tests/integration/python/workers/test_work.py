@@ -110,7 +110,7 @@ def test_an_exception_retries_the_job_with_its_traceback(log: Any, name: str, ca
     topic, queue = filled(log, name, b"bad", b"good", max_attempts=2, backoff=0)
     work(topic, deliver, concurrency=2, timeout=0)
     assert counts(queue) == (0, 0, 0, 1)
-    (dead,) = queue.list_jobs("dead")
+    (dead,) = queue.list_jobs("failed")
     assert dead.error.startswith("ValueError: no such address\nTraceback (most recent call last):\n")
     assert 'in deliver\n    raise ValueError("no such address")' in dead.error
     assert [one.exc_info[0] for one in caplog.records if one.name == "logmq.jobs"] == [ValueError, ValueError]
@@ -125,7 +125,7 @@ def test_the_handler_may_choose_the_outcome(log: Any, name: str, caplog: Any) ->
     topic, queue = filled(log, name, *outcomes)
     work(topic, lambda job: outcomes[job.value](job), timeout=0)
     assert counts(queue) == (0, 1, 0, 1)
-    assert [queue.list_jobs(state)[0].error for state in ("delayed", "dead")] == ["busy", "never"]
+    assert [queue.list_jobs(state)[0].error for state in ("delayed", "failed")] == ["busy", "never"]
     assert not [one for one in caplog.records if one.name == "logmq.jobs"]
 
 

@@ -437,7 +437,7 @@ def test_a_job_that_ignores_the_exception_still_fails(broker: Broker, name: str,
                     {reaction}
     """
     lines_of(app(text, "work(stubborn, time_limit=0.5)"))
-    (dead,) = queue.list_jobs("dead")
+    (dead,) = queue.list_jobs("failed")
     assert dead.error.startswith("TimeoutError: the job exceeded the time limit of 0.5 s\n")
     assert "in stubborn" in dead.error
 
@@ -828,7 +828,7 @@ def test_logmq_work_reaps_all_orphans_and_keeps_the_exit_codes(broker: Broker, n
             until(lambda: all(state != "Z" for _, state in descendants(container.pid)))
         finally:
             container.kill()
-    assert {job.error for job in queue.list_jobs("dead")} == {"exit code 3", "timed out after 2s"}
+    assert {job.error for job in queue.list_jobs("failed")} == {"exit code 3", "timed out after 2s"}
 
 
 @pytest.mark.needs("namespaces")

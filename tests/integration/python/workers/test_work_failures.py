@@ -38,7 +38,7 @@ def test_the_reason_has_the_handlers_frames_and_the_causes(broker: Broker, name:
 
     topic, queue = filled(broker, name, b"a", max_attempts=1)
     topic.work(deliver, name, timeout=0)
-    reason = queue.list_jobs("dead")[0].error
+    reason = queue.list_jobs("failed")[0].error
     for part in ("in deliver", "in fetch", "\nhttpcore.ConnectError", "direct cause", "\nhttpx.ConnectError"):
         assert part in reason
 
@@ -49,7 +49,7 @@ async def test_stop_iteration_in_an_async_handler_has_a_traceback(broker: Broker
 
     _, queue = filled(broker, name, b"a", max_attempts=1)
     await broker.aio.topic(name).work(deliver, name, timeout=0)
-    assert "in deliver\n    next(iter([]))" in queue.list_jobs("dead")[0].error
+    assert "in deliver\n    next(iter([]))" in queue.list_jobs("failed")[0].error
 
 
 @pytest.mark.parametrize("kind", ["threads", "tasks"])
@@ -161,7 +161,7 @@ def test_an_outcome_that_cannot_be_stored_fails_only_its_own_job(
         topic.work(misbehave, name, timeout=0, processes=1 if kind == "processes" else None)
 
     assert counts(queue) == (0, 0, 0, len(bad))
-    for dead, expected in zip(queue.list_jobs("dead"), [*ODD_ERRORS, "Error", "Error"], strict=True):
+    for dead, expected in zip(queue.list_jobs("failed"), [*ODD_ERRORS, "Error", "Error"], strict=True):
         assert expected in dead.error.partition("\n")[0]
         assert "in misbehave" in dead.error
 

@@ -47,7 +47,7 @@ def forking() -> Iterator[None]:
 
 
 def reasons(queue: Any) -> list[str]:
-    return [job.error for job in queue.list_jobs("dead")]
+    return [job.error for job in queue.list_jobs("failed")]
 
 
 # -- outcomes ----------------------------------------------------------------------------------------------------------

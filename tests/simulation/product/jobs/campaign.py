@@ -266,8 +266,8 @@ class _Run:
         history, last_seen, changed_s = self._history, None, 0.0
         while True:
             queues = await self._operator.queues()
-            history.dead_counts = {name: queue.dead for name, queue in queues.items()}
-            unfinished_count = sum(queue.ready + queue.delayed + queue.running for queue in queues.values())
+            history.dead_counts = {name: queue.failed for name, queue in queues.items()}
+            unfinished_count = sum(one.ready + one.delayed + one.waiting + one.running for one in queues.values())
             if history.orders:
                 web = self._application.web
                 unfinished_count += await web.party.start(self._application.orders.unfinished_count(web.mq))

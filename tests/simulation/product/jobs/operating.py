@@ -39,7 +39,7 @@ class Operator:
     async def _retry(self, _seconds: float) -> None:
         """Retry the failed jobs one by one, parents first. Sometimes the operator lets each parent run first."""
         pause_s = self._random.choice([0, 0, 2])
-        for job in await self._find("dead"):
+        for job in await self._find("failed"):
             await self._make_ready("retry", job)
             await asyncio.sleep(pause_s)
 
@@ -48,7 +48,7 @@ class Operator:
         await self._change_many("retry", f"the task {task}", self._mq.retry_jobs(task), task=task)
 
     async def _hurry(self, _seconds: float) -> None:
-        if jobs := await self._find("delayed"):
+        if jobs := await self._find("delayed", "waiting"):
             await self._make_ready("hurry", self._random.choice(jobs))
 
     async def _make_ready(self, kind: str, job: Job) -> None:
@@ -119,8 +119,9 @@ class Operator:
     def _queue(self, name: str) -> logmq.AsyncQueue:
         return self._mq.queue(GROUP, topic_of(name))
 
-    async def _find(self, state: str) -> list[Job]:
-        listed = [one for queue in self._history.settings.queues for one in await self._queue(queue).list_jobs(state)]
+    async def _find(self, *states: str) -> list[Job]:
+        queues = map(self._queue, self._history.settings.queues)
+        listed = [one for queue in queues for state in states for one in await queue.list_jobs(state)]
         return [job for job in self._history.jobs if job.uuid in {one.uuid for one in listed}]
 
     async def _change(self, kind: str, job: Job, change: Awaitable[int]) -> None:

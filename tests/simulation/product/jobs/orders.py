@@ -91,9 +91,9 @@ class Orders:
 
     async def unfinished_count(self, mq: logmq.AsyncClient) -> int:
         queue = await mq.queue(HANDLER_GROUP, _TOPIC).info()
-        return queue.ready + queue.delayed + queue.running
+        return queue.ready + queue.delayed + queue.waiting + queue.running
 
     async def note_failures(self, mq: logmq.AsyncClient) -> None:
-        for job in await mq.queue(HANDLER_GROUP, _TOPIC).list_jobs("dead"):
+        for job in await mq.queue(HANDLER_GROUP, _TOPIC).list_jobs("failed"):
             offset = int(job.id.partition("-")[2])
             self._history.orders[offset].has_failed = True

@@ -122,7 +122,7 @@ class Questions:
             history.answer(job, way, asked_s, "unknown")
         elif status == 200:
             ended = found.get("ended") or {}
-            state = ended.get("outcome") or found.get("outcome") or _task_state(found["state"], found.get("waits_for"))
+            state = found["state"]
             history.answer(
                 job,
                 way,
@@ -166,7 +166,7 @@ class Questions:
         mq, asked_s = self._process.mq, self._history.now_s()
         groups = await mq.list_failures()
         held_count = sum(
-            [(await mq.queue(GROUP, topic_of(name)).info()).dead for name in self._history.settings.queues]
+            [(await mq.queue(GROUP, topic_of(name)).info()).failed for name in self._history.settings.queues]
         )
         if sum(group.retryable for group in groups) != held_count:
             self._history.errors.append(f"the queues hold {held_count} failed jobs, but the groups are {groups}")
@@ -192,19 +192,12 @@ class Questions:
 
     async def _by_lists(self) -> None:
         for queue in self._history.settings.queues:
-            for state in (self._simulation.random.choice(["ready", "delayed", "running"]), "dead"):
+            for state in (self._simulation.random.choice(["ready", "delayed", "waiting", "running"]), "failed"):
                 asked_s = self._history.now_s()
                 for one in await self._process.mq.queue(GROUP, topic_of(queue)).list_jobs(state):
                     for job in [job for job in self._history.jobs if job.uuid == one.uuid]:
-                        self._history.answer(job, "list", asked_s, one.outcome or _task_state(state, one.waits_for))
+                        self._history.answer(job, "list", asked_s, one.state)
 
 
 def _first_line(error: str | None) -> str | None:
     return error.partition("\n")[0] if error else None
-
-
-def _task_state(queue_state: str, waits_for: str | None) -> str:
-    """The glossary's table."""
-    if queue_state == "dead":
-        return "failed"
-    return "waiting" if queue_state == "delayed" and waits_for else queue_state

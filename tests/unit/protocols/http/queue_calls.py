@@ -34,7 +34,7 @@ async def tell(http: HttpStage, verb: str, **body: Any) -> Any:
 async def counts(http: HttpStage) -> tuple[int, ...]:
     """Ready, delayed, running and dead jobs."""
     queue = (await http.client.get(QUEUE)).json()
-    return queue["ready"], queue["delayed"], queue["running"], queue["dead"]
+    return queue["ready"], queue["delayed"], queue["running"], queue["failed"]
 
 
 async def listed(http: HttpStage, state: str, **query: Any) -> Any:

@@ -29,7 +29,7 @@ async def test_offsets_that_are_set_are_read_back_with_their_lag(http: HttpStage
     assert (await http.client.get("/groups/billing/offsets")).json()["offsets"] == answer.json()["offsets"]
     (line,) = (await http.client.get("/groups")).json()["groups"]
     assert line == {
-        "group": "billing", "type": "classic", "state": "Empty", "member_count": 0, "topic_count": 2, "lag": 41,
+        "group": "billing", "type": "classic", "state": "Empty", "member_count": 0, "topic_count": 2,
         "lag_records": 6, "lag_records_exact": True, "lag_bytes": 35, "has_losses": False,
     }  # fmt: skip
 
@@ -43,7 +43,7 @@ async def test_groups_are_listed_by_a_topic_that_they_read(http: HttpStage) -> N
 
     async def lags(topic: str) -> dict[str, int]:
         groups = (await http.client.get("/groups", params={"topic": topic})).json()["groups"]
-        return {each["group"]: each["lag"] for each in groups}
+        return {each["group"]: each["lag_records"] for each in groups}
 
     assert [await lags(topic) for topic in ("orders", "payments", "none")] == [
         {"billing": 6}, {"archive": 6, "billing": 7}, {},

@@ -28,7 +28,7 @@ async def job(http: HttpStage) -> Any:
 async def test_a_result_is_stored_with_the_acknowledgement(http: HttpStage, result: Any) -> None:
     assert await tell(http, "done", receipt=await taken(http), result=result) is None
     found = await job(http)
-    assert (found["state"], found["outcome"], found["result"]) == ("finished", "done", result)
+    assert (found["state"], found["outcome"], found["result"]) == ("done", "done", result)
 
 
 async def test_a_job_without_a_result_has_no_outcome(http: HttpStage) -> None:

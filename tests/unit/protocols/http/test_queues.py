@@ -36,7 +36,7 @@ async def test_a_job_can_be_done_retried_rejected_or_extended(http: HttpStage, f
     assert await tell(http, "reject", receipt=c, reason="no such user") is None
     assert await tell(http, "extend", receipt=d, lock_ms=600_000) is None
     assert await counts(http) == (0, 1, 1, 1)
-    found = [(await listed(http, state))["jobs"][0] for state in ("delayed", "dead", "running")]
+    found = [(await listed(http, state))["jobs"][0] for state in ("delayed", "failed", "running")]
     assert values(found) == ["b", "c", "d"]
     assert [(job["error"], job["worker"]) for job in found] == [("busy", None), ("no such user", None), (None, "w1")]
     assert [job["id"] for job in found] == [job["id"] for job in jobs[1:]]
@@ -241,17 +241,17 @@ async def test_operators_retry_and_cancel_jobs(http: HttpStage, caplog: pytest.L
     caplog.set_level(logging.INFO, "logmq.audit")
     caplog.clear()
     await tell(http, "reject", receipts=[job["receipt"] for job in await take(http, count=3)])
-    page = await listed(http, "dead", limit=2)
-    rest = await listed(http, "dead", limit=1, after=page["next"])
+    page = await listed(http, "failed", limit=2)
+    rest = await listed(http, "failed", limit=1, after=page["next"])
     assert (values(page["jobs"]), values(rest["jobs"]), rest["next"]) == (["a", "b"], ["c"], None)
     assert await tell(http, "jobs/cancel", ids=["0-1", "0-3"]) == 2
-    assert await tell(http, "jobs/retry", states=["dead"]) == 2
+    assert await tell(http, "jobs/retry", states=["failed"]) == 2
     assert values(await take(http, count=9)) == ["a", "c"]
     assert await tell(http, "jobs/cancel", ids=["0-0"]) == (409, "WRONG_JOB_STATE")
     assert [(one.getMessage(), vars(one)["target"]) for one in caplog.records if one.name == "logmq.audit"] == [
         ("queue.create", "mailers/emails"),
         ("jobs.cancel", "mailers/emails 0-1,0-3"),
-        ("jobs.retry", "mailers/emails all dead"),
+        ("jobs.retry", "mailers/emails all failed"),
     ]
 
 

@@ -46,7 +46,7 @@ async def test_pages_are_limited_by_count(http: HttpStage) -> None:
     assert [len(found) for found in pages] == [10, 10, 5]
     assert [value for found in pages for value in found] == [str(number) for number in range(25)]
     assert page == {
-        "topic": "t", "partition": 0, "log_start_offset": 0, "high_watermark": 25, "records": [], "next_offset": 25,
+        "topic": "t", "partition": 0, "log_start_offset": 0, "records": [], "next_offset": 25,
         "last_stable_offset": 25, "log_end_offset": 25,
     }  # fmt: skip
 

@@ -73,7 +73,7 @@ async def test_a_partition_that_moves_during_a_request_is_waited_for(
     hand_over(http, monkeypatch, TopicPartition("orders", 1), 2)
     assert await committed(http, "g") == [("orders", 0, 4), ("orders", 1, 3)]
     hand_over(http, monkeypatch, TopicPartition("orders", 1), 2)
-    assert (await get(http, "/groups"))["groups"][0]["lag"] == 13
+    assert (await get(http, "/groups"))["groups"][0]["lag_records"] == 13
     hand_over(http, monkeypatch, TopicPartition("orders", 1), 2)
     assert (await get(http, "/topics"))["topics"][0]["record_count"] == 20
 
@@ -131,7 +131,7 @@ async def test_partitions_without_a_commit_are_part_of_the_lag(http: HttpStage) 
     await http.broker.trim(TopicPartition("orders", 2), 2)
     await commit(http, at(0, 4), at(0, 15, "lines"))
     (line,), group = (await get(http, "/groups"))["groups"], await get(http, "/groups/g")
-    assert (line["lag_records"], line["lag_bytes"], line["lag"]) == (6 + 10 + 8, 35 + 50, 6 + 35)
+    assert (line["lag_records"], line["lag_bytes"]) == (6 + 10 + 8, 35 + 50)
     assert (group["lag_records"], group["lag_bytes"]) == (24, 85)
     assert [(one["offset"], one["lag"], one["lag_records"], one["lag_bytes"]) for one in group["offsets"]] == [
         (15, 35, None, 35), (None, None, None, 50), (4, 6, 6, None), (None, None, 10, None), (None, None, 8, None),
@@ -258,7 +258,7 @@ async def test_open_transactions_are_named(http: HttpStage) -> None:
     group = await get(http, "/groups/g")
     assert group["open_transactions"] == [first, second]
     for ends in (topic["partitions"][0], group["offsets"][0], await http.read("t")):
-        assert (ends["last_stable_offset"], ends["log_end_offset"], ends["high_watermark"]) == (1, 4, 1)
+        assert (ends["last_stable_offset"], ends["log_end_offset"]) == (1, 4)
     found = await scraped(http)
     assert found.series(STARTED) == {("0", str(producer_id), "t", 'a "b"'): began_ms // 1000}
     assert found.value("logmq_log_last_stable_offset", topic="t") == 1

@@ -24,7 +24,7 @@ from logmq.model import Bounds, Format, TopicPartition
 from logmq.protocols.http.metrics.families import FAMILIES
 from logmq.protocols.http.metrics.series import group_series, partition_series
 from logmq.security.access import ALL
-from logmq.wire.jobs import JobState
+from logmq.wire.job_state import COUNTED_STATES
 
 OPEN_METRICS = "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.2,*/*;q=0.1"
 """As Prometheus 2 asks."""
@@ -55,8 +55,8 @@ async def test_queues_report_their_jobs(http: HttpStage) -> None:
     """By state, with what has happened to them and how long their attempts took."""
     await worked(http)
     found, queue = await scraped(http), {"consumergroup": f"{ODD_NAME}2", "topic": "emails"}
-    states = {state: found.value("logmq_queue_jobs", state=state, **queue) for state in JobState}
-    assert states == {"ready": 2, "delayed": 1, "running": 0, "dead": 1}
+    states = {state: found.value("logmq_queue_jobs", state=state, **queue) for state in COUNTED_STATES}
+    assert states == {"ready": 2, "delayed": 1, "waiting": 0, "running": 0, "failed": 1}
     names = ("jobs_taken_total", "jobs_done_total", "retries_total", "dead_letters_total", "oldest_ready_age_seconds")
     assert [found.value(f"logmq_queue_{name}", **queue) for name in names] == [3, 1, 1, 1, 2]
     assert [found.value("logmq_queue_attempt_seconds_bucket", le=bound, **queue) for bound in ("1.0", "5.0")] == [0, 3]

@@ -66,10 +66,10 @@ async def test_tasks_workers_and_jobs_span_the_queues(http: HttpStage) -> None:
         move(http, 1)
 
     await counted(http)
-    dead, done = ("slow", '"Ann slow", 7', "failed"), ("default", '"Ann default", 7', "finished")
+    dead, done = ("slow", '"Ann slow", 7', "failed"), ("default", '"Ann default", 7', "done")
     assert await search(client, search="7 ANN") == await search(client, task="mail", until_ms=2**50) == [dead, done]
-    assert await search(client, queue="slow", state="failed") == await search(client, state="dead") == [dead]
-    assert await search(client, queue="tasks.queue.default", state="finished") == [done]
+    assert await search(client, queue="slow", state="failed") == [dead]
+    assert await search(client, queue="tasks.queue.default", state="done") == [done]
     running, task = (await client.get("/tasks")).json()["tasks"]
     assert (running["task"], running["queues"], running["done"]) == ("bill", ["default", "slow"], 0)
     assert (task["task"], task["queues"], task["done"], task["failed"]) == ("mail", ["default", "slow"], 1, 1)

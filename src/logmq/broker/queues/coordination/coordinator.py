@@ -525,6 +525,7 @@ class QueueCoordinator:
         skips_others: bool = False,
         other_topics: Collection[str] = (),
         is_fresh: bool = False,
+        are_waiting: bool | None = None,
     ) -> int:
         """Make dead or delayed jobs ready now, and return how many there were.
 
@@ -534,7 +535,7 @@ class QueueCoordinator:
 
         async def change() -> int:
             try:
-                return await self._retry(served, ids, states, skips_others, is_fresh)
+                return await self._retry(served, ids, states, skips_others, is_fresh, are_waiting)
             except JobFinished:
                 queues = self.gate_of(group).queues()
                 target, originals = await duplicates.jobs_to_retry(queues, served, ids or [], states, other_topics)
@@ -549,6 +550,7 @@ class QueueCoordinator:
         states: Collection[JobState],
         skips_others: bool,
         is_fresh: bool,
+        are_waiting: bool | None = None,
     ) -> int:
         """The dead letters are held first, as they may have to stand in for their jobs."""
         served.release_points.retry_count += JobState.DEAD in states
@@ -556,7 +558,7 @@ class QueueCoordinator:
             if JobState.DEAD in states:
                 await self._update_entry(served)
                 await self._context.renew_holds(list(served.dead_letters.needed(with_dead=True)))
-            return await changing.retry(served, ids, states, skips_others, is_fresh=is_fresh)
+            return await changing.retry(served, ids, states, skips_others, is_fresh=is_fresh, are_waiting=are_waiting)
         finally:
             served.release_points.retry_count -= JobState.DEAD in states
 
@@ -569,6 +571,7 @@ class QueueCoordinator:
         request_id: str,
         *,
         skips_others: bool = False,
+        are_waiting: bool | None = None,
     ) -> int:
         """Drop jobs, and return how many there were. A missing queue is created.
 
@@ -576,8 +579,9 @@ class QueueCoordinator:
         the arguments.
         """
         served = await self.find_or_create(group, topic)
+        change = partial(changing.cancel, served, ids, states, skips_others, are_waiting=are_waiting)
         try:
-            return await self._once(served, request_id, partial(changing.cancel, served, ids, states, skips_others))
+            return await self._once(served, request_id, change)
         except JobFinished:
             await duplicates.refuse_to_cancel(self.gate_of(group).queues(), served, ids or [])
             raise

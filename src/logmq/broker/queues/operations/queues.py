@@ -46,6 +46,7 @@ from logmq.runtime.transit import Share
 from logmq.runtime.turns import in_turns, uninterrupted
 from logmq.storage.engine import LogStore, PendingWork
 from logmq.storage.member_features import MemberFeature
+from logmq.wire import protocol_3
 from logmq.wire.http.queues import KeyList
 from logmq.wire.jobs import (
     NOT_READY,
@@ -529,22 +530,27 @@ class Queues:
         other_topics: Sequence[str] = (),
         *,
         is_fresh: bool = False,
+        are_waiting: bool | None = None,
     ) -> int:
         """Make dead or delayed jobs ready now, for this group only. Returns the number of those jobs.
 
         With `ids`, either all of those jobs are retried or none is. With None, all jobs in `states` are retried. A dead
         job starts again with its first attempt. With `is_fresh`, the jobs lose their bookmarks. The id of a merged call
         stands for its original, which may be in the queue for one of `other_topics`. A call that repeats the
-        `request_id` of a successful call gets that call's result.
+        `request_id` of a successful call gets that call's result. Among the delayed jobs, `are_waiting` selects either
+        those that wait for a key or a parent, or the others.
 
         Durability: when it returns.
 
         Raises: UnknownGroup, UnknownQueue, UnknownTopic, UnknownJob, JobFinished, WrongJobState, InvalidJobRequest.
         """
         _check_states(states, NOT_READY, "retried")
+        self._check_waiting_filter(are_waiting)
         await self.preconditions.check_exists(group)
         named = None if ids is None else list(ids)
-        return await self._retry(group, topic, named, list(states), request_id, tuple(other_topics), is_fresh)
+        return await self._retry(
+            group, topic, named, list(states), request_id, tuple(other_topics), is_fresh, are_waiting
+        )
 
     @routed("queues.retry", once=True)
     async def _retry(
@@ -556,11 +562,19 @@ class Queues:
         request_id: str = "",
         other_topics: tuple[str, ...] = (),
         is_fresh: bool = False,
+        are_waiting: bool | None = None,
     ) -> int:
         """On the group's coordinator, make dead or delayed jobs ready, and return their number."""
         coordinator = self.coordinators.of(group)
         return await coordinator.retry(
-            group, topic, ids, set(states), request_id, other_topics=other_topics, is_fresh=is_fresh
+            group,
+            topic,
+            ids,
+            set(states),
+            request_id,
+            other_topics=other_topics,
+            is_fresh=is_fresh,
+            are_waiting=are_waiting,
         )
 
     async def cancel(
@@ -570,6 +584,8 @@ class Queues:
         ids: Sequence[JobId] | None,
         states: Sequence[JobState] = NOT_RUNNING,
         request_id: str = "",
+        *,
+        are_waiting: bool | None = None,
     ) -> int:
         """Drop jobs, for this group only. Returns how many there were.
 
@@ -579,17 +595,35 @@ class Queues:
         be cancelled before the first worker starts. Dead letters stay in their topic.
         """
         _check_states(states, NOT_RUNNING if ids is None else list(JobState), "cancelled")
+        self._check_waiting_filter(are_waiting)
         if JobState.RUNNING in states:
             self.preconditions.require_upgraded("cancel a running job")
         await self.preconditions.prepare(group, [topic])
-        return await self._cancel(group, topic, None if ids is None else list(ids), list(states), request_id)
+        return await self._cancel(
+            group, topic, None if ids is None else list(ids), list(states), request_id, are_waiting
+        )
 
     @routed("queues.cancel", once=True)
     async def _cancel(
-        self, group: str, topic: str, ids: list[JobId] | None, states: list[JobState], request_id: str = ""
+        self,
+        group: str,
+        topic: str,
+        ids: list[JobId] | None,
+        states: list[JobState],
+        request_id: str = "",
+        are_waiting: bool | None = None,
     ) -> int:
         """On the group's coordinator, drop the jobs with these ids or in these states, and return their number."""
-        return await self.coordinators.of(group).cancel(group, topic, ids, set(states), request_id)
+        return await self.coordinators.of(group).cancel(
+            group, topic, ids, set(states), request_id, are_waiting=are_waiting
+        )
+
+    def _check_waiting_filter(self, are_waiting: bool | None) -> None:
+        """Raise InvalidJobRequest if a coordinator might ignore `are_waiting`, and so change too many jobs."""
+        if are_waiting is not None and self._logs.cluster.membership.protocol <= protocol_3.NUMBER:
+            raise InvalidJobRequest(
+                "until all brokers have been upgraded, the delayed and the waiting jobs can only be changed together"
+            )
 
     async def seek(self, group: str, topic: str, offsets: Mapping[int, int], *, is_kafka: bool = False) -> None:
         """Let a queue continue at these offsets, by partition: earlier messages count as done, later ones as new.
@@ -691,4 +725,4 @@ def _lower(points: dict[str, dict[int, int]], group: str, offsets: dict[int, int
 def _check_states(states: Sequence[JobState], allowed: Sequence[JobState], action: str) -> None:
     """Raise InvalidJobRequest if `states` is empty, or has a state that is not in `allowed`."""
     if not states or not set(states) <= set(allowed):
-        raise InvalidJobRequest(f"only jobs that are {' or '.join(allowed)} can be {action}")
+        raise InvalidJobRequest(f"only jobs that are {' or '.join(state.word for state in allowed)} can be {action}")

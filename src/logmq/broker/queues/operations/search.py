@@ -175,6 +175,8 @@ class JobSearch:
     async def _page(
         self, group: str, topics: list[str], wanted: JobSelection, cursor: str, count_max: int, with_reasons: bool
     ) -> FoundJobs:
+        if self._context.logs.cluster.membership.protocol <= protocol_3.NUMBER:  # the caller may be such a broker
+            wanted = replace(wanted, is_for_protocol_3=True)
         queues = existing_queues(self.coordinators.of(group), group, topics)
         for served in queues if wanted.needs_failures else ():
             if not cursor or not served.results.summaries.failed.has_matched_queue:

@@ -16,7 +16,6 @@ from logmq.broker.queues.tools.admin import bring_up_to_date
 from logmq.broker.queues.tools.chosen_jobs import ChosenJobs
 from logmq.errors import JobFinished, UnknownJob, WrongJobState
 from logmq.limits import JOBS_CANCELLED_WITH_RECORDS_MAX
-from logmq.wire.job_state import as_task_word
 from logmq.wire.jobs import JobId, JobState
 
 _RETRIED, _CANCELLED = "retried", "cancelled"
@@ -29,15 +28,18 @@ async def retry(
     skips_others: bool = False,
     *,
     is_fresh: bool = False,
+    are_waiting: bool | None = None,
 ) -> int:
     """Make delayed and dead jobs ready; dead ones start again with their first attempt. Returns how many there were.
 
     Without `ids` it is all jobs in `states`. With `skips_others`, jobs that cannot be changed are left out.
-    With `is_fresh`, the jobs lose their bookmarks.
+    With `is_fresh`, the jobs lose their bookmarks. Among the delayed jobs, `are_waiting` selects either those that
+    wait for a key or a parent, or the others.
     Raises: UnknownJob, JobFinished, WrongJobState, Unavailable.
     """
     await bring_up_to_date(served, reads_ahead=_may_be_unread(served, ids, states))
-    return await _change(served, ids, states, _RETRIED, _start_afresh if is_fresh else _make_ready, skips_others)
+    change = _start_afresh if is_fresh else _make_ready
+    return await _change(served, ids, states, _RETRIED, change, skips_others, are_waiting)
 
 
 def _may_be_unread(served: ServedQueue, ids: list[JobId] | None, states: Collection[JobState]) -> bool:
@@ -85,17 +87,22 @@ def _revive(queue: Queue, index: int, offsets: list[int], now_ms: int) -> None:
 
 
 async def cancel(
-    served: ServedQueue, ids: list[JobId] | None, states: Collection[JobState], skips_others: bool = False
+    served: ServedQueue,
+    ids: list[JobId] | None,
+    states: Collection[JobState],
+    skips_others: bool = False,
+    *,
+    are_waiting: bool | None = None,
 ) -> int:
     """Drop jobs; running ones when their attempts end. Returns their number. Arguments and errors: as for `retry`."""
     if JobState.READY in states and (ids is None or skips_others):
         await served.prefetch_rules.settle()
     await bring_up_to_date(served)
     count = 0
-    is_everything = ids is None and JobState.READY in states and JobState.DELAYED in states
+    is_everything = ids is None and JobState.READY in states and JobState.DELAYED in states and are_waiting is None
     if is_everything and not _records_all_cancellations(served):
         count = await _purge(served)
-    count += await _change(served, ids, states, _CANCELLED, _drop, skips_others)
+    count += await _change(served, ids, states, _CANCELLED, _drop, skips_others, are_waiting)
     if skips_others and ids is not None:  # an earlier step of the same request may have cancelled their parents
         return max(count, sum([id in served.queue.cancelled for id in ids]))
     return count
@@ -190,6 +197,7 @@ async def _change(
     action: str,
     change: Callable[[ServedQueue, int, list[int]], None],
     skips_others: bool,
+    are_waiting: bool | None,
 ) -> int:
     """Apply `change` to these jobs at once, or to all in `states` step by step. Returns their number."""
     intake = served.intake
@@ -198,10 +206,12 @@ async def _change(
         if 0 <= index < served.queue.topic().partition_count:
             await intake.read_jobs(index, [id.offset for id in named])
     lasts = _last_offsets(served, ids, states, action)
-    chosen = ChosenJobs(served, states, JOBS_PER_STEP, is_retry=action == _RETRIED)
+    chosen = ChosenJobs(served, states, JOBS_PER_STEP, is_retry=action == _RETRIED, are_waiting=are_waiting)
     while True:  # again if a transaction has ended meanwhile, and the jobs behind it have yet to be read
         for index, offset in lasts.items():
             await intake.read_through(index, offset)
+        if are_waiting is not None:  # until the gate has looked at a job with conditions, that job seems to wait
+            await served.queue.gate.catch_up(served.queue)
         async with intake.lock, served.dead_letters.lock:
             served.queue.topic()
             if ids is None:
@@ -255,7 +265,7 @@ def _check_named(served: ServedQueue, id: JobId, states: Collection[JobState], a
     if state is None:
         raise JobFinished(job)
     if state not in states:
-        raise WrongJobState(job, as_task_word(state), action)
+        raise WrongJobState(job, state.word, action)
     if state is JobState.DEAD and queue.state.is_moving(*id):
         raise WrongJobState(job, "on its way to the dead-letter topic", action)
 

@@ -18,7 +18,7 @@ from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.values import Range
 from logmq.broker.queues.tools.admin import lists_of, unstable_jobs
-from logmq.wire.jobs import JobState
+from logmq.wire.jobs import JobId, JobState
 
 
 def changeable_states(chosen: Collection[JobState], *, is_retry: bool) -> set[JobState]:
@@ -29,13 +29,23 @@ def changeable_states(chosen: Collection[JobState], *, is_retry: bool) -> set[Jo
 class ChosenJobs:
     """The jobs of one request. Not thread-safe."""
 
-    def __init__(self, served: ServedQueue, states: Collection[JobState], step_count: int, *, is_retry: bool) -> None:
+    def __init__(
+        self,
+        served: ServedQueue,
+        states: Collection[JobState],
+        step_count: int,
+        *,
+        is_retry: bool,
+        are_waiting: bool | None = None,
+    ) -> None:
+        """Among the delayed jobs, `are_waiting` chooses those that wait for a key or a parent, or the others."""
         self.cancelled_with_parents_count = 0
         """How many jobs were cancelled before their step, as when a producer's clock makes a child seem older."""
         self._served = served
         self._states = states
         self._step_count = step_count
         self._is_retry = is_retry
+        self._are_waiting = are_waiting
         self._unread: dict[int, list[Range]] = {}
         """By partition, the messages that the queue had not read when jobs were last chosen."""
 
@@ -68,7 +78,8 @@ class ChosenJobs:
         offsets = array("q")
         times_ms = array("q")
         time_ms = 0
-        for some in self._offsets(index):
+        for in_states in self._offsets(index):
+            some = self._filtered(index, in_states)
             gated_ms = _gated_since_ms(jobs, some, self._served.queue.context.clock.now_ms())
             offsets.extend(some)
             for offset in some:
@@ -100,6 +111,21 @@ class ChosenJobs:
             if JobState.DEAD in self._states:
                 failed = sorted([offset for offset in jobs.failed if start <= offset < end])
                 yield from (failed[at : at + count] for at in range(0, len(failed), count))
+
+    def _filtered(self, index: int, offsets: list[int]) -> list[int]:
+        """These jobs, without the delayed ones that `are_waiting` leaves out."""
+        if self._are_waiting is None:
+            return offsets
+        queue = self._served.queue
+        jobs = queue.state.partitions[index]
+        gated = jobs.gated.get_many(offsets).offsets
+        waiting = {offset for offset in gated if queue.gate.is_waiting(queue, JobId(index, offset))}
+        if not self._are_waiting:
+            return [offset for offset in offsets if offset not in waiting]
+
+        unstable = unstable_jobs(self._served, index)
+        delayed = {one for one in offsets if (jobs.state_of(one) or unstable.state_of(one)) is JobState.DELAYED}
+        return [offset for offset in offsets if offset in waiting or offset not in delayed]
 
     def _still_changeable(self, index: int, offsets: list[int]) -> list[int]:
         state = self._served.queue.state

@@ -33,7 +33,7 @@ from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records.batches import CONTROL, BatchHeader
 from logmq.records.records import BatchRecord
 from logmq.wire.failure_causes import summary_of
-from logmq.wire.http.tasks import FoundJob, found_state, queue_name
+from logmq.wire.http.tasks import FoundJob, queue_name
 from logmq.wire.job_records import identity_of
 from logmq.wire.jobs import JobId, JobState
 
@@ -300,7 +300,7 @@ class Unfinished(SearchedLog):
         texts = [*arguments, *unshortened_arguments(message), summary_of(letter_error or job.error)]
         if not wanted.has_words(id, uuid, task, texts):
             return None
-        state = found_state(self.served.queue.state.group, job)
+        state = job.word
         if job.state is None or not wanted.has_state(state):
             return None
         return FoundJob(

@@ -30,7 +30,8 @@ from logmq.records.batches import BatchHeader
 from logmq.records.records import BatchRecord
 from logmq.runtime.turns import in_turns
 from logmq.wire.failure_causes import summary_of
-from logmq.wire.http.tasks import FoundJob, FoundState, found_state
+from logmq.wire.http.tasks import FoundJob
+from logmq.wire.job_state import FoundState
 from logmq.wire.jobs import JobId, JobState
 
 _MOVE_DELAY_MS = 5_000
@@ -231,7 +232,7 @@ class Ended(SearchedLog):
 
     def _word(self, end: StoredEnd) -> FoundState:
         """The state of a job if this is its last record."""
-        return found_state(self.served.queue.state.group, finished_report(end.id, None, end))
+        return self._wanted.state_of(self.served.queue.state.group, finished_report(end.id, None, end))
 
     def _match(self, end: StoredEnd, message: BatchRecord | None) -> FoundJob | None:
         record = end.record

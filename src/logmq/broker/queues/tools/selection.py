@@ -8,10 +8,12 @@ from msgspec.structs import astuple
 
 from logmq.broker.queues.tools.argument_filter import ArgumentFilter
 from logmq.records.records import BatchRecord
+from logmq.wire import protocol_3
 from logmq.wire.failure_causes import cause_of, chain_of
 from logmq.wire.http.schedules import NAME_HEADER
 from logmq.wire.job_records import JobRecord
-from logmq.wire.jobs import JobFilter, JobState
+from logmq.wire.job_state import FoundState
+from logmq.wire.jobs import JobFilter, JobReport, JobState
 
 
 class JobSelection(JobFilter, frozen=True, array_like=True):
@@ -28,6 +30,8 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
     """The text of an `ArgumentFilter`."""
     retrying: bool | None = None
     """Whether a job must be unfinished after a failed attempt, or must not. `release` is then that of the attempt."""
+    is_for_protocol_3: bool = False
+    """Whether `states`, and the states of the jobs that are found, have their meanings of that protocol."""
 
     @classmethod
     def of(cls, wanted: JobFilter) -> JobSelection:
@@ -61,7 +65,16 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
             return set()
         if self.skips_records:
             return {"failed"} if self.since_ms and self.has_state("failed") else set()
-        return super().outcomes() if self.failures is None else super().outcomes() & {"failed"}
+        outcomes = super().outcomes()
+        if self.is_for_protocol_3 and self.has_state("finished"):
+            outcomes |= protocol_3.FINISHED_OUTCOMES
+        return outcomes if self.failures is None else outcomes & {"failed"}
+
+    def state_of(self, group: str, job: JobReport) -> FoundState:
+        """The state in which it finds a job of this group."""
+        if self.is_for_protocol_3:
+            return protocol_3.searched_state(group, job.word, has_result=job.result is not None)
+        return job.word
 
     def has_failure(self, ids: Collection[str], release: str | None, time_ms: int) -> bool:
         """Whether it finds a job that has failed in this way. `ids` are those of its cause and its chain."""

@@ -12,12 +12,14 @@ from logmq.broker.broker import BrokerCore
 from logmq.errors import AuthenticationFailed, LogMQError
 from logmq.protocols.administration import catch_up
 from logmq.protocols.http.access.sessions import access_of, session_of
+from logmq.protocols.http.calls import translation
 from logmq.protocols.http.calls.api_route import ApiRoute, Endpoint
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import ProtocolMismatch, UnsupportedMediaType
 from logmq.protocols.http.requests.bodies import JSON, media_type_of, query_of
 from logmq.protocols.http.requests.negotiation import negotiate_type
 from logmq.protocols.rights import Rights
+from logmq.wire import protocol_3
 from logmq.wire.acl import CLUSTER_NAME, ResourceType
 from logmq.wire.http.call import Query
 from logmq.wire.login_method import Method
@@ -40,6 +42,7 @@ def admitted(route: ApiRoute, endpoint: Endpoint) -> Endpoint:
     takes_body = route.call.method in {"POST", "PUT", "PATCH"}
     takes_json = route.call.body is not None and route.body_types == (JSON,)
     offered = () if route.status == _NO_CONTENT or route.call.path in _PROBES else route.answer_types
+    has_translation = route.call.path in translation.PATHS
 
     async def admitting(request: Request) -> Response:
         if named := _PROTOCOL.match(request.scope["query_string"]):
@@ -58,6 +61,8 @@ def admitted(route: ApiRoute, endpoint: Endpoint) -> Endpoint:
             negotiate_type(request, offered)
         if "topic" in request.path_params:
             await _refresh_topic(request.path_params["topic"], context_of(request).broker)
+        if has_translation and not named and protocol_3.is_client(request.scope["headers"]):
+            return await translation.translated(route.call.path, endpoint, request)
         return await endpoint(request)
 
     return admitting

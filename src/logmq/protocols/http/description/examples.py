@@ -52,7 +52,7 @@ class Example:
     answer: Any = None
 
 
-_BOUNDS = {"log_start_offset": 0, "last_stable_offset": 2, "log_end_offset": 2, "high_watermark": 2}
+_BOUNDS = {"log_start_offset": 0, "last_stable_offset": 2, "log_end_offset": 2}
 _COUNT = {"record_count": 2, "record_count_exact": True}
 _LAG = {"lag_records": 1, "lag_records_exact": True, "lag_bytes": None}
 _OFFSET = {
@@ -79,7 +79,7 @@ _TOPIC_LINE = {
     "role": None,
 }  # fmt: skip
 _GROUP_LINE = {
-    "group": "billing", "type": "classic", "state": "Empty", "member_count": 0, "topic_count": 1, "lag": 1, **_LAG,
+    "group": "billing", "type": "classic", "state": "Empty", "member_count": 0, "topic_count": 1, **_LAG,
 }  # fmt: skip
 _GROUP = {
     "group": "billing", "type": "classic", "state": "Empty", "protocol": "", "generation": 0,
@@ -88,14 +88,14 @@ _GROUP = {
 }  # fmt: skip
 _QUEUE = "/groups/{group}/queues/{topic}"
 _QUEUE_LINE = {
-    "group": "billing", "topic": "orders", "ready": 1, "delayed": 0, "running": 1, "dead": 0,
+    "group": "billing", "topic": "orders", "ready": 1, "delayed": 0, "waiting": 0, "running": 1, "failed": 0,
     "oldest_ready_ms": 1767225600000, "next_due_ms": None, "dead_letter_topic": "dlq.orders.billing", "worker_count": 1,
-    "problems": [], "paused": False, "rate_limit": None, "put_off": 0, "waiting": 0, "unattended_ms": 0,
+    "problems": [], "paused": False, "rate_limit": None, "put_off": 0, "unattended_ms": 0,
     "failing_tasks": [], "broken_tasks": [], "stalled_tasks": [], "oldest_key_wait_ms": None,
 }  # fmt: skip
 _JOB = {
-    "id": "0-0", "state": "dead", "attempts": 10, "time_ms": 1767225600000, "error": "card declined", "worker": None,
-    "lock_expires_ms": None, "record": _RECORD,
+    "id": "0-0", "state": "failed", "in_queue": True, "attempts": 10, "time_ms": 1767225600000,
+    "error": "card declined", "worker": None, "lock_expires_ms": None, "record": _RECORD,
 }  # fmt: skip
 _UUID = "019b76da-a800-7c3e-9d41-5f3a9c01d2e7"
 _ENDED = {
@@ -104,7 +104,7 @@ _ENDED = {
 }  # fmt: skip
 _FOUND_JOB = {
     "id": "0-17", "uuid": _UUID, "task": "shop.send_mail", "queue": "default", "topic": "tasks.queue.default",
-    "state": "finished", "time_ms": 1767225600420, "arguments": '7, to="ann@example.com"', "attempts": 1,
+    "state": "done", "time_ms": 1767225600420, "arguments": '7, to="ann@example.com"', "attempts": 1,
     "worker": "web-1:4711", "error": None, "due_ms": None, "ended": _ENDED, "waits_for": None,
 }  # fmt: skip
 _TASK = {
@@ -241,14 +241,14 @@ EXAMPLES: Mapping[tuple[str, str], Example] = {
         body={"cron": "0 3 * * *", "timezone": "Europe/Berlin", "value": {"kind": "sales"}}, answer=_SCHEDULE
     ),
     ("GET", "/queues"): Example(answer={"queues": [_QUEUE_LINE], "total": 1, "next": None}),
-    ("GET", f"{_QUEUE}/jobs"): Example(query="state=dead&values=json", answer={"jobs": [_JOB], "next": None}),
+    ("GET", f"{_QUEUE}/jobs"): Example(query="state=failed&values=json", answer={"jobs": [_JOB], "next": None}),
     ("GET", f"{_QUEUE}/jobs/{{job}}"): Example(query="values=json", answer=_JOB),
     ("GET", f"{_QUEUE}/history"): Example(
         answer={"start_ms": 1767225600000, "interval_ms": 60000, "done": [120, 95], "failed": [0, 2]}
     ),
     ("GET", f"{_QUEUE}/jobs/{{job}}/parents"): Example(answer={"parents": [], "total": 0, "next": None}),
     ("GET", f"{_QUEUE}/keys"): Example(answer={"keys": []}),
-    ("POST", f"{_QUEUE}/jobs/retry"): Example(body={"states": ["dead"]}, answer={"count": 1}),
+    ("POST", f"{_QUEUE}/jobs/retry"): Example(body={"states": ["failed"]}, answer={"count": 1}),
     ("POST", f"{_QUEUE}/jobs/cancel"): Example(body={"ids": ["0-1"]}, answer={"count": 1}),
     ("GET", "/tasks"): Example(answer={"tasks": [_TASK]}),
     ("GET", "/outboxes"): Example(answer={"outboxes": [_OUTBOX]}),

@@ -53,7 +53,8 @@ from logmq.wire.http.groups import (
     Reset,
     ResetAnswer,
 )
-from logmq.wire.jobs import JobState, QueueReport
+from logmq.wire.job_state import COUNTED_STATES
+from logmq.wire.jobs import QueueReport
 
 _TURN_OFFSET_COUNT = 500
 """Offsets checked or looked up before other clients get their turn, in some 3 ms."""
@@ -136,33 +137,26 @@ async def _line(reading: _Reading, lags: TopicLags) -> GroupLine:
         return _share_line(group, reading.queues)
     topics = {topic: lags.snapshots[topic] for topic in reading.topics if topic in lags.snapshots}  # others are dropped
     lag = total_lag([await lags.of(topic, committed.get(topic, {})) for topic in topics])
-    mixed_lag = sum(
-        snapshots[index].bounds.lag(offset)
-        for topic, snapshots in topics.items()
-        for index, offset in committed.get(topic, {}).items()
-        if index < len(snapshots)
-    )
     return GroupLine(
         group.name,
         _type(group),
         group.state,
         group.member_count,
         len(topics),
-        mixed_lag,
         *_lag_fields(lag),
         has_losses=group.has_losses,
     )
 
 
 def _share_line(group: GroupOverview, queues: Sequence[QueueReport]) -> GroupLine:
+    counts = [queue.counts() for queue in queues]
     jobs = GroupJobs(
-        **{state.value: sum([getattr(queue, state) for queue in queues]) for state in JobState},
+        **{state: sum([one[state] for one in counts]) for state in COUNTED_STATES},
         worker_count=len({worker.name for queue in queues for worker in queue.workers}),
         problem_count=sum([len(queue.problems) for queue in queues]),
-        waiting=sum([queue.waiting for queue in queues]),
     )
     lag = _lag_fields(_unfinished(queues))
-    return GroupLine(group.name, "share", group.state, group.member_count, len(queues), lag[0] or 0, *lag, jobs)
+    return GroupLine(group.name, "share", group.state, group.member_count, len(queues), *lag, jobs)
 
 
 def _unfinished(queues: Sequence[QueueReport]) -> Lag:
@@ -400,7 +394,6 @@ def _offset(
         bounds.log_start_offset,
         bounds.last_stable_offset,
         bounds.high_watermark,
-        bounds.last_stable_offset,
         None if committed is None else bounds.lag(committed.offset),
         *_lag_fields(lag),
         offset_unit(snapshot.topic),

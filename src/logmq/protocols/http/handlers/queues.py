@@ -18,6 +18,7 @@ from logmq.errors import GroupHasMembers, InvalidJobId, UnknownGroup, UnknownJob
 from logmq.limits import JOBS_LISTED_MAX, JOBS_SEARCHED_MAX, QUEUE_HISTORY_INTERVAL_MS
 from logmq.protocols.http.access.sessions import access_of, session_of
 from logmq.protocols.http.calls.auditing import about
+from logmq.protocols.http.calls.translation import untranslated_parameters
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.problems import Fault, InvalidInput
 from logmq.protocols.http.records.stored_records import RecordView, answers_of, view_of
@@ -52,6 +53,7 @@ from logmq.wire.http.queues import (
 )
 from logmq.wire.http.records import RecordAnswer
 from logmq.wire.job_records import as_uuid
+from logmq.wire.job_state import HELD_AS, waiting_filter
 from logmq.wire.jobs import NOT_READY, NOT_RUNNING, JobId, JobReport, JobState, ParentReport, QueueReport
 from logmq.wire.masking import masked
 from logmq.wire.searched_messages import without_notes
@@ -145,16 +147,17 @@ async def describe_history(request: Request) -> Response:
 
 
 def _line_fields(report: QueueReport) -> dict[str, Any]:
-    fields = {name: getattr(report, name) for name in QueueLine.__struct_fields__ if name != "worker_count"}
-    return {**fields, "worker_count": len(report.workers)}
+    fields = {**report.counts(), "worker_count": len(report.workers)}
+    return fields | {name: getattr(report, name) for name in QueueLine.__struct_fields__ if name not in fields}
 
 
 def _answer(report: QueueReport) -> QueueAnswer:
+    counters = {name: getattr(report.counters, name) for name in CountersAnswer.__struct_fields__ if name != "failed"}
     return QueueAnswer(
         **_line_fields(report),
         partitions=[QueuePartition(one.partition, one.start_offset, one.unfinished) for one in report.partitions],
         workers=[WorkerAnswer(one.name, one.running, one.since_ms) for one in report.workers],
-        counters=CountersAnswer(*[getattr(report.counters, name) for name in CountersAnswer.__struct_fields__]),
+        counters=CountersAnswer(**counters, failed=report.counters.dead),
         version=report.version,
         priorities=[PriorityCount(priority, count) for priority, count in report.priorities.items()],
     )
@@ -168,21 +171,29 @@ async def list_jobs(request: Request) -> Response:
     query, queues, queue = query_of(request, JobsQuery), context_of(request).broker.queues, queue_of(request)
     view = view_of(query, query.values)
     after = _job_id(query.after, "after") if query.after else None
+    state, are_waiting = HELD_AS[query.state], _waiting_filter(request, query)
     if query.search:
         jobs, last = await _search(request, query, after)
     else:
-        jobs = await queues.jobs(*queue, query.state, after, query.limit, are_waiting=query.waiting)
+        jobs = await queues.jobs(*queue, state, after, query.limit, are_waiting=are_waiting)
         last = jobs[-1].id if jobs else None
-    has_more = last is not None and await queues.jobs(*queue, query.state, last, 1, are_waiting=query.waiting)
+    has_more = last is not None and await queues.jobs(*queue, state, last, 1, are_waiting=are_waiting)
     answers = await _job_answers(context_of(request), queue[1], jobs, view, with_secrets=query.secrets)
     return answer_json(JobPage(answers, str(last) if has_more else None))
+
+
+def _waiting_filter(request: Request, query: JobsQuery) -> bool | None:
+    """For a client of protocol_3, the delayed jobs include the waiting ones unless it says otherwise."""
+    given = untranslated_parameters(request)
+    return None if given is not None and "waiting" not in given else waiting_filter([query.state])
 
 
 async def _search(request: Request, query: JobsQuery, after: JobId | None) -> tuple[list[JobReport], JobId | None]:
     """The next jobs that match, and the last job that was examined; None if there are no more."""
     queues, needle, found = context_of(request).broker.queues, query.search.casefold(), list[JobReport]()
+    state, are_waiting = HELD_AS[query.state], _waiting_filter(request, query)
     for _ in range(JOBS_SEARCHED_MAX // JOBS_LISTED_MAX):
-        jobs = await queues.jobs(*queue_of(request), query.state, after, JOBS_LISTED_MAX, are_waiting=query.waiting)
+        jobs = await queues.jobs(*queue_of(request), state, after, JOBS_LISTED_MAX, are_waiting=are_waiting)
         async for job in in_turns(jobs, _MASKED_PER_TURN):
             if any(needle in text.casefold() for text in _texts_of(job, needle)):
                 found.append(job)
@@ -216,7 +227,7 @@ async def list_keys(request: Request) -> Response:
 
 
 async def describe_job(request: Request) -> Response:
-    """Describe one job by its id, its uuid or a receipt. With a timeout, wait until it is `finished` or `dead`."""
+    """Describe one job by its id, its uuid or a receipt. With a timeout, wait until the job has ended."""
     query = query_of(request, JobQuery)
     id = await resolved_id(request, request.path_params["job"], "job")
     return answer_json(await _described(request, query, request.path_params["topic"], id))
@@ -319,7 +330,8 @@ def _job_answer(job: JobReport, record: RecordAnswer | None) -> JobAnswer:
     task, uuid = job.identity()
     return JobAnswer(
         str(job.id),
-        "finished" if job.state is None else job.state.value,
+        job.word,
+        job.state is not None,
         job.attempts,
         job.time_ms,
         job.error or None,
@@ -342,12 +354,15 @@ def _job_answer(job: JobReport, record: RecordAnswer | None) -> JobAnswer:
 
 
 async def retry_jobs(request: Request) -> Response:
-    """Make delayed or failed jobs ready now, for this group only. A failed job starts again with its first attempt."""
+    """Make failed or delayed jobs ready now, for this group only. A failed job starts again with its first attempt."""
     ids, states = await _chosen(request, body := await json_of(request, _JOBS_TO_RETRY))
     queues, queue = context_of(request).broker.queues, queue_of(request)
     request_id = _request_id(request, body)
     topics = await _readable_topics(request, *queue)
-    count = await queues.retry(*queue, ids or None, states or NOT_READY, request_id, topics, is_fresh=body.fresh)
+    are_waiting = waiting_filter(body.states or ())
+    count = await queues.retry(
+        *queue, ids or None, states or NOT_READY, request_id, topics, is_fresh=body.fresh, are_waiting=are_waiting
+    )
     return answer_json(JobCount(count))
 
 
@@ -361,9 +376,10 @@ async def cancel_jobs(request: Request) -> Response:
     if body.running:
         states = list(JobState)
     context, queue = context_of(request), queue_of(request)
+    are_waiting = waiting_filter(body.states or ())
     async with opening(context.broker, context.security, session_of(request), *queue):
         count = await context.broker.queues.cancel(
-            *queue, ids or None, states or NOT_RUNNING, _request_id(request, body)
+            *queue, ids or None, states or NOT_RUNNING, _request_id(request, body), are_waiting=are_waiting
         )
     return answer_json(JobCount(count))
 
@@ -379,11 +395,11 @@ def _request_id(request: Request, body: JobsToRetry | JobsToCancel) -> str:
 async def _chosen(request: Request, body: JobsToRetry | JobsToCancel) -> tuple[list[JobId], list[JobState]]:
     """The ids or the states that the body names, which also go into the audit log. Raises: InvalidInput, Fault."""
     if (body.ids is None) == (body.states is None):
-        raise InvalidInput('name either some jobs, as in {"ids": ["0-17"]}, or all, as in {"states": ["dead"]}')
+        raise InvalidInput('name either some jobs, as in {"ids": ["0-17"]}, or all, as in {"states": ["failed"]}')
     ids = [await resolved_id(request, text, f"ids[{index}]") for index, text in enumerate(body.ids or ())]
-    states = sorted({JobState(name) for name in body.states or ()})
+    states = sorted(set(body.states or ()))
     about(request, f"{'/'.join(queue_of(request))} {_shown(ids) if ids else 'all ' + ','.join(states)}")
-    return ids, states
+    return ids, sorted({HELD_AS[state] for state in states})
 
 
 def _shown(ids: Sequence[JobId]) -> str:

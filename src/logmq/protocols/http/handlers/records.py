@@ -241,7 +241,6 @@ async def _read_records(request: Request, share: Share) -> Response:
             bounds.log_start_offset,
             bounds.last_stable_offset,
             log_end_offset=bounds.high_watermark,
-            high_watermark=bounds.last_stable_offset,
             records=records,
             next_offset=found.next_offset,
         )

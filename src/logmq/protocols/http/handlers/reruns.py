@@ -58,7 +58,7 @@ async def rerun_job(request: Request) -> Response:
 def _message_to_copy(group: str, topic: str, job: JobReport) -> BatchRecord:
     """The message of a job that may run again. Raises: WrongJobState, UnknownJob, InvalidJobRequest."""
     if not job.has_ended:
-        raise WrongJobState(f"job {job.id}", f"still {job.state}", "run again")
+        raise WrongJobState(f"job {job.id}", "still running" if job.is_cancelled else f"still {job.word}", "run again")
 
     message = job.record
     if message is None or message.value is None:  # a dead letter may have been stored without the message

@@ -21,6 +21,7 @@ from logmq.config.groups import is_task_queue
 from logmq.errors import InvalidJobRequest, UnknownGroup, UnknownQueue
 from logmq.protocols.http.access.sessions import access_of
 from logmq.protocols.http.calls.auditing import about
+from logmq.protocols.http.calls.translation import untranslated_parameters
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.runtime.turns import in_turns
@@ -44,7 +45,6 @@ from logmq.wire.http.tasks import (
     WorkerList,
     queue_name,
 )
-from logmq.wire.job_state import as_task_word
 from logmq.wire.jobs import JOB_BUCKETS_S, QueueReport, TaskCounters, WorkerReport
 
 _TASK_TO_RETRY = msgspec.json.Decoder(TaskToRetry)
@@ -216,15 +216,19 @@ def _worker_line(name: str, by_queue: dict[str, WorkerReport]) -> WorkerLine:
 
 
 async def search_jobs(request: Request) -> Response:
-    """Search the jobs of an application in all states, including finished ones, the newest first."""
+    """Search the jobs of an application in all states, including ended ones, the newest first."""
     query = query_of(request, JobSearchQuery)
+    is_of_protocol_3 = untranslated_parameters(request) is not None
+    if query.state == "finished" and not is_of_protocol_3:
+        raise InvalidJobRequest("a finished job has no record, so no search finds it; search for done jobs instead")
+
     topics = await _topics(request, query.group, query.queue, Operation.DESCRIBE, Operation.READ)
     if not topics:
         return answer_json(FoundJobs([], None))
 
-    states = [] if query.state is None else [as_task_word(query.state)]
+    wanted = replace(_selection(query, [query.state] if query.state else []), is_for_protocol_3=is_of_protocol_3)
     search = context_of(request).broker.queues.search
-    return answer_json(await search.page(query.group, topics, _selection(query, states), query.after, query.limit))
+    return answer_json(await search.page(query.group, topics, wanted, query.after, query.limit))
 
 
 def _selection(given: JobSearchQuery | TaskToRetry | TaskToCancel, states: list[str]) -> JobSelection:

@@ -191,7 +191,6 @@ def _partition(snapshot: Snapshot, count: RecordCount | None) -> PartitionAnswer
         bounds.log_start_offset,
         bounds.last_stable_offset,
         log_end_offset=bounds.high_watermark,
-        high_watermark=bounds.last_stable_offset,
         record_count=None if count is None else count.value,
         record_count_exact=count is None or count.exact,
         size_bytes=statistics.size_bytes,

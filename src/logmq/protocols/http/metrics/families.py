@@ -190,7 +190,7 @@ FAMILIES: Mapping[str, Family] = {
     ),
     # Queues
     "logmq_queue_jobs": Family(
-        "gauge", "Jobs of a queue by state: ready, delayed, running or dead", (*_QUEUE, "state")
+        "gauge", "Jobs of a queue by state: ready, delayed, waiting, running or failed", (*_QUEUE, "state")
     ),
     "logmq_queue_oldest_ready_age_seconds": Family(
         "gauge", "How long the oldest ready job has waited; 0 without one", _QUEUE
@@ -216,7 +216,6 @@ FAMILIES: Mapping[str, Family] = {
         "counter", "Jobs whose messages were deleted or damaged before they were done", _QUEUE
     ),
     "logmq_queue_attempt_seconds": Family("histogram", "Time from taking a job to the end of that attempt", _QUEUE),
-    "logmq_queue_waiting_jobs": Family("gauge", "Delayed jobs that wait for their parents or their key", _QUEUE),
     "logmq_queue_oldest_key_wait_seconds": Family(
         "gauge", "How long the oldest job that waits for its exclusive key has been due; 0 without one", _QUEUE
     ),

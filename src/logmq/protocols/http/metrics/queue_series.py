@@ -10,7 +10,7 @@ from logmq.protocols.http.metrics.families import TASK_FAMILIES
 from logmq.protocols.http.metrics.series import Lines, escape
 from logmq.runtime.turns import Turns
 from logmq.wire.job_records import RecordOutcome
-from logmq.wire.jobs import JOB_BUCKETS_S, JobState, QueueReport, TaskCounters
+from logmq.wire.jobs import JOB_BUCKETS_S, QueueReport, TaskCounters
 
 _SLICE_COUNT = 50
 """Queues and tasks formatted at a time: about 1 ms."""
@@ -24,7 +24,6 @@ _PAUSED = "logmq_queue_paused"
 _RATE_LIMIT = "logmq_queue_rate_limit"
 _BY_PRIORITY = "logmq_queue_priority_jobs"
 _DURATIONS = "logmq_queue_attempt_seconds"
-_WAITING = "logmq_queue_waiting_jobs"
 _KEY_WAIT = "logmq_queue_oldest_key_wait_seconds"
 _PUT_OFF = "logmq_queue_put_off_jobs"
 _TASK_STALLED = "logmq_task_stalled_jobs"
@@ -50,7 +49,7 @@ _COUNTERS = {
 
 async def queue_series(context: HttpContext, *, open_metrics: bool) -> str:
     """The metrics of the queues that this broker coordinates."""
-    gauges = _JOBS, _AGE, _WORKERS, _UNATTENDED, _PROBLEMS, _PAUSED, _RATE_LIMIT, _BY_PRIORITY, _PUT_OFF, _WAITING
+    gauges = _JOBS, _AGE, _WORKERS, _UNATTENDED, _PROBLEMS, _PAUSED, _RATE_LIMIT, _BY_PRIORITY, _PUT_OFF
     reports = await context.broker.queues.reports_here() if len(context.broker.queue_registry) else []
     of_tasks = TASK_FAMILIES if any(report.tasks or report.stalled_tasks for report in reports) else ()
     lines = Lines(*gauges, _KEY_WAIT, *_COUNTERS, _DURATIONS, *of_tasks, open_metrics=open_metrics)
@@ -70,7 +69,9 @@ async def queue_series(context: HttpContext, *, open_metrics: bool) -> str:
 
 
 def _add_queue(lines: Lines, labels: str, report: QueueReport, now_ms: int) -> None:
-    lines.of(_JOBS).extend([f'{_JOBS}{{{labels},state="{state}"}} {getattr(report, state)}\n' for state in JobState])
+    lines.of(_JOBS).extend(
+        [f'{_JOBS}{{{labels},state="{state}"}} {count}\n' for state, count in report.counts().items()]
+    )
     values = {
         _AGE: _age_s(report.oldest_ready_ms, now_ms),
         _KEY_WAIT: _age_s(report.oldest_key_wait_ms, now_ms),
@@ -78,7 +79,6 @@ def _add_queue(lines: Lines, labels: str, report: QueueReport, now_ms: int) -> N
         _UNATTENDED: report.unattended_ms / 1000,
         _PROBLEMS: len(report.problems),
         _PUT_OFF: report.put_off,
-        _WAITING: report.waiting,
         _PAUSED: int(report.paused),
         **({} if report.rate_limit is None else {_RATE_LIMIT: report.rate_limit}),
         **{name: getattr(report.counters, field) for name, field in _COUNTERS.items()},

@@ -1,1 +1,0 @@
-import{Bt as e,Dn as t,en as n,sn as r}from"./index-BQxrLrhk.js";function i(e,n,i={}){return r(`tasks`,...e?[e]:[])+t({...i,...n})}var a={delayed:`warn`,waiting:`warn`,running:`accent`,finished:`good`,done:`good`,retried:`warn`,failed:`bad`,expired:`warn`};function o({state:t}){return n(e,{tone:a[t]??`plain`,children:t})}export{i as n,o as t};

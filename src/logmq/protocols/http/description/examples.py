@@ -57,7 +57,7 @@ _COUNT = {"record_count": 2, "record_count_exact": True}
 _LAG = {"lag_records": 1, "lag_records_exact": True, "lag_bytes": None}
 _OFFSET = {
     "topic": "orders", "partition": 0, "offset": 1, "metadata": "", "committed_ms": 1767225600000,
-    **_BOUNDS, "lag": 1, **_LAG, "offset_unit": "records", "member_id": None,
+    **_BOUNDS, "lag": 1, **_LAG, "offset_unit": "records", "member_id": None, "lost": 0,
 }  # fmt: skip
 _RECORD = {
     "partition": 0, "offset": 0, "timestamp_ms": 1767225600000, "key": "customer-1", "value": {"total": 12.5},
@@ -80,6 +80,7 @@ _TOPIC_LINE = {
 }  # fmt: skip
 _GROUP_LINE = {
     "group": "billing", "type": "classic", "state": "Empty", "member_count": 0, "topic_count": 1, **_LAG,
+    "has_losses": False,
 }  # fmt: skip
 _GROUP = {
     "group": "billing", "type": "classic", "state": "Empty", "protocol": "", "generation": 0,

@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Any, TypeVar, cast
 
 import msgspec
-from msgspec import UNSET, Raw
+from msgspec import UNSET
 
 from logmq.client.address import Address
 from logmq.client.blocking import Client
@@ -21,7 +21,6 @@ from logmq.model import INTERNAL_TOPICS, Format
 from logmq.remote.calls import TextClient, call, over_http
 from logmq.remote.retries import report
 from logmq.wire.http.call import HttpRequest
-from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.groups import (
     DELETE_GROUP,
     DESCRIBE_GROUP,
@@ -293,14 +292,11 @@ def _jobs_json(jobs: GroupJobs) -> dict[str, int]:
 
 
 def details_of(server: Address, describe: HttpRequest[T]) -> T | None:
-    """Describe a topic or a group over HTTP; None if the broker does not provide the details. Raises: ClientError."""
+    """Describe a topic or a group over HTTP; None if the port has no HTTP. Raises: ClientError."""
     try:
-        document = call(server, describe.with_answer(Raw))
+        return call(server, describe)
     except NoListing:
         return None
-    if describe.answer is None or "open_transactions" not in decode_answer(document, dict[str, Raw]):
-        return None  # the counts were added together with this field
-    return decode_answer(document, describe.answer)
 
 
 def _change(server: Address, command: Callable[[Client], object], request: Callable[[], HttpRequest[Any]]) -> None:

@@ -34,7 +34,6 @@ from logmq.records.batches import CONTROL, TRANSACTIONAL, BatchHeader
 from logmq.records.markers import is_commit
 from logmq.storage.epochs import Epochs
 from logmq.storage.key_storage import KeyStorage
-from logmq.storage.member_features import AnnouncedFeature
 from logmq.storage.moved_keys import FindMovedKeys
 from logmq.storage.statistics import LogStatistics, RecoveryStatistics, StoreStatistics
 from logmq.wire.cluster_status import ClusterStatus, Overview
@@ -768,11 +767,6 @@ class Membership(Protocol):
         The number rises within seconds after the last older member has left, once no such broker can join again. It
         never falls.
         """
-        ...
-
-    @property
-    def features(self) -> frozenset[AnnouncedFeature]:
-        """The features that all running brokers have."""
         ...
 
     @property

@@ -7,7 +7,6 @@ from collections.abc import Callable
 
 from logmq.model import TopicPartition
 from logmq.storage.engine import Node
-from logmq.storage.member_features import ALL_FEATURES
 from logmq.wire.protocol import PROTOCOL
 
 _SECRET_SIZE = 32
@@ -16,7 +15,6 @@ _SECRET_SIZE = 32
 class SoleMember:
     """The only broker, which leads everything."""
 
-    features = ALL_FEATURES
     protocol = PROTOCOL
 
     def __init__(self, host: str, port: int, node_id: int = 0) -> None:

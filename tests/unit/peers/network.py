@@ -30,7 +30,6 @@ from logmq.storage.engine import (
     LogStore,
     Node,
 )
-from logmq.storage.member_features import ALL_FEATURES
 from logmq.storage.statistics import LogStatistics
 from logmq.wire.failures import EncodedError, error_of, failure_of
 from logmq.wire.protocol import PROTOCOL
@@ -91,7 +90,6 @@ class Membership:
     """The membership as one broker knows it."""
 
     outage = None
-    features = ALL_FEATURES
     protocol = PROTOCOL
 
     def __init__(self, network: Network, node: Node) -> None:

@@ -228,7 +228,7 @@ def _offset(topic: str, partition: Mapping[str, int], text: str) -> int:
 
 
 def _lag_text(lag: Mapping[str, Any]) -> str:
-    """`15 messages`, `120 bytes` or both. Older brokers report only `lag`, which has no unit."""
+    """`15 messages`, `120 bytes` or both."""
     counts = {"message": count_cell(lag["lag_messages"], exact=lag["lag_messages_exact"]), "byte": lag["lag_bytes"]}
     spec = "," if sys.stdout.isatty() else ""
     parts = [f"{count:{spec}} {unit}{'' if count == 1 else 's'}" for unit, count in counts.items() if count is not None]

@@ -54,7 +54,6 @@ from logmq.errors import (
 from logmq.limits import GIVEN_UP_TAKES_MAX, QUEUE_COUNT_MAX
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.runtime.turns import in_turns, uninterrupted
-from logmq.storage.member_features import MemberFeature
 from logmq.storage.prefetching import look_up_all
 from logmq.wire.jobs import LOCK_AND_OUTCOME, Ack, Cancellations, JobId, JobState, Outcome, Taken, TakeRequest
 
@@ -774,8 +773,7 @@ class QueueCoordinator:
             if len(queues) > 1 and not self._logs.alone and (request.count_max or request.prefetch):
                 await self._refresh_empty(queues, handout)
             needs_commit |= await _collect(queues, handout, ServedQueue.take)
-            # An older broker that takes the queue over would not know that jobs are prefetched.
-            if request.prefetch is not None and MemberFeature.KNOWS_PREFETCH in self._logs.cluster.membership.features:
+            if request.prefetch is not None:
                 handout.turn_to_prefetch(request.prefetch)
                 prefetch = partial(ServedQueue.prefetch, prefetch=request.prefetch)
                 needs_commit |= await _collect(queues, handout, prefetch)

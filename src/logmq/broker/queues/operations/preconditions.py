@@ -8,13 +8,12 @@ from logmq.broker.groups.offsets import check_group_name
 from logmq.broker.queues.coordination.coordinator import QueueCoordinator
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.tables.coordinators import Coordinators
-from logmq.errors import InternalTopic, InvalidJobRequest, UnknownGroup
+from logmq.errors import InternalTopic, UnknownGroup
 from logmq.model import INTERNAL_TOPICS
-from logmq.storage.member_features import MemberFeature
 
 
 class Preconditions:
-    """Checks names and releases. Once a name has passed, the coordinators are open. Not thread-safe."""
+    """Checks names. Once a name has passed, the coordinators are open. Not thread-safe."""
 
     def __init__(self, coordinators: Coordinators[QueueCoordinator], context: QueueContext) -> None:
         self._coordinators = coordinators
@@ -41,8 +40,3 @@ class Preconditions:
                     raise InternalTopic(topic)
                 await self._logs.topics.find(topic)
         await self._coordinators.open()
-
-    def require_upgraded(self, action: str, feature: MemberFeature = MemberFeature.KEEPS_RESULTS) -> None:
-        """Check that no broker lacks a feature, by default results and progress. Raises: InvalidJobRequest."""
-        if feature not in self._logs.cluster.membership.features:
-            raise InvalidJobRequest(f"cannot {action} until all brokers of the cluster have been upgraded")

@@ -45,7 +45,6 @@ from logmq.model import QUEUES_TOPIC, TopicMetadata, TopicPartition
 from logmq.runtime.transit import Share
 from logmq.runtime.turns import in_turns, uninterrupted
 from logmq.storage.engine import LogStore, PendingWork
-from logmq.storage.member_features import MemberFeature
 from logmq.wire import protocol_3
 from logmq.wire.http.queues import KeyList
 from logmq.wire.jobs import (
@@ -255,8 +254,7 @@ class Queues:
             await self.preconditions.check_exists(group)
         except UnknownGroup:
             return []
-        reports = await self._reports(group, topic, counts_latest, lists_tasks)
-        return [one for one in reports if topic in {None, one.topic}]  # for older brokers
+        return await self._reports(group, topic, counts_latest, lists_tasks)
 
     @routed("queues.reports")
     async def _reports(
@@ -324,8 +322,7 @@ class Queues:
         """The jobs in a state that follow the id `after`, with their messages. Only an empty list means the end.
 
         Of a long backlog without priorities, only the ready jobs that the queue has read are listed.
-        Among the delayed jobs, `are_waiting` selects those that wait for a key or a parent, or the others. A
-        coordinator of an earlier release ignores that argument.
+        Among the delayed jobs, `are_waiting` selects those that wait for a key or a parent, or the others.
         Raises: UnknownGroup, UnknownQueue, UnknownTopic, InvalidJobRequest.
         """
         check_range("the number of jobs", count_max, 1, JOBS_LISTED_MAX)
@@ -348,7 +345,7 @@ class Queues:
     async def busiest_keys(self, group: str, topic: str, count_max: int) -> KeyList:
         """The exclusive keys for which the most jobs of a queue wait, each with its first job. Secrets are masked.
 
-        Raises: UnknownGroup, UnknownQueue, UnknownTopic; RequestError from a coordinator of an earlier release.
+        Raises: UnknownGroup, UnknownQueue, UnknownTopic.
         """
         await self.preconditions.check_exists(group)
         return await self._busiest_keys(group, topic, count_max)
@@ -368,8 +365,6 @@ class Queues:
         Raises: UnknownGroup, UnknownQueue, UnknownTopic, UnknownJob, InvalidJobRequest.
         """
         await self.preconditions.check_exists(group)
-        if wait_ms:
-            self.preconditions.require_upgraded("wait for a job")
         clock = self._context.clock
         deadline_s = clock.monotonic() + wait_ms / 1000
         while True:
@@ -410,8 +405,6 @@ class Queues:
         Raises: UnknownGroup, UnknownJob, InvalidJobRequest, Damaged.
         """
         await self.preconditions.check_exists(group)
-        if MemberFeature.KEEPS_RECORDS not in self._logs.cluster.membership.features:
-            raise InvalidJobRequest("cannot find a job by its uuid until all brokers of the cluster have been upgraded")
         return await self._locate(group, list(topics), uuid)
 
     async def has_unfinished_task(self, uuid: str) -> bool:
@@ -459,8 +452,6 @@ class Queues:
         Raises: UnknownGroup, UnknownQueue, UnknownTopic, UnknownJob, InvalidJobRequest.
         """
         await self.preconditions.check_exists(group)
-        if MemberFeature.KEEPS_RECORDS not in self._logs.cluster.membership.features:
-            raise InvalidJobRequest("cannot list the parents of a job until all brokers have been upgraded")
         return await self._parents(group, topic, id, start, with_results)
 
     @routed("queues.parents")
@@ -484,7 +475,6 @@ class Queues:
         Raises: UnknownGroup, UnknownQueue, UnknownTopic, InvalidJobRequest.
         """
         await self.preconditions.check_exists(group)
-        self.preconditions.require_upgraded("wait for a job")
         return await self._ended_jobs(group, topic, ids, min(wait_ms, WAIT_SLICE_MS))
 
     @routed("queues.ended_jobs")
@@ -596,8 +586,6 @@ class Queues:
         """
         _check_states(states, NOT_RUNNING if ids is None else list(JobState), "cancelled")
         self._check_waiting_filter(are_waiting)
-        if JobState.RUNNING in states:
-            self.preconditions.require_upgraded("cancel a running job")
         await self.preconditions.prepare(group, [topic])
         return await self._cancel(
             group, topic, None if ids is None else list(ids), list(states), request_id, are_waiting

@@ -15,7 +15,6 @@ from logmq.storage.cluster.metadata.view import ClusterView
 from logmq.storage.cluster.services.services import ServiceTimeout
 from logmq.storage.cluster.store import ClusterStore
 from logmq.storage.engine import Node
-from logmq.storage.member_features import AnnouncedFeature
 
 _SECRET_SIZE = 32
 
@@ -24,7 +23,6 @@ class ClusterMembership:
     """Says which brokers the cluster has and which of them leads what, from this broker's last view of it."""
 
     def __init__(self, node: Node, store: ClusterStore, suspicions: Suspicions, store_watch: StoreWatch) -> None:
-        self.features: frozenset[AnnouncedFeature] = frozenset()
         self.is_kv_silent = False
         """Whether a read has had no answer since the last successful poll."""
         self._kv = store.leadership.kv
@@ -41,7 +39,6 @@ class ClusterMembership:
     def see(self, view: ClusterView) -> None:
         """Accept a new view, and run the callbacks if anything has changed."""
         self._view = view
-        self.features = view.features
         self.look()
 
     def look(self) -> None:

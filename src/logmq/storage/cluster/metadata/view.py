@@ -19,7 +19,6 @@ from logmq.storage.cluster.formats import (
 )
 from logmq.storage.cluster.services.services import KVStore, StoredValue
 from logmq.storage.engine import Node
-from logmq.storage.member_features import ALL_FEATURES, AnnouncedFeature
 from logmq.wire import protocol_3
 from logmq.wire.protocol import PROTOCOL
 
@@ -36,7 +35,6 @@ class Announcement:
     """The machine that it runs on, until that is started again, and where it listens there; empty if unknown."""
     protocol: int = PROTOCOL
     """Its protocol number, which is stored as `format`; see upgrade.py."""
-    features: frozenset[AnnouncedFeature] = frozenset()
     network: str = ""
     """The broker's network namespace on its machine; empty if unknown."""
 
@@ -75,11 +73,6 @@ class ClusterView:
         living = self.brokers.keys()
         return tuple(sorted(living - self.drained or living - self.stopping or living))
 
-    @property
-    def features(self) -> frozenset[AnnouncedFeature]:
-        """The features that all living brokers have."""
-        return ALL_FEATURES.intersection(*[one.features for one in self.brokers.values()])
-
     def orphans(self) -> dict[int, StoredValue | None]:
         """The lanes without a living leader, with their heads."""
         return {
@@ -106,7 +99,7 @@ async def look(kv: KVStore) -> ClusterView:
 def announcement(node: Node, version: str, machine: str = "", network: str = "") -> bytes:
     """The value of a broker's key."""
     facts = {"node_id": node.node_id, "host": node.host, "port": node.port, "version": version, "machine": machine}
-    features = dict.fromkeys(sorted(ALL_FEATURES), True)
+    features = dict.fromkeys(protocol_3.MEMBER_FEATURES, True)
     return json.dumps(facts | features | {"format": PROTOCOL, "network": network}).encode()
 
 
@@ -120,6 +113,5 @@ def announced(stored: StoredValue) -> Announcement:
         stored.revision,
         facts.get("machine", ""),
         protocol_3.number_of_member(facts),
-        frozenset(feature for feature in ALL_FEATURES if facts.get(feature)),
         facts.get("network", ""),
     )

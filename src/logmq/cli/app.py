@@ -143,5 +143,4 @@ def run(args: list[str]) -> Any:
     """Run the command line. Raises: SystemExit: with the exit code."""
     if args[:1] == ["help"]:  # `logmq help topic` is `logmq topic --help`
         args = [*args[1:], "--help"]
-    shell_completion.answer_earlier_script(logmq)
     return logmq.main(args, prog_name="logmq")

@@ -1,7 +1,4 @@
-"""Tab completion for `logmq`: prints and installs click's completion scripts.
-
-Scripts that earlier versions have installed use another protocol, which is still supported.
-"""
+"""Tab completion for `logmq`: prints and installs click's completion scripts."""
 
 from __future__ import annotations
 
@@ -80,43 +77,3 @@ def _current_shell() -> str:
             f"completion supports bash, zsh, fish and PowerShell, not {names[-1] or 'this shell'}"
         )
     return shell
-
-
-# -- scripts of earlier versions ---------------------------------------------------------------------------------------
-
-
-def answer_earlier_script(cli: click.Command) -> None:
-    """Answer a completion request from the script of an earlier version. Raises: SystemExit: it was answered."""
-    request, _, shell = os.environ.get(VARIABLE, "").partition("_")
-    if request == "source":
-        os.environ[VARIABLE] = f"{shell}_source"  # which click knows
-    if request != "complete":
-        return
-    found = _completions(cli, shell)
-    if os.environ.get("_TYPER_COMPLETE_FISH_ACTION") == "is-args":
-        raise SystemExit(not found)
-    if shell == "zsh":
-        items = [":".join([f'"{text.translate(_ZSH)}"' for text in pair if text]) for pair in found]
-        click.echo(f"_arguments '*: :(({' '.join(items)}))'" if found else "_files")
-    else:
-        between = {"fish": "\t", "powershell": ":::"}.get(shell)
-        click.echo("\n".join([value if between is None else f"{value}{between}{help or ' '}" for value, help in found]))
-    raise SystemExit
-
-
-_ZSH = str.maketrans({'"': '""', "'": "''", "$": r"\$", "`": r"\`", ":": r"\\:"})
-
-
-def _completions(cli: click.Command, shell: str) -> list[tuple[str, str | None]]:
-    """Values with their descriptions; none where the shell should complete names of files."""
-    from click.shell_completion import BashComplete, split_arg_string  # noqa: PLC0415 - few command lines need it
-
-    completion = BashComplete(cli, {}, "logmq", VARIABLE)
-    if shell == "bash":
-        words, incomplete = completion.get_completion_args()
-    else:
-        line = os.environ.get("_TYPER_COMPLETE_ARGS", "")
-        words = split_arg_string(line)[1:]
-        begins_word = line.endswith(" ") or os.environ.get("_TYPER_COMPLETE_WORD_TO_COMPLETE") == ""
-        incomplete = "" if begins_word or not words else words.pop()
-    return [(item.value, item.help) for item in completion.get_completions(words, incomplete) if item.type == "plain"]

@@ -1,4 +1,4 @@
-"""Tab completion: what is installed, and the answers to the scripts of this version and of earlier ones."""
+"""Tab completion: what is installed, and the answers to the scripts."""
 
 from __future__ import annotations
 
@@ -62,55 +62,6 @@ def test_unsupported_shell_gets_advice(
     monkeypatch.setenv("SHELL", shell)
     assert logmq("--install-completion") == code
     assert words in capsys.readouterr().err
-
-
-LIST = "List the topics."
-
-
-@pytest.mark.parametrize(
-    ("variables", "answer"),
-    [
-        ({"_LOGMQ_COMPLETE": "complete_bash", "COMP_WORDS": "logmq\ntopic\nli", "COMP_CWORD": "2"}, "list\n"),
-        ({"_LOGMQ_COMPLETE": "complete_bash", "COMP_WORDS": "logmq\ndump\n", "COMP_CWORD": "2"}, "\n"),
-        (
-            {"_LOGMQ_COMPLETE": "complete_zsh", "_TYPER_COMPLETE_ARGS": "logmq topic li"},
-            f"""_arguments '*: :(("list":"{LIST}"))'\n""",
-        ),
-        (
-            {"_LOGMQ_COMPLETE": "complete_zsh", "_TYPER_COMPLETE_ARGS": "logmq topic list --format "},
-            """_arguments '*: :(("text" "json"))'\n""",
-        ),
-        ({"_LOGMQ_COMPLETE": "complete_zsh", "_TYPER_COMPLETE_ARGS": "logmq dump "}, "_files\n"),
-        ({"_LOGMQ_COMPLETE": "complete_fish", "_TYPER_COMPLETE_ARGS": "logmq topic li"}, f"list\t{LIST}\n"),
-        (
-            {
-                "_LOGMQ_COMPLETE": "complete_powershell",
-                "_TYPER_COMPLETE_ARGS": "logmq migrate",
-                "_TYPER_COMPLETE_WORD_TO_COMPLETE": "",
-            },
-            "to-cluster:::Copy a data directory into an empty cluster.\n"
-            "to-local:::Copy a cluster into an empty data directory.\n"
-            "from-kafka:::Copy a Kafka cluster, and keep every offset.\n",
-        ),
-    ],
-)
-def test_scripts_of_earlier_versions_keep_working(
-    variables: dict[str, str], answer: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """Users still have them in their home directories."""
-    for name, value in variables.items():
-        monkeypatch.setenv(name, value)
-    assert logmq() == 0
-    assert capsys.readouterr().out == answer
-
-
-@pytest.mark.parametrize(("line", "code"), [("logmq topic li", 0), ("logmq dump ", 1)])
-def test_fish_asks_first(line: str, code: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With an earlier script it completes names of files if there is nothing else."""
-    monkeypatch.setenv("_LOGMQ_COMPLETE", "complete_fish")
-    monkeypatch.setenv("_TYPER_COMPLETE_FISH_ACTION", "is-args")
-    monkeypatch.setenv("_TYPER_COMPLETE_ARGS", line)
-    assert logmq() == code
 
 
 def test_completing_asks_for_no_password(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:

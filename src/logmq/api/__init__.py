@@ -26,7 +26,6 @@ Each of the following groups imports only from those below it, even for annotati
 
     tables/            live tables of compacted topics
 
-    work/              finds the worker's classes by the names that they have in pickles
     worker/            the worker, which needs only a session or its thread
 
     jobs/              `Job` and `Queue`, and the workers of a session
@@ -46,10 +45,6 @@ Each of the following groups imports only from those below it, even for annotati
 
     record.py          what the other calls return; buffer.py has a part of `SendError`
     waiting.py         waiting for changes
-
-Users' pickles contain the module names of record.py, job_reports.py, failure_reports.py, outbox_info.py, buffer.py and
-the public classes in task_queue/, so these must not move. A running worker also tells its child processes names in
-task_queue/, and those of work/.
 
 This package imports nothing of the broker; what both sides agree on is in `logmq.wire`. The package `logmq.client` is
 something else: the low-level client of the text protocol and HTTP, which has no retries or consumer groups.

@@ -67,8 +67,8 @@ class TaskRunner:
     worker_id: str
     time_limit_s: float
     loop_options: LoopOptions
-    instance: int = 0
-    """The instance number in the worker's profile. A parent process of an earlier release passes none."""
+    instance: int
+    """The instance number in the worker's profile."""
 
     def run(self, job: logmq.Job[bytes]) -> None:
         """Run the task in a job, unless it has already succeeded."""

@@ -19,6 +19,12 @@ from logmq.results.store import DEFERRED, RESULTS
 
 S = TypeVar("S", bound=Struct)
 
+_MOVED_CLASSES = {
+    "logmq.api.work.interrupts.JobInterrupted": "logmq.api.worker.runner.JobInterrupted",
+    "logmq.api.work.options.WrongHandler": "logmq.api.worker.options.WrongHandler",
+}
+"""Stored results name the class of each error, and Django imports it. An exception that moves needs a row here."""
+
 
 class Call(Struct):
     """A task with its arguments."""
@@ -43,6 +49,9 @@ class Failure(Struct):
 
     exception_class_path: str
     traceback: str
+
+    def __post_init__(self) -> None:
+        self.exception_class_path = _MOVED_CLASSES.get(self.exception_class_path, self.exception_class_path)
 
 
 class Result(Struct):

@@ -5,10 +5,7 @@ A frozen dataclass with slots is pickled as the list of its values. So a new fie
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Callable
 from dataclasses import MISSING, fields
-from types import ModuleType
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -29,15 +26,3 @@ def _set_state(value: Any, stored: list[object]) -> None:
         else:
             item = field.default
         object.__setattr__(value, field.name, item)
-
-
-def pickled_in(module_name: str) -> Callable[[T], T]:
-    """Keep the name under which a class or a function is pickled, although that module's file is gone."""
-
-    def keep_name(named: Any) -> Any:
-        module = sys.modules.setdefault(module_name, ModuleType(module_name))
-        vars(module).setdefault(named.__name__, named)
-        named.__module__ = module_name
-        return named
-
-    return keep_name

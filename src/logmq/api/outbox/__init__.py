@@ -13,5 +13,5 @@ broker. Each of the following groups imports only from those below it.
     databases.py   what keeps the relay and the application from waiting for each other, in each database
     testing.py     the jobs of a test that never commits
 
-What `list_outboxes` returns is in api/outbox_info.py, because users' pickles contain that module's name.
+What `list_outboxes` returns is in api/outbox_info.py.
 """

@@ -56,7 +56,7 @@ class BoundTask(Generic[J_co]):
     Each time that it is enqueued makes a new job. Its type parameter is the type of that job.
     """
 
-    __slots__ = ("_args", "_call", "_kwargs", "_task")  # pickles have these names
+    __slots__ = ("_args", "_call", "_kwargs", "_task")
 
     def __init__(self, task: DefinedTask[..., Any], args: Sequence[object], kwargs: Mapping[str, object]) -> None:
         definition = task._definition

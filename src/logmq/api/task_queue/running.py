@@ -45,11 +45,6 @@ _UNKNOWN_TASK = JobRules()
 class TaskRunner:
     """Runs the tasks and handlers that the jobs of one worker call. It can be pickled for a child process."""
 
-    _handlers: Mapping[tuple[str, str], EventHandler] = {}
-    """By group and topic. A parent process of an earlier release passes none."""
-    _instance = 0
-    """The instance number in the worker's profile. A parent process of an earlier release passes none."""
-
     def __init__(self, tasks: Mapping[str, TaskDefinition], handlers: Sequence[EventHandler], instance: int) -> None:
         self._instance = instance
         self._tasks = tasks
@@ -63,7 +58,7 @@ class TaskRunner:
     def __getstate__(self) -> dict[str, Any]:
         """Return the state for a child process that is not forked, with public tasks in place of their definitions.
 
-        The child imports those tasks by their names, which also works if the child runs another release.
+        The child imports those tasks by their names.
         """
         return {**vars(self), "_tasks": {name: one.task for name, one in self._tasks.items()}}
 

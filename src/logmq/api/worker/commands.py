@@ -8,10 +8,8 @@ from msgspec import Struct
 
 from logmq.api.jobs.attempt import Attempt
 from logmq.api.worker.rules import JobRules
-from logmq.values.pickles import pickled_in
 
 
-@pickled_in("logmq.api.work.interrupts")
 class Interruption(NamedTuple):
     """Why a job has to end."""
 

@@ -10,15 +10,12 @@ from contextvars import Context, ContextVar, copy_context
 from enum import Enum
 from typing import Any, TypeVar
 
-from logmq.values.pickles import pickled_in
-
 T = TypeVar("T")
 
 Lifespan = Callable[[], AbstractContextManager[object] | AbstractAsyncContextManager[object]]
 Variables = dict[ContextVar[Any], Any]
 
 
-@pickled_in("logmq.api.work.contexts")
 class Kept(Enum):
     """What a job leaves to the next one on its thread."""
 

@@ -22,14 +22,12 @@ from logmq.api.worker.contexts import Kept, Lifespan
 from logmq.api.worker.rules import JobRules
 from logmq.limits import JOB_BATCH_WAIT_MAX_MS, JOBS_BATCHED_MAX, JOBS_TAKEN_MAX, STUCK_TIMEOUT_S
 from logmq.values.arguments import check_count, check_seconds, checked
-from logmq.values.pickles import pickled_in
 from logmq.wire.jobs import Batching
 
 Label = Callable[[str], str]
 """Gives the name by which an error message refers to an argument. A command passes one that gives its flags."""
 
 
-@pickled_in("logmq.api.work.options")
 class ProcessLimits(NamedTuple):
     """When a worker process is replaced."""
 
@@ -263,7 +261,6 @@ def _process_limits(processes: int | None, jobs: int | None, memory: int | None,
     return ProcessLimits(jobs, memory)
 
 
-@pickled_in("logmq.api.work.options")
 class WrongHandler(TypeError):
     """The handler is of the wrong kind. If that only shows when it is called, its job is released."""
 

@@ -6,13 +6,11 @@ from functools import cache
 from typing import NamedTuple
 
 from logmq.limits import JOB_ATTEMPTS_MAX
-from logmq.values.pickles import pickled_in
 from logmq.wire.retries import RetryPolicy
 
 _BACKOFF_MAX_MS = 3_600_000
 
 
-@pickled_in("logmq.api.work.rules")
 class JobRules(NamedTuple):
     """How one kind of job is run and retried. None stands for the worker's or the group's setting."""
 

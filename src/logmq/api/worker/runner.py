@@ -28,7 +28,6 @@ from logmq.api.worker.signals import is_due_to_signal
 from logmq.api.worker.stacks import Stack, drop_worker_frames
 from logmq.api.worker.steps import end_steps, starting_run
 from logmq.diagnostics.log_relay import logger
-from logmq.values.pickles import pickled_in
 from logmq.wire.follow_ups import is_in_job
 from logmq.wire.jobs import Outcome
 
@@ -37,7 +36,6 @@ J = TypeVar("J", bound=HeldJob[Any])
 _log = logger("logmq.jobs")
 
 
-@pickled_in("logmq.api.work.interrupts")
 class JobInterrupted(BaseException):
     """Raised in a job that has to end. Like KeyboardInterrupt, it is not caught by `except Exception`."""
 

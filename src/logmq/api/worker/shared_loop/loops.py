@@ -32,7 +32,6 @@ from logmq.api.worker.contexts import adopt_variables
 from logmq.api.worker.runner import reporting
 from logmq.diagnostics.log_relay import logger
 from logmq.runtime.clock import monotonic
-from logmq.values.pickles import pickled_in
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -56,7 +55,6 @@ else:
     _EventLoop = asyncio.SelectorEventLoop
 
 
-@pickled_in("logmq.django.event_loop")
 class LoopOptions(NamedTuple):
     """How a worker runs coroutines."""
 

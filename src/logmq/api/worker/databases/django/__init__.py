@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from logmq.api.worker.databases import engines
 from logmq.runtime.threads import shared_property
-from logmq.values.pickles import pickled_in
 
 if TYPE_CHECKING:
     from logmq.api.worker.databases.django.connections import ThreadConnections
@@ -128,7 +127,6 @@ class ChildSetUp(NamedTuple):
         return _set_up_child, (self.load_program, self.has_fork_server, settings_module)
 
 
-@pickled_in("logmq.api.work.django")
 def _set_up_child(load_program: Callable[[], object] | None, is_forked: bool, settings_module: str | None) -> None:
     if is_forked:  # the fork server may have loaded the program
         after_fork()

@@ -2,6 +2,7 @@
 
 parent.py      gives jobs to the children, and replaces those that end
 starting.py    starts them, and tries again if that fails
+versions.py    ends a child that has another version of LogMQ
 template.py    the process from which they are forked
 forks.py       a fork that ends like a program of its own
 messages.py    what a child and its parent tell each other

@@ -42,13 +42,10 @@ from logmq.api.worker.slots.process import buffers, files, forks
 from logmq.api.worker.slots.process.interrupts import Interrupts, Pipes
 from logmq.api.worker.slots.process.memory import OwnMemory
 from logmq.api.worker.slots.process.messages import (
-    READS_TUPLES,
-    SAVES,
     Acknowledge,
     AskStatus,
     Ended,
     Failure,
-    Hold,
     Progress,
     Ready,
     Retiring,
@@ -63,7 +60,6 @@ from logmq.api.worker.slots.process.messages import (
 from logmq.api.worker.stacks import Stack, drop_worker_frames, task_stack
 from logmq.client.errors import ServerError
 from logmq.diagnostics.log_relay import logger
-from logmq.values.pickles import pickled_in
 from logmq.wire.jobs import Ack, Outcome
 
 PROCESS_NAME = "logmq-worker"
@@ -74,7 +70,6 @@ _MARK_VALUES_MAX = 1000
 """The C library never frees a value that an environment variable has had."""
 
 
-@pickled_in("logmq.api.work.child")
 class ChildPlan(NamedTuple):
     """All that a child needs. It is pickled unless the child is forked."""
 
@@ -82,7 +77,6 @@ class ChildPlan(NamedTuple):
     is_async: bool
     """Whether any job needs an event loop."""
     rules_of: Callable[[Attempt], JobRules] | None
-    group: str
     value_types: dict[str, Any]
     limits: ProcessLimits
     raise_errors: bool
@@ -101,7 +95,6 @@ class ChildPlan(NamedTuple):
     """Imports the program as the parent has done, for a child that needs Django before it can import the handler."""
 
 
-@pickled_in("logmq.api.work.child")
 class ChildEnds(NamedTuple):
     """What ties one child to its parent."""
 
@@ -116,7 +109,6 @@ def mark_value(job_count: int) -> str:
     return str(job_count % _MARK_VALUES_MAX)
 
 
-@pickled_in("logmq.api.work.child")
 def main(plan: ChildPlan, ends: ChildEnds) -> None:
     """Run jobs until the parent has no more, a limit is reached, or a job is interrupted."""
     if plan.start_method != "spawn":
@@ -248,12 +240,11 @@ class Child(JobHandle):
 
         This returns when the parent sends None or is gone, or when the child has to retire.
         """
-        self._send(framed(READS_TUPLES) + framed(SAVES) + framed(Ready()))
+        self._send(framed(Ready()))
         for job_count in count(1):
             if (message := read_message(self._input)) is None:
                 return
-            has_older_parent = isinstance(message, Hold)
-            attempt = attempt_in(message, self._plan.group)
+            attempt = attempt_in(message)
             os.environ[self._mark_name] = mark_value(job_count)
             ended = contexts.run(partial(self._call, attempt))
             retiring = self._retiring(job_count)
@@ -261,8 +252,8 @@ class Child(JobHandle):
             if ended is not None:
                 self._report_failure(ended)
                 self._send(framed(retiring or Ready()))
-            elif retiring is not None or has_older_parent:
-                self._send(framed(Ended(attempt.ack)) + framed(retiring or Ready()))
+            elif retiring is not None:
+                self._send(framed(Ended(attempt.ack)) + framed(retiring))
             else:
                 self._send(framed((attempt.result,)))
             if retiring is not None:

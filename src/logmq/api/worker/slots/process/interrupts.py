@@ -29,7 +29,6 @@ from logmq.api.worker.runner import JobInterrupted, Reaction, log_failed_clean_u
 from logmq.api.worker.slots.process import buffers
 from logmq.api.worker.stacks import Stack, stack_between, with_stack
 from logmq.runtime.threads import unpatched
-from logmq.values.pickles import pickled_in
 
 CLEAN_UP_S = 3.0
 """How long an interrupted job has to end before it is killed."""
@@ -40,7 +39,6 @@ _QUERY_SHARE = 0.5
 _READ_SIZE_MAX = 65536
 
 
-@pickled_in("logmq.api.work.interrupts")
 class Pipes(NamedTuple):
     """One side's ends of the pipes. They are connections of `multiprocessing`, which can pass them to any child."""
 

@@ -34,12 +34,10 @@ from logmq.api.worker.rules import JobRules
 from logmq.api.worker.runner import Runner, release_after_signal, reporting
 from logmq.api.worker.signals import STOPPED_CODES
 from logmq.api.worker.slots.contract import SlotOwner, SupervisedSlots
-from logmq.api.worker.slots.process import buffers
+from logmq.api.worker.slots.process import buffers, versions
 from logmq.api.worker.slots.process.child import ChildPlan
 from logmq.api.worker.slots.process.interrupts import CLEAN_UP_S, RELEASE_S
 from logmq.api.worker.slots.process.messages import (
-    READS_TUPLES,
-    SAVES,
     SIZE,
     Acknowledge,
     AskStatus,
@@ -84,8 +82,6 @@ class _Child(asyncio.Protocol):
         self.start = start
         self.has_loaded = False
         self.has_started = False
-        self.reads_tuples = False
-        self.saves_bookmarks = False
         self.start_timeout: TimeoutError | None = None
         self.start_failure: Failure | None = None
         self.attempt: Attempt | None = None
@@ -213,7 +209,6 @@ class ProcessSlots(SupervisedSlots):
             handler=handler,
             is_async=is_async,
             rules_of=options.rules_of,
-            group=options.plan.group,
             value_types={name: codec.kind for name, codec in options.codecs.items()},
             limits=options.processes,
             raise_errors=options.raise_errors,
@@ -385,7 +380,9 @@ class ProcessSlots(SupervisedSlots):
         """Handle the exit of a child that had no job: count a failed start, or log an exit that was not normal."""
         if self._owner.is_stopping():
             return
-        if not child.has_started:
+        if not child.has_loaded and child.process.exit_code == versions.EXIT_CODE:
+            self._owner.fail(versions.restart_error())
+        elif not child.has_started:
             self._note_failed_start(child.start_error(), child.start)
         elif child.was_killed and child.ready_by_s != inf:
             _log.warning("%s was killed, since it had not flushed its logs and reports after %g s", child, _EXIT_S)
@@ -498,7 +495,7 @@ class ProcessSlots(SupervisedSlots):
         child.attempt = attempt
         child.job_began_s = monotonic()
         child.process.begin_job()
-        child.send(message_for(attempt, as_tuple=child.reads_tuples, with_bookmark=child.saves_bookmarks))
+        child.send(message_for(attempt))
 
     def runs_in_parallel(self, attempt: Attempt) -> bool:
         """Return True, since each job has a process of its own."""
@@ -542,10 +539,6 @@ class ProcessSlots(SupervisedSlots):
                 child.has_loaded = True
             case Failure():
                 child.start_failure = message
-            case str() if message == READS_TUPLES:
-                child.reads_tuples = True
-            case str() if message == SAVES:
-                child.saves_bookmarks = True
 
     def _on_job_message(self, child: _Child, attempt: Attempt, message: Timed | Progress | Save | AskStatus) -> None:
         """Act on a message from a running job about its time limit, its progress, its bookmark or its status."""

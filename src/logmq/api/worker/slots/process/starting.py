@@ -21,11 +21,11 @@ from logmq.api.worker.databases import django
 from logmq.api.worker.slots.process import forks, interrupts, orphans
 from logmq.api.worker.slots.process.child import PROCESS_NAME, ChildEnds, ChildPlan, main, mark_value
 from logmq.api.worker.slots.process.template import Template
+from logmq.api.worker.slots.process.versions import CheckedTarget
 from logmq.diagnostics.log_relay import logger
 from logmq.runtime.clock import monotonic
 from logmq.runtime.pacing import Backoff
 from logmq.runtime.threads import ThreadPool, gevent_monkey
-from logmq.values.pickles import pickled_in
 
 _log = logger("logmq.jobs")
 
@@ -211,7 +211,8 @@ class Starter:
         if django.is_set_up() or self._plan.start_method == "forkserver":
             set_up = django.ChildSetUp(self._plan.load_program, self._plan.start_method == "forkserver")
             target = partial(_main_after, set_up)
-        process = multiprocessing.Process(target=target, args=(self._plan, ends), name=PROCESS_NAME)
+        checked: Any = CheckedTarget(target)  # which is callable only in the child
+        process = multiprocessing.Process(target=checked, args=(self._plan, ends), name=PROCESS_NAME)
         _start_on_thread(process, check_wait)
         return _Spawned(process) if self._plan.start_method == "spawn" else process
 
@@ -227,7 +228,6 @@ class Starter:
         orphans.reap()
 
 
-@pickled_in("logmq.api.work.starting")
 def _main_after(_set_up: object, plan: ChildPlan, ends: ChildEnds) -> None:
     """A process's target is unpickled before its arguments."""
     main(plan, ends)

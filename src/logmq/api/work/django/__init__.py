@@ -1,1 +1,0 @@
-"""The package of connections.py, which a forked child of release 0.6.0 or earlier imports late."""

@@ -1,0 +1,49 @@
+"""Makes sure that a child has the same version of LogMQ as its parent, since the two exchange pickles.
+
+A child that is not forked imports LogMQ again, and so gets another version if the package was replaced meanwhile. The
+child then exits before it unpickles anything else, and its parent stops.
+
+A parent of any version may name `exit_if_other_version` and expect `EXIT_CODE`, so these two must stay as they are.
+"""
+
+from __future__ import annotations
+
+import importlib
+import os
+from collections.abc import Callable
+from operator import getitem
+from typing import Any, NamedTuple
+
+from logmq import version
+
+EXIT_CODE = 113
+
+
+class CheckedTarget(NamedTuple):
+    """The target of a `Process`. A child unpickles it as `target`, after checking its own version."""
+
+    target: Callable[..., None]
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return getitem, ((_VersionCheck(), self.target), 1)
+
+
+class _VersionCheck:
+    def __reduce__(self) -> tuple[Any, ...]:
+        return exit_if_other_version, (version.__version__,)
+
+
+def exit_if_other_version(parent_version: str) -> None:
+    """End this child if it has loaded another version, or would load its remaining modules from one."""
+    loaded = version.__version__
+    installed = importlib.reload(version).__version__  # a fork server may have loaded a part of LogMQ long ago
+    if not loaded == installed == parent_version:
+        os._exit(EXIT_CODE)  # the child of a fork server loses the code of a SystemExit
+
+
+def restart_error() -> RuntimeError:
+    """The error with which a worker stops after its child has exited with `EXIT_CODE`."""
+    return RuntimeError(
+        f"this worker runs LogMQ {version.__version__}, but its new child process has found another version;"
+        " restart the worker"
+    )

@@ -8,11 +8,11 @@ from contextlib import asynccontextmanager
 
 import msgspec
 import pytest
-from logmq.wire.http.problems import Problem
 
 from logmq.client.address import parse_address
 from logmq.client.errors import ConnectionLost, ProtocolViolation
 from logmq.client.http_link import HttpLink, RequestRefused
+from logmq.wire.http.problems import Problem
 from logmq.wire.http.topics import CONVERT_TOPIC, DELETE_TOPIC, DESCRIBE_TOPIC
 
 

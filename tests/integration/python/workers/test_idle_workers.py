@@ -9,8 +9,6 @@ import pytest
 
 import logmq
 from logmq.api.task_queue.declared import check_all
-from logmq.protocols.kafka.api import OWN_APIS
-from logmq.wire.topic_versions import GET_TOPIC_VERSION
 
 
 def started(mq, queue_count, **timing):

@@ -6,10 +6,8 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from logmq.api.job_reports import FoundJob
-from logmq.values.pickles import loads_older_pickles
 
 
-@loads_older_pickles
 @dataclass(frozen=True, slots=True)
 class FailureGroup:
     """The failed jobs of a task that have the same type of exception and the same place in the code.

@@ -8,13 +8,11 @@ from typing import Any, Generic, Literal, TypedDict, TypeVar
 
 from logmq.api.arguments.values import Duration, ValueCodec
 from logmq.api.record import Record
-from logmq.values.pickles import loads_older_pickles
 from logmq.wire.job_state import FoundState, run_count
 
 T_co = TypeVar("T_co", covariant=True)
 
 
-@loads_older_pickles
 @dataclass(frozen=True, slots=True)
 class WorkerInfo:
     """A worker. `since` is when it took the oldest of its `running` jobs, which include prefetched ones.
@@ -33,7 +31,6 @@ class WorkerInfo:
     problem: str | None = field(default=None, compare=False)
 
 
-@loads_older_pickles
 @dataclass(frozen=True, slots=True)
 class QueueInfo:
     """A queue, with the number of its jobs in each state.
@@ -57,7 +54,6 @@ class QueueInfo:
     paused: bool = False
 
 
-@loads_older_pickles
 @dataclass(frozen=True, slots=True)
 class JobRecord:
     """How one attempt at a job has ended, or the job itself if it never started.
@@ -86,7 +82,6 @@ class JobRecord:
     interruptions: int = field(default=0, compare=False)
 
 
-@loads_older_pickles
 @dataclass(frozen=True, slots=True)
 class JobInfo(Generic[T_co]):
     """A job. `attempts` includes a running one, and `error` says why the last one failed.
@@ -195,7 +190,6 @@ class TaskInfo:
     mean_wait: timedelta | None
 
 
-@loads_older_pickles
 @dataclass(frozen=True, slots=True)
 class QueueSettings:
     """The settings of a group, which apply to all its queues. `Queue.configure` changes them."""

@@ -9,8 +9,6 @@ from typing import Generic, NamedTuple, TypeVar
 
 from msgspec import Struct
 
-from logmq.values.pickles import loads_older_pickles
-
 T_co = TypeVar("T_co", covariant=True)
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -133,7 +131,6 @@ class PartitionInfo:
     size_bytes: int
 
 
-@loads_older_pickles
 @dataclass(frozen=True, slots=True)
 class TopicInfo:
     """A topic. `format` is `batch` or `plain`; `settings` is empty for a user who may not see them.

@@ -21,7 +21,6 @@ from dataclasses import dataclass, field, replace
 from urllib.parse import unquote
 
 from logmq.client.tls import ClientTls
-from logmq.values.pickles import loads_older_pickles
 
 PORT = 8080
 _PLAIN, _TLS = "logmq://", "logmqs://"
@@ -64,13 +63,7 @@ class Router:
     uses_proxy: bool = False
     """Whether it is reached through the HTTP proxy that the environment names."""
 
-    def __setstate__(self, state: tuple[None, dict[str, object]]) -> None:
-        """The pickles of earlier releases lack `uses_proxy`."""
-        for name, value in {"uses_proxy": False, **state[1]}.items():
-            setattr(self, name, value)
 
-
-@loads_older_pickles
 @dataclass(frozen=True, slots=True)
 class Address:
     """A host and a TCP port, with TLS and a login if they are not None.

@@ -13,10 +13,8 @@ from logmq.client.exchanges import MessageReplies
 from logmq.client.link import TextLink, open_link
 from logmq.client.replies import Message
 from logmq.limits import CONSUME_COUNT_MAX
-from logmq.values.pickles import loads_older_pickles
 
 
-@loads_older_pickles
 @dataclass(frozen=True, slots=True)
 class MessageStream:
     """The messages of one partition. Iterate with `async for message in stream`, or use `batches`.

@@ -5,7 +5,6 @@ passwords.py  checks a new password
 text.py       turns bytes into text
 utf8.py       reads text as people save it
 escaping.py   makes text harmless in a terminal or a log
-pickles.py    keeps the pickles of other releases usable
 
 similar_names.py finds the name that was probably meant.
 """

@@ -165,7 +165,7 @@ class TaskStatus(_RecordSlot, Generic[R_co]):
 
 
 def _later_names(status: TaskStatus[Any]) -> list[str]:
-    """What a pickle has after the positional arguments. Earlier releases end with the fields of a subclass."""
+    """What a pickle has after the positional arguments."""
     of_subclass = [field.name for field in fields(status) if field.name not in TaskStatus.__match_args__]
     return [*of_subclass, "_wait_reason", *_RUN_SLOTS]
 
@@ -177,11 +177,11 @@ def _arguments_of(status: TaskStatus[Any]) -> list[Any]:
 def _restore(status: TaskStatus[Any], arguments: list[Any]) -> None:
     count = len(TaskStatus.__match_args__)
     TaskStatus.__init__(status, *arguments[:count])
-    for name, value in zip(_later_names(status), arguments[count:], strict=False):
+    for name, value in zip(_later_names(status), arguments[count:], strict=True):
         object.__setattr__(status, name, value)
 
 
-# A pickle has the constructor's arguments, as many as its release knew. In early versions of Python 3.11, `dataclass`
+# A pickle has the constructor's arguments, and the slots that are no fields. In early versions of Python 3.11, `dataclass`
 # would replace these methods if they were in the class.
 TaskStatus.__getstate__ = _arguments_of  # type: ignore[assignment, method-assign]
 TaskStatus.__setstate__ = _restore  # type: ignore[attr-defined]
@@ -226,8 +226,7 @@ class _JobOfTask(Generic[R_co]):
         return {**vars(self), "_task": task.original.task, "_using": using}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        """Restore a job from a pickle. The pickles of earlier releases have only the task and the id."""
-        _JobOfTask.__init__(self, state["_task"], state["_id"])
+        """Restore a job from a pickle."""
         vars(self).update(state)
         if using := vars(self).pop("_using", None):
             self._task = self._task.using(**using)

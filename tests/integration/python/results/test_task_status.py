@@ -52,14 +52,6 @@ def test_copy_replace_keeps_the_record(job):
     assert (changed.result, changed.ended) == (9, status.ended)
 
 
-@pytest.mark.parametrize("kind", ["TaskJob", "AsyncTaskJob"])
-async def test_a_job_that_an_earlier_release_has_pickled_works(job, kind):
-    state = f"(V_task\nc{__name__}\ndouble\nV_id\nV{job.id}\nd"
-    loaded = pickle.loads(f"clogmq.api.task_queue.jobs\n{kind}\n)\x81{state}b.".encode("latin-1"))
-    assert vars(loaded) == vars(double.job(job.id))
-    assert (loaded.result() if kind == "TaskJob" else await loaded.result()) == 8
-
-
 def test_a_pickled_job_keeps_all_that_it_knows(job):
     assert vars(pickle.loads(pickle.dumps(job))) == vars(job)
 

@@ -4,7 +4,6 @@ import asyncio
 import functools
 import importlib
 import inspect
-import pickle
 import sys
 import warnings
 from unittest import mock
@@ -384,11 +383,6 @@ def test_a_result_that_no_longer_fits_leaves_the_status_readable(own, logmq_own_
     assert "does not fit Report: total: Field required" in status.problem
     with pytest.raises(TypeError, match="total: Field required"):
         job.result()
-
-
-def test_a_status_that_an_earlier_release_has_pickled_can_be_loaded():
-    earlier = b"\x80\x02clogmq.api.task_queue.jobs\nTaskStatus\n)\x81](X\x04\x00\x00\x00doneK\x00NK\x07Neb."
-    assert pickle.loads(earlier) == logmq.TaskStatus("done", 0, None, 7, None)
 
 
 # -- the user's tests --------------------------------------------------------------------------------------------------

@@ -17,7 +17,7 @@ declared.py        the periodic tasks and limits among them
 lookup.py          finds a task by its name
 messages.py        the JSON of a task and of its result
 store.py           the topics that hold them
-job_keys.py        what earlier releases need there in order to find the job of a task
+job_keys.py        the keys there that link a task to its job without its uuid
 worker.py          plans its worker
 attempt.py         stores the result of an attempt, and sends Django's signals
 environment.py     logging and the project's set-up in the worker

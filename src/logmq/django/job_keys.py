@@ -1,15 +1,11 @@
-"""The keys that link a task to its job without its uuid. They are there for the sake of earlier releases.
+"""The keys that link a task to its job without its uuid.
 
-    job:<id>       the id of the task's job, such as `0-17`
+    job:<id>       the id of the task's job, such as `0-17`; only read, for stored tasks
     moved:<id>     the same, for a task that was sent again instead of being snoozed; only read
     outbox:<id>    the first result of a task from the outbox, with the id of its job
 
-No worker sees a job that is cancelled, or whose last lock expires, so a reader has to ask the queue. Older readers can
-ask only by the job's id, and older brokers understand nothing else. Without these keys, they would report such a task
-as READY for ever, and would not find a task that has left the outbox but has not started.
-
-They cannot be part of the task's result: a job's id is known only after the send, when a worker may already be writing
-that. A relay may also write late, or twice.
+A task from the outbox has no result until a worker starts it. The relay cannot store its first result under the task's
+own key, since a worker may already be writing that, and a relay may also write late, or twice.
 """
 
 from __future__ import annotations
@@ -35,18 +31,9 @@ class JobKeys:
         self._results = results
         self._options = options
 
-    def save_first_job(self, call: Call, receipt: logmq.Receipt) -> None:
-        """Store which job a call has got when it was enqueued."""
-        lifetime_s = self._options.first_lifetime_s(call)
-        self._results.set(key_of(f"job:{call.id}"), _job_id(receipt).encode(), lifetime_s, first_kind(call))
-
     def first_job(self, call: Call) -> str | None:
-        """The id that `save_first_job` has stored."""
+        """The id of the job that a call has got when it was enqueued, if a key says so."""
         return self._text(f"job:{call.id}", first_kind(call))
-
-    def forget_deferred(self, id: str) -> None:
-        """Remove what `save_first_job` has stored for a task with `run_after`."""
-        self._results.set(key_of(f"job:{id}"), None, self._options.result_lifetime_s, DEFERRED)
 
     def moved_job(self, call: Call) -> str | None:
         """The id of the job that has replaced a call's first job, if a key says so."""
@@ -79,5 +66,5 @@ class JobKeys:
         return None if record is None else record.value.decode()
 
 
-def _job_id(sent: logmq.Receipt | logmq.Record[bytes]) -> str:
+def _job_id(sent: logmq.Record[bytes]) -> str:
     return str(JobId(sent.partition, sent.offset))

@@ -8,8 +8,8 @@
 Retention applies to a whole topic, so one task for next year would otherwise keep all results for a year.
 
 A result's id is the uuid of its job. The queue's record of that job says how it has ended if no worker has stored that,
-but cannot replace the result. A `TaskResult` has more than a record, such as the class of each error; it lives as long
-as `RESULT_EXPIRES` says; and older web processes read nothing else.
+but cannot replace the result. A `TaskResult` has more than a record, such as the class of each error, and it lives as
+long as `RESULT_EXPIRES` says.
 
 Beside the results, `waited:<id>` has the seconds for which workers that lack the task have snoozed its job. A snooze is
 no attempt, so it has no record. job_keys.py has the other keys.
@@ -17,7 +17,6 @@ no attempt, so it has no record. job_keys.py has the other keys.
 
 from __future__ import annotations
 
-from contextlib import suppress
 from functools import partial
 
 import logmq
@@ -66,7 +65,7 @@ class TaskStore:
 
     @property
     def job_keys(self) -> JobKeys:
-        """What earlier releases need in order to find the job of a task."""
+        """The keys that link a task to its job without its uuid."""
         return JobKeys(self._results, self._options)
 
     def queue_topic(self, name: str) -> logmq.Topic[bytes]:
@@ -85,9 +84,7 @@ class TaskStore:
 
         self._results.set(key_of(call.id), encode(Result(call)), self._options.first_lifetime_s(call), first_kind(call))
         send = partial(topic.send, encode(call), due=call.run_after, priority=call.priority)
-        receipt = self.namespace.size_limits.retrying(topic.name, send)
-        with suppress(logmq.LogMQError):  # the task will run, so the caller must not think otherwise
-            self.job_keys.save_first_job(call, receipt)
+        self.namespace.size_limits.retrying(topic.name, send)
 
     def waited_s(self, call: Call) -> float:
         """For how long a call has been put off, by snoozing its job or by sending it again."""
@@ -143,7 +140,6 @@ class TaskStore:
     def forget_deferred(self, id: str) -> None:
         """Remove the first result of a task with `run_after`, which must not reappear when a later one expires."""
         self._results.set(key_of(id), None, self._options.result_lifetime_s, DEFERRED)
-        self.job_keys.forget_deferred(id)
 
     def load(self, id: str) -> Result | None:
         """The newest result of a call, unless it has expired."""

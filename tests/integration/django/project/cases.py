@@ -28,7 +28,6 @@ import logmq.testing
 from logmq.api.task_queue.declared import check_all
 from logmq.api.worker.machine import Machine
 from logmq.django.declared import Declarations
-from logmq.django.job_keys import JobKeys
 
 NUMBERS = itertools.count()
 DAY = timedelta(days=1)
@@ -347,9 +346,10 @@ class Tasks(WithBroker, SimpleTestCase):
         job = self.queue.job(result.id)
         self.assertEqual((job.task, job.ended.outcome, [job.ended.worker]), ("jobs.double", "done", result.worker_ids))
 
-    def test_a_cancelled_task_is_noticed_although_the_id_of_its_job_was_not_stored(self):
-        with mock.patch.object(JobKeys, "save_first_job", side_effect=logmq.TimedOut("an outage")):
-            result = jobs.echo.enqueue()
+    def test_a_cancelled_task_is_noticed_by_its_uuid(self):
+        result = jobs.echo.enqueue()
+        results = self.log.topic(self.queue.topic.replace("queue.default", "results"))
+        self.assertEqual([one.key for one in results.read() if result.id in one.key], [result.id])
         self.assertEqual(jobs.echo.get_result(result.id).status, "READY")
         self.queue.cancel(result.id)
         result.refresh()

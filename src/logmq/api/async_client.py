@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, Unpack, overloa
 
 from logmq.api.arguments.positions import Position
 from logmq.api.arguments.values import Duration
-from logmq.api.async_topic import INTERRUPTIONS, AsyncBuffer, AsyncSubscription, AsyncTopic, AsyncTransaction
+from logmq.api.async_topic import INTERRUPTIONS, AsyncTopic, AsyncTransaction
 from logmq.api.log import Log, Settings, add_handler, new_registry, outbox_admin, scheduled_calls, task_admin
 from logmq.api.record import GroupInfo, TopicInfo
 from logmq.api.session.connector import ClientArguments, Connector
@@ -38,9 +38,6 @@ if TYPE_CHECKING:
     from logmq.api.task_queue.task import AsyncTask
     from logmq.api.worker.options import WorkArguments
     from logmq.wire.job_state import CountedState, RetriedState
-
-# Earlier releases defined all of these here.
-__all__ = ["AsyncBuffer", "AsyncClient", "AsyncLog", "AsyncSubscription", "AsyncTopic", "AsyncTransaction"]
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -10,15 +10,12 @@ from logmq.api.arguments.values import Duration
 from logmq.api.log import Log, new_registry
 from logmq.api.session.connector import ClientArguments, Connector
 from logmq.api.session.runner import Runners, SessionThread
-from logmq.api.topic import Buffer, Subscription, Topic, Transaction
 from logmq.client.address import Address
 from logmq.runtime.clock import SYSTEM_CLOCK
 
 if TYPE_CHECKING:
     from logmq.api.session.session import ClientSession
     from logmq.api.task_queue.options import TaskArguments
-
-__all__ = ["Buffer", "Client", "Subscription", "Topic", "Transaction"]  # earlier releases defined them all here
 
 
 class Client(Log):

@@ -26,19 +26,12 @@ class DefinedTask(Generic[P, R_co]):
 
     def __init__(
         self,
-        client: PublicClient | None = None,
-        function: Callable[P, R_co] | None = None,
-        arguments: TaskArguments | None = None,
+        client: PublicClient,
+        function: Callable[P, R_co],
+        arguments: TaskArguments,
         *,
         is_remote: bool = False,
-        log: PublicClient | None = None,
     ) -> None:
-        """`log` is the name that `client` had up to 0.12.0."""
-        if client is None:
-            client, log = log, None
-        if client is None or log is not None or function is None or arguments is None:
-            raise TypeError(f"{type(self).__name__}() takes one client, a function and its arguments; use @mq.task")
-
         self._definition = definition = TaskDefinition(self, TaskClient(client), function, arguments, is_remote)
         update_wrapper(self, function, updated=())
         if not is_remote:

@@ -267,7 +267,10 @@ class Promises(SimpleTestCase):
                 self.assert_succeed([blocking.enqueue() for _ in range(8)], "--concurrency=4", "--event-loop=own")
 
     def test_tasks_that_block_keep_their_loop_and_their_time_and_are_logged_once(self):
-        for blocking, flag in [(block_with_cached_semaphore, "-v1"), (block_under_async_to_sync, "--event-loop=auto")]:
+        for blocking, flag in [
+            (block_with_cached_semaphore, "-v1"),
+            (block_under_async_to_sync, "--event-loop=shared"),
+        ]:
             with self.subTest(blocking.name):
                 results = [blocking.enqueue() for _ in range(8)]
                 output = self.assert_succeed(results, "--concurrency=7", "--time-limit=4", flag)

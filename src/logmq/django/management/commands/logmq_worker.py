@@ -90,7 +90,7 @@ class Command(BaseCommand):
         add("--reload", action=BooleanOptionalAction, help="Restart when code changes (default: with DEBUG).")
         add(
             "--event-loop",
-            choices=("shared", "own", "auto"),
+            choices=("shared", "own"),
             default="shared",
             help="Whether a backend's async code shares one event loop, or each call has its own (default: shared).",
         )

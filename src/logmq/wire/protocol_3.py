@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeAlias
+from urllib.parse import parse_qsl
 
 import msgspec
 from msgspec import Raw
@@ -49,6 +50,17 @@ def number_of_member(announcement: Mapping[str, Any]) -> int:
     if number == NUMBER and "debounce" not in announcement:
         return NUMBER - 1
     return number
+
+
+# -- keys --------------------------------------------------------------------------------------------------------------
+
+KEY_RECORDS = "/topics/{topic}/keys/{key}/records"
+
+
+def translated_key_query(query: bytes) -> bytes:
+    """Its followers of a key ask for the check of `after` by giving that a suffix, such as `_1-4`."""
+    is_checked = "_" in dict(parse_qsl(query.decode(errors="replace"))).get("after", "_")
+    return query if is_checked else query + b"&check_after=false"
 
 
 # -- states of jobs, and HTTP ------------------------------------------------------------------------------------------

@@ -80,7 +80,6 @@ async def test_a_receipt_conflicts_only_with_later_writes_if_its_condition_had_n
 
 @on_one_broker
 async def test_a_follower_that_cannot_say_what_it_has_seen_is_not_blocked(simulation):
-    """Clients before 0.11 send the same request for any message."""
     topic, _, write_late = await grown(simulation)
     await write_late()
     newest = await topic.get(MOVING)

@@ -13,6 +13,8 @@ from contextlib import closing
 from itertools import count, groupby
 from typing import Any, TypeVar
 
+from msgspec.structs import replace
+
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.retry import jittered
 from logmq.api.reading.answers import history_of, note_seen
@@ -26,7 +28,7 @@ from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, UnknownTopic
 from logmq.runtime.background import Tasks
 from logmq.wire.conditions import LastIs
-from logmq.wire.http.records import KeyRecordsQuery, position_after, seen_by, seen_suffix, tag_of
+from logmq.wire.http.records import KeyRecordsQuery, position_after, seen_by, tag_of
 from logmq.wire.key_layouts import broken_history
 from logmq.wire.key_messages import KeyRun
 
@@ -62,7 +64,9 @@ class FollowedKeyFeed(RecordFeed):
     ) -> None:
         self._watches = watches
         self._key = key
-        self._query = KeyRecordsQuery(position=str(plan.start), after=None if after is None else _start_tag(after))
+        self._query = KeyRecordsQuery(position=str(plan.start))
+        if after is not None:  # only a reader of the key's history can say which late writes it has seen
+            self._query = replace(self._query, after=tag_of(after), check_after=after.seen is not None)
         self._page: list[Record[Any]] = []
         self._seen: dict[int, int] = {}
         """By partition, the offset of the last message that the position has."""
@@ -123,7 +127,7 @@ class FollowedKeyFeed(RecordFeed):
         except UnknownTopic:
             if self._has_topic:
                 raise
-            self._query = KeyRecordsQuery(position="earliest", after=self._query.after)  # all of it will be new
+            self._query = replace(self._query, position="earliest")  # all of it will be new
             return
         except RequestRefused as error:
             if error.code != "CONFLICT":
@@ -193,10 +197,3 @@ class FollowedKeyFeed(RecordFeed):
             self._seen[partition] = last.offset
             note_seen(self._page, tuple(self._seen.items()))
         return True
-
-
-def _start_tag(last: LastIs) -> str:
-    """The broker looks for missed late writes only if this has a suffix, so that includes the record's own place."""
-    if last.seen is None or last.timestamp_ms is None:
-        return tag_of(last)
-    return tag_of(last) + seen_suffix(((last.partition, last.offset),))

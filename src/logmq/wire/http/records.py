@@ -191,6 +191,9 @@ class KeyRecordsQuery(DecodingQuery, frozen=True):
     timeout_ms: Annotated[
         int, Meta(ge=0, le=HTTP_READ_TIME_MAX_MS, description="long poll, with position: how long to wait for records")
     ] = 0
+    check_after: Annotated[
+        bool, Meta(description="with position: false follows from after, even if a late write has overtaken that")
+    ] = True
 
 
 class KeyRecordsAnswer(Struct, frozen=True, omit_defaults=True):

@@ -348,7 +348,7 @@ class Tasks(WithBroker, SimpleTestCase):
 
     def test_a_cancelled_task_is_noticed_by_its_uuid(self):
         result = jobs.echo.enqueue()
-        results = self.log.topic(self.queue.topic.replace("queue.default", "results"))
+        results = default_task_backend._store.namespace.topic("results")
         self.assertEqual([one.key for one in results.read() if result.id in one.key], [result.id])
         self.assertEqual(jobs.echo.get_result(result.id).status, "READY")
         self.queue.cancel(result.id)

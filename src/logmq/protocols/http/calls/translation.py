@@ -13,7 +13,7 @@ from logmq.protocols.http.calls.api_route import Endpoint
 from logmq.protocols.http.requests.bodies import JSON, body_of, replace_body
 from logmq.wire import protocol_3
 
-PATHS = frozenset({*protocol_3.ANSWERS, *protocol_3.JOB_LISTS, *protocol_3.JOB_CHANGES})
+PATHS = frozenset({*protocol_3.ANSWERS, *protocol_3.JOB_LISTS, *protocol_3.JOB_CHANGES, protocol_3.KEY_RECORDS})
 """The calls that need a translation."""
 _PARAMETERS = "logmq.protocol_3"
 _OK = 200
@@ -25,6 +25,8 @@ async def translated(path: str, endpoint: Endpoint, request: Request) -> Respons
         given = dict(parse_qsl(request.scope["query_string"].decode(errors="replace"), keep_blank_values=True))
         request.scope[_PARAMETERS] = given
         request.scope["query_string"] = urlencode(protocol_3.translated_parameters(given)).encode()
+    if path == protocol_3.KEY_RECORDS:
+        request.scope["query_string"] = protocol_3.translated_key_query(request.scope["query_string"])
     if path in protocol_3.JOB_CHANGES:
         body = await body_of(request)
         with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):  # the endpoint says what is wrong

@@ -197,7 +197,8 @@ async def _follow(request: Request, topic: TopicMetadata, key: bytes, query: Key
         if query.after is None:
             await follower.seek(query.position, "position")
         else:
-            await follower.seek_after(_followed_record(request, key, query.after))
+            last = tagged_record(key, query.after)
+            await follower.seek_after(last if query.check_after else replace(last, seen=None))
         page = await _long_poll(follower, query)
         access_of(request).require(Operation.READ, ResourceType.TOPIC, topic.name)  # it may have been revoked meanwhile
 
@@ -205,16 +206,6 @@ async def _follow(request: Request, topic: TopicMetadata, key: bytes, query: Key
             records += await answers_of(context, topic, index, found, view_of(query, query.values))
             follower.advance(index, found[-1])
     return answer_json(KeyRecordsAnswer(records, None, follower.position, page.is_caught_up))
-
-
-def _followed_record(request: Request, key: bytes, tag: str) -> LastIs:
-    """The record after which a follower begins.
-
-    An ETag without a suffix means that nothing was seen in other partitions. But the Python API, which sends no
-    User-Agent, builds its own tags. Before 0.11 they never have a suffix, so reading again would not end a conflict.
-    """
-    last = tagged_record(key, tag)
-    return last if last.seen or "user-agent" in request.headers else replace(last, seen=None)
 
 
 async def _long_poll(follower: KeyFollower, query: KeyRecordsQuery) -> UnseenPage:

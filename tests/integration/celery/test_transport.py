@@ -223,6 +223,17 @@ def test_purge_counts_tasks_that_no_worker_has_seen(url: str) -> None:
         assert [project.app.control.purge(), project.app.control.purge()] == [2, 0]
 
 
+def test_purge_removes_jobs_that_wait_for_their_key(url: str, namespace: str, log: logmq.Client) -> None:
+    """Otherwise the purge would free the key, and they would run."""
+    topic = f"{namespace}.queue.celery"
+    with Project(url) as project:
+        project.task("add").delay(1, 2)
+        for _ in range(2):
+            log.topic(topic).send(b"{}", headers={"logmq-job-exclusive": "key"})
+        assert log.queue(namespace, topic).info().waiting == 1
+        assert project.app.control.purge() == 3
+
+
 def test_a_deleted_queue_leaves_nothing(url: str, namespace: str, log: logmq.Client) -> None:
     """A passive declaration then fails, as in AMQP."""
     with Connection(url) as connection:

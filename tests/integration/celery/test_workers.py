@@ -35,7 +35,7 @@ def queue_info(log: logmq.Client, namespace: str) -> logmq.QueueInfo:
 
 def unfinished(log: logmq.Client, namespace: str) -> int:
     info = queue_info(log, namespace)
-    return info.ready + info.delayed + info.running
+    return info.ready + info.delayed + info.waiting + info.running
 
 
 @pytest.mark.parametrize("pool", POOLS)

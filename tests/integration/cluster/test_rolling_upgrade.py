@@ -110,6 +110,7 @@ def assert_both_releases_work_together(brokers: Brokers, old: dict[str, str]) ->
         assert not accepts_todays_client(asked)
         assert_all_do_what_one_is_asked(asked, brokers.ports, f"by-{asked}")
         assert_jobs_are_found(asked)
+        assert_states_are_exchanged(asked, is_old=asked != brokers.ports[0])
         for variables in ({}, old):
             code, words = command(variables, "cluster", "status", f"--server=127.0.0.1:{asked}")
             assert code == 0 and all(f"127.0.0.1:{port}" in words for port in brokers.ports), words
@@ -128,6 +129,26 @@ def assert_jobs_are_found(asked: int) -> None:
         http(asked, "PUT", f"/groups/{group}/queues/{topic}")
         assert len(http(asked, "GET", f"/jobs?group={group}&state=ready")["jobs"]) == 1
         assert http(asked, "GET", f"/jobs?group={group}&release=1")["jobs"] == []
+
+
+def assert_states_are_exchanged(asked: int, *, is_old: bool) -> None:
+    """A broker has its own words for the jobs of a queue, whoever coordinates it. Searches still have the old words."""
+    failed = "dead" if is_old else "failed"
+    record = {"value": '{"task": "t"}', "headers": [{"name": "logmq-job-dedup-id", "value": "once"}]}
+    for group in (f"states-{asked}-{number}" for number in range(8)):
+        topic = f"{group}.queue.default"
+        queue = f"/groups/{group}/queues/{topic}"
+        http(asked, "POST", f"/topics/{topic}/records", {"records": [record, record]})
+        (job,) = http(asked, "POST", f"{queue}/take?timeout_ms=30000")["jobs"]
+        http(asked, "POST", f"{queue}/reject", {"receipts": [job["receipt"]]})
+
+        assert http(asked, "GET", queue)[failed] == 1
+        assert [one["state"] for one in http(asked, "GET", f"{queue}/jobs?state={failed}")["jobs"]] == [failed]
+        assert sorted(one["state"] for one in http(asked, "GET", f"/jobs?group={group}")["jobs"]) == [
+            "failed",
+            "finished",
+        ]
+        assert http(asked, "POST", f"{queue}/jobs/cancel", {"states": [failed]}) == {"count": 1}
 
 
 def assert_all_do_what_one_is_asked(asked: int, ports: Sequence[int], name: str) -> None:

@@ -51,7 +51,7 @@ class Worker:
 
 async def unfinished_count(simulation: Simulation) -> int:
     (info,) = await simulation.client().queues()
-    return info.ready + info.delayed + info.running + info.failed
+    return info.ready + info.delayed + info.waiting + info.running + info.failed
 
 
 @with_each_stall

@@ -229,7 +229,7 @@ def test_the_shell_refuses_a_state_for_a_single_job(broker, mails):
     """Otherwise `--state ready` would look like a condition, and the job would be cancelled in any state."""
     delayed = mails[2]
     assert command("task", "cancel", delayed.uuid, "--state=ready", "--server", broker.address) == 2
-    assert command("task", "retry", delayed.uuid, "--state=dead", "--server", broker.address) == 2
+    assert command("task", "retry", delayed.uuid, "--state=failed", "--server", broker.address) == 2
     assert delayed.status().state == "delayed"
 
 

@@ -43,10 +43,6 @@ T = TypeVar("T")
 
 _log = logger(__name__)
 
-_OWNERS_LOADING_S = 8.0
-"""Retention's first check comes before the queues have released anything. A second check follows this long after the
-start, so that a broker which only ever runs briefly, as in a script, deletes their expired records too."""
-
 CHECKPOINT_RETRY_S = 5.0
 """After a checkpoint that failed, most often for lack of space."""
 DROP_RETRY_MAX_S = 300.0
@@ -99,7 +95,6 @@ class LocalMaintenance:
         self._checkpoint_due = clock.monotonic() + config.checkpoint_interval_ms / 1000
         self._checkpoint_allowed = clock.monotonic()
         self._retention_due = clock.monotonic()
-        self._owners_loaded_s = clock.monotonic() + _OWNERS_LOADING_S
         self._drops_due = clock.monotonic()
         self._drop_backoff = Backoff(2.0, DROP_RETRY_MAX_S)
         self.retention = Retention(recovered.logs, commits, clock, config.retention_check_interval_ms, self)
@@ -146,8 +141,6 @@ class LocalMaintenance:
             self.begin_checkpoint()
         if now >= self._retention_due:
             self._retention_due = now + self._config.retention_check_interval_ms / 1000
-            if now < self._owners_loaded_s:
-                self._retention_due = min(self._retention_due, self._owners_loaded_s)
             await self.retention.check_all()
             await self._expire_producers()
             if self._journal.begin_later is None:  # else recovery may still need the old places of records

@@ -174,7 +174,7 @@ def a_duplicate_expires_on_its_own(patch: Patch) -> None:
     enqueue(0, calls()),
     enqueue(3, calls(parents=(0,), delay_s=4 * DAY_S)),
     stopped_s=3 * DAY_S,
-    patches={"logmq.broker.queues.operations.queues._TIDY_INTERVAL_S": 2},
+    patches={"logmq.broker.queues.operations.queues._TIDY_INTERVAL_S": 5},
     features=["read parents"],
 )
 def retention_does_not_wait_for_the_owner_of_results(patch: Patch) -> None:

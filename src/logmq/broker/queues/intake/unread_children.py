@@ -51,7 +51,8 @@ class UnreadChildren:
             if self._has_read(self._mark):
                 read = self._mark
                 self._mark = _Mark(self._queue.context.clock.now_ms(), self._ends())
-                self._read_ms = self._mark.time_ms if self._mark.ends == read.ends else read.time_ms
+                is_read = self._mark.ends == read.ends or self._has_read(self._mark)
+                self._read_ms = self._mark.time_ms if is_read else read.time_ms
         return self._read_ms
 
     async def parents(self) -> AsyncIterator[list[str]]:

@@ -9,6 +9,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from itertools import chain, repeat
 
 from msgspec.structs import asdict, replace
 
@@ -659,9 +660,13 @@ class Queues:
             await coordinator.tidy(topic)
 
     async def _tidy_forever(self) -> None:
-        """At intervals, do the periodic work of the queues and update their holds on retention."""
-        while True:
-            await asyncio.sleep(_TIDY_INTERVAL_S)
+        """At intervals, do the periodic work of the queues and update their holds on retention.
+
+        The first rounds come sooner, so that the queues have released their records by the first pass of retention. A
+        broker in a short script has no later pass.
+        """
+        for pause_s in chain(repeat(_TIDY_INTERVAL_S / 4, 3), repeat(_TIDY_INTERVAL_S)):
+            await asyncio.sleep(pause_s)
             await self.tidy()
             await self._holds.update_all()
 

@@ -202,7 +202,7 @@ DEAD_JOB_PARENTS_KEPT_MS = 14 * 24 * 3_600_000
 """How long a dead job keeps all results of its group from expiring, once those of its parents cannot be copied."""
 
 OUTBOX_WAIT_MAX_MS = 24 * 3_600_000
-"""How long after a start a group keeps its expired results for jobs that may be waiting in an outbox."""
+"""For how much running time a group keeps its expired results for jobs that may be stuck in an outbox."""
 
 PRODUCER_GRACE_MS = 3_600_000
 """How long after a start a broker forgets no producer, so that a batch from before a long stop can be repeated."""

@@ -110,6 +110,8 @@ class Outboxes:
         self._led_since_s: dict[TopicPartition, float] = {}
         self._names: dict[str, list[str]] = {}
         """By group, those that Meta had when it was last read."""
+        self._has_read_names = False
+        """Whether `_names` is complete for the groups of this broker, which registers their outboxes itself."""
         self._reported: dict[tuple[str, str], _Outbox] = {}
         self._changing = asyncio.Lock()
         store.on_led(self._leadership_changed)
@@ -163,7 +165,7 @@ class Outboxes:
         Raises: Unavailable, also if the names of the outboxes cannot be read.
         """
         self.coordinators.of(group)
-        if group not in self._names:
+        if not self._has_read_names:
             async with self._changing:
                 await self._reload()
         now_s = self._clock.monotonic()
@@ -218,6 +220,7 @@ class Outboxes:
         def stays(group: str) -> bool:
             return self.coordinators.partition_of(group) not in moved
 
+        self._has_read_names &= not moved
         self._names = {group: names for group, names in self._names.items() if stays(group)}
         self._reported = {(group, name): one for (group, name), one in self._reported.items() if stays(group)}
 
@@ -247,6 +250,7 @@ class Outboxes:
             group, _, name = key.rpartition(" ")
             names.setdefault(group, []).append(name)
         self._names = names
+        self._has_read_names = True
 
 
 def _key(group: str, name: str) -> str:

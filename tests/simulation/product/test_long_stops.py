@@ -22,7 +22,7 @@ pytestmark = pytest.mark.slow
 
 SETTINGS = {"retention_check_interval_ms": 1000, "checkpoint_interval_ms": 1000}
 DAY_S = 86_400
-SETTLE_S = 20
+SETTLE_S = 25
 """Enough for all periodic work, and for retention to follow."""
 GROUP = "shop"
 TOPIC = "jobs"
@@ -33,7 +33,7 @@ RESULTS = results_topic(GROUP, TOPIC)
 @pytest.fixture(autouse=True)
 def late_owners(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let retention always come before the periodic work of the queues."""
-    monkeypatch.setattr("logmq.broker.queues.operations.queues._TIDY_INTERVAL_S", 2.5)
+    monkeypatch.setattr("logmq.broker.queues.operations.queues._TIDY_INTERVAL_S", 5)
 
 
 class Shop:
@@ -137,12 +137,12 @@ async def test_a_retention_that_was_raised_just_before_the_stop_counts(simulatio
 
 
 @on_one_broker
-async def test_a_broker_that_runs_for_only_ten_seconds_deletes_expired_results(simulation, monkeypatch) -> None:
+async def test_a_broker_that_runs_for_only_two_seconds_deletes_expired_results(simulation, monkeypatch) -> None:
     monkeypatch.undo()  # the owners are as quick as usual
     shop = await shop_on(simulation)
     await shop.run_parent()
     await simulation.stop_all_brokers(3 * DAY_S)
-    await asyncio.sleep(10)
+    await asyncio.sleep(2)
     assert await shop.first_offset() > 0
 
 
@@ -199,6 +199,21 @@ async def test_a_child_that_waited_in_an_outbox_gets_its_parents_result(simulati
     assert await shop.results_of_parents("0-1") == [7]
 
 
+@on_both_engines(**SETTINGS)
+async def test_a_child_in_an_outbox_whose_workers_are_down_gets_its_parents_result(simulation) -> None:
+    shop = await shop_on(simulation, **{"queue.result.retention.ms": "100s"})
+    parent = await shop.run_parent()
+    await shop.report_outbox()
+    await asyncio.sleep(200)
+
+    await shop.enqueue(after=parent, delay="1h")
+    for _ in range(10):
+        await shop.report_outbox()
+        await asyncio.sleep(5)
+    assert await shop.first_offset() > 0
+    assert await shop.results_of_parents("0-1") == [7]
+
+
 @on_one_broker(**SETTINGS)
 async def test_an_outbox_without_a_relay_is_reported_and_keeps_results_for_a_limited_time(simulation, monkeypatch):
     monkeypatch.setattr(outbox_wait, "UNRELEASED_TIME_MAX_MS", 20_000)
@@ -210,9 +225,9 @@ async def test_an_outbox_without_a_relay_is_reported_and_keeps_results_for_a_lim
     simulation.skip(DAY_S)  # that is no running time
     await asyncio.sleep(50)
     assert await shop.first_offset() == 0
-    assert "may have been waiting in an outbox" in shop.problems()
+    assert "may be waiting in an outbox" in shop.problems()
 
-    await asyncio.sleep(25)
+    await asyncio.sleep(15 + SETTLE_S)
     assert await shop.first_offset() > 0
     assert not shop.problems()
 

@@ -1,7 +1,7 @@
-"""Waits for the rows that were in a group's outboxes when its queues were loaded.
+"""Waits for the rows that are stuck in a group's outboxes, because the broker was off or no relay runs.
 
-Such a row may be a child of a job that ended before the broker stopped. The parent's record may have expired since, so
-the group releases no results until its relays have caught up.
+Such a row may be a child of a job whose record has expired meanwhile. So the group releases no results until its relays
+have caught up.
 """
 
 from __future__ import annotations
@@ -14,36 +14,60 @@ from logmq.config.quantities import show_duration
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import LogMQError
-from logmq.limits import OUTBOX_REPORT_INTERVAL_S, OUTBOX_WAIT_MAX_MS, UNRELEASED_TIME_MAX_MS
+from logmq.limits import (
+    OUTBOX_REPORT_INTERVAL_S,
+    OUTBOX_WAIT_MAX_MS,
+    UNATTENDED_TIME_MAX_MS,
+    UNRELEASED_TIME_MAX_MS,
+)
 
 _log = logger(__name__)
 
 
-async def wait_for_outboxes(context: QueueContext, group: str, loaded_s: float) -> bool:
-    """Wait until the rows from before `loaded_s`, a time of `context.lock_clock`, have been relayed or refused.
+async def wait_until_relayed(context: QueueContext, group: str, since_s: float) -> bool:
+    """Wait until a group's outboxes have only new rows, and none from before `since_s`, a time of the lock clock.
 
     The wait ends `OUTBOX_WAIT_MAX_MS` after that time at the latest. Returns whether the group may have an outbox.
     """
     problems = context.logs.store.metrics.problems
     subject = f"outboxes of {group}"
     try:
-        while (waited_ms := round(1000 * (context.lock_clock.monotonic() - loaded_s))) < OUTBOX_WAIT_MAX_MS:
+        while True:
+            waited_ms = round(1000 * (context.lock_clock.monotonic() - since_s))
             with suppress(LogMQError):
                 ages_ms = await context.outbox_ages(group)
-                if all(age_ms is not None and age_ms <= waited_ms for age_ms in ages_ms):
+                if _are_younger(ages_ms, min(waited_ms, UNATTENDED_TIME_MAX_MS)):
                     return bool(ages_ms)
+
+            if waited_ms >= OUTBOX_WAIT_MAX_MS:
+                _log.warning("results expire again, although an outbox has not caught up", extra={"group": group})
+                return True
             if waited_ms >= UNRELEASED_TIME_MAX_MS:
                 problems.report(ProblemKind.RETENTION, _problem(group), subject)
             await asyncio.sleep(OUTBOX_REPORT_INTERVAL_S)
     finally:
         problems.clear(ProblemKind.RETENTION, subject)
 
-    _log.warning("results expire again, although an outbox has not caught up since the start", extra={"group": group})
-    return True
+
+async def wait_until_stuck(context: QueueContext, group: str) -> None:
+    """Wait until a group's relays have been keeping up, and one of them no longer does."""
+    was_keeping_up = False
+    while True:
+        with suppress(LogMQError):
+            is_keeping_up = _are_younger(await context.outbox_ages(group), UNATTENDED_TIME_MAX_MS)
+            if was_keeping_up and not is_keeping_up:
+                return
+            was_keeping_up = is_keeping_up
+        await asyncio.sleep(UNATTENDED_TIME_MAX_MS / 1000)
+
+
+def _are_younger(ages_ms: list[int | None], limit_ms: int) -> bool:
+    """Whether the rows of all these outboxes are known to be at most so old."""
+    return all(age_ms is not None and age_ms <= limit_ms for age_ms in ages_ms)
 
 
 def _problem(group: str) -> str:
     return (
         f"group {group} keeps its expired results for up to {show_duration(OUTBOX_WAIT_MAX_MS)}, since jobs that need"
-        " them may have been waiting in an outbox since before the start; start a worker, or see `logmq task outboxes`"
+        " them may be waiting in an outbox; start a worker, or see `logmq task outboxes`"
     )

@@ -10,8 +10,8 @@ their topics. The release points can then move on:
                                          ^ release point
 
 A child from an outbox may arrive long after it was enqueued, and so need an end that has expired meanwhile. After a
-start, a group with an outbox therefore releases nothing until its relays have caught up, and a pass has copied the
-parents of the children that they have brought.
+start, and whenever a relay falls behind, the group therefore releases nothing more until its relays have caught up, and
+a pass has copied the parents of the children that they have brought.
 
 Nothing is stored about passes. After a restart, or while passes fail, the release points are derived from the oldest
 child again, which covers the copies too.
@@ -25,7 +25,7 @@ from functools import partial
 from heapq import merge
 from itertools import islice
 
-from logmq.broker.queues.coordination.outbox_wait import wait_for_outboxes
+from logmq.broker.queues.coordination.outbox_wait import wait_until_relayed, wait_until_stuck
 from logmq.broker.queues.core.chores import Chore
 from logmq.broker.queues.intake.unread_children import UnreadChildren
 from logmq.broker.queues.serving.served import ServedQueue
@@ -56,7 +56,8 @@ class ParentKeeper:
         self._queues = queues
         self._versions = _versions_of(queues)
         self._clock = context.clock
-        self._unread = {served: UnreadChildren(served.queue) for served in queues}
+        self._unread: dict[ServedQueue, UnreadChildren] = {}
+        """Empty while the group waits for its outboxes."""
         self._oldest_child_ms = 0
         """No child has arrived earlier, or is still to arrive with an earlier time."""
         self._may_have_late_children = False
@@ -70,9 +71,9 @@ class ParentKeeper:
 
         problems = context.logs.store.metrics.problems
         self._passing = Chore(f"keeping the results of parents in group {self._group}", self._pass, problems)
-        catch_up = partial(self._catch_up, loaded_s)
-        self._catching_up = Chore(f"waiting for the outboxes of group {self._group}", catch_up, problems)
-        self._catching_up.start()
+        follow = partial(self._follow_outboxes, loaded_s)
+        self._following = Chore(f"following the outboxes of group {self._group}", follow, problems)
+        self._following.start()
 
     def is_for(self, queues: Sequence[ServedQueue]) -> bool:
         """Whether these are its queues, and none has had its offsets or its retention of results set.
@@ -83,7 +84,7 @@ class ParentKeeper:
 
     def close(self) -> None:
         """Stop the background work."""
-        self._catching_up.cancel()
+        self._following.cancel()
         self._passing.cancel()
         self._queues[0].queue.problems.pop(_PROBLEM, None)
 
@@ -101,7 +102,7 @@ class ParentKeeper:
 
     def tidy(self) -> None:
         """Note the oldest child, and start a pass if one is due. To be called every second or so."""
-        if self._catching_up.is_running:
+        if not self._unread:
             return
         now_ms = self._clock.now_ms()
         self._note_oldest_child(now_ms)
@@ -112,13 +113,24 @@ class ParentKeeper:
             self._next_pass_ms = now_ms + interval_ms
             self._passing.start()
 
-    async def _catch_up(self, loaded_s: float) -> None:
-        """Wait for the group's outboxes, and learn where the queues' partitions end with the rows of those outboxes."""
-        self._may_have_late_children = await wait_for_outboxes(self._context, self._group, loaded_s)
+    async def _follow_outboxes(self, since_s: float) -> None:
+        """Let `tidy` look for children only while no child may be stuck in an outbox."""
+        while True:
+            self._may_have_late_children = await wait_until_relayed(self._context, self._group, since_s)
+            await self._learn_ends()
+            self._unread = {served: UnreadChildren(served.queue) for served in self._queues}
+
+            await wait_until_stuck(self._context, self._group)
+            since_s = self._context.lock_clock.monotonic()
+            self._passing.cancel()
+            self._unread = {}
+
+    async def _learn_ends(self) -> None:
+        """Learn where the queues' partitions end, now that they have the rows of the outboxes."""
         while True:
             try:
-                partitions = [one for served in self._queues for one in served.queue.topic().partitions()]
-                await self._context.logs.refresh_bounds(partitions)
+                topics = [served.queue.topic() for served in self._queues if not served.queue.awaits_topic]
+                await self._context.logs.refresh_bounds([one for topic in topics for one in topic.partitions()])
             except LogMQError:
                 await asyncio.sleep(QUEUE_RETRY_S)
             else:

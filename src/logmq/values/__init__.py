@@ -3,7 +3,6 @@
 arguments.py  checks the arguments of the Python API
 passwords.py  checks a new password
 text.py       turns bytes into text
-utf8.py       reads text as people save it
 escaping.py   makes text harmless in a terminal or a log
 
 similar_names.py finds the name that was probably meant.

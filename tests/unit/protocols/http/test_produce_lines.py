@@ -123,7 +123,6 @@ async def test_a_slice_is_read_while_one_is_committed(http: HttpStage, monkeypat
         (b'{"value": 1, "partition": 5}', "records[3].partition"),
         (b'{"value": {"base64": "?"}}', "records[3].value.base64"),
         (b'{"value": "\\ud800"}', "records[3]"),
-        (b'{"value": "\xff"}', "records[3]"),
         (b'{"value":\n1}', "records[3]"),
         (b'{"value": 1}{"value": 2}', "records[3]"),
         (b'{"value": ' + b"[" * 400_000 + b"]" * 400_000 + b"}", "records[3]"),
@@ -141,6 +140,19 @@ async def test_a_wrong_line_ends_the_request(http: HttpStage, line: bytes, field
     assert (client.status, problem.get("field"), problem["stored"]) == (
         404 if problem["code"] == "UNKNOWN_PARTITION" else 400, field, 2,
     )  # fmt: skip
+    assert values(await http.read("t")) == ["0", "1"]
+
+
+async def test_a_line_that_is_not_utf8_ends_the_request_and_is_named(http: HttpStage) -> None:
+    client = Client("POST", "/topics/t/records", headers=LINES)
+    async with running(client, make_app(http.context)) as task:
+        client.send(b'{"value": 0}\n{"value": 1}\n')
+        await eventually(lambda: len(http.broker.appends) == 1)
+        client.send(b'{"value": 2}\n{"value": "\xff"}\n{"value": 4}\n')
+        await task
+    problem = json.loads(client.body)
+    assert (client.status, problem["stored"]) == (400, 2)
+    assert "line 4 is not UTF-8" in problem["detail"]
     assert values(await http.read("t")) == ["0", "1"]
 
 

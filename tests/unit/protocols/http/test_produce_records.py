@@ -172,23 +172,23 @@ async def test_topic_name_is_not_capitalized_in_a_problem(http: HttpStage) -> No
     assert answer.json()["detail"].startswith("Topic orders is plain")
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("kind", ["application/json", "application/x-ndjson", "application/vnd.kafka.json.v2+json"])
-async def test_json_saved_on_windows_is_accepted(http: HttpStage, encoding: str, kind: str) -> None:
-    """A byte-order mark is removed, and UTF-16 is converted to UTF-8."""
+async def test_json_saved_on_windows_is_accepted(http: HttpStage, kind: str) -> None:
+    """A byte-order mark is removed."""
     text = (
         '{"value": "García"}\r\n' if kind != "application/vnd.kafka.json.v2+json" else '{"records": [{"value": "í"}]}'
     )
     path = "/topics/t" if "kafka" in kind else "/topics/t/records"
-    answer = await http.client.post(path, content=text.encode(encoding), headers={"content-type": kind})
+    answer = await http.client.post(path, content=text.encode("utf-8-sig"), headers={"content-type": kind})
     assert answer.status_code == 200, answer.text
     assert values(await http.read("t")) == (['"í"'] if "kafka" in kind else ["García"])
 
 
 @pytest.mark.parametrize("kind", ["application/json", "application/x-ndjson"])
-async def test_error_names_an_unmarked_encoding(http: HttpStage, kind: str) -> None:
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "cp1252"])
+async def test_error_names_the_usual_other_encodings(http: HttpStage, encoding: str, kind: str) -> None:
     """The position of an invisible byte would not help the user."""
-    answer = await http.post("t", '{"value": 1}'.encode("utf-16-le"), headers={"content-type": kind})
+    answer = await http.post("t", '{"value": "ü"}'.encode(encoding), headers={"content-type": kind})
     assert answer.status_code == 400
     assert "UTF-16" in answer.json()["detail"]
 

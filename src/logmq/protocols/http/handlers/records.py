@@ -40,7 +40,6 @@ from logmq.protocols.http.requests.bodies import (
     answer_json,
     body_of,
     check_object_count,
-    check_utf8,
     decoded,
     media_type_of,
     query_of,
@@ -138,7 +137,6 @@ async def _store(
 def _contents_in(body: bytes) -> tuple[list[Content], FieldNames]:
     """The records of a JSON body, and the prefixes of their field names in problems. Raises: InvalidInput."""
     body = utf8_of(body)
-    check_utf8(body)
     check_object_count(body)
     try:
         given = decoded(body, _NEW_RECORDS)

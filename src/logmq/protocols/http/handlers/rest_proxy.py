@@ -20,7 +20,6 @@ from logmq.protocols.http.records.producing import check_record_count, produce_c
 from logmq.protocols.http.requests.bodies import (
     body_of,
     check_object_count,
-    check_utf8,
     decoded,
     media_type_of,
     utf8_of,
@@ -57,7 +56,6 @@ async def produce_v2(request: Request) -> Response:
     if kind not in v2.EMBEDDINGS:
         raise UnsupportedMediaType(_unsupported(kind))
     body = utf8_of(await body_of(request))
-    check_utf8(body)
     check_object_count(body)
     records = decoded(body, _RECORDS).records
     check_record_count(len(records))

@@ -20,7 +20,6 @@ from logmq.protocols.http.problems import Fault, InvalidInput, invalid_input, pr
 from logmq.protocols.http.records.new_records import advise, contents_of
 from logmq.protocols.http.records.producing import PendingRecords, RecordWriter
 from logmq.protocols.http.records.slices import LineSplitter, slices_of
-from logmq.protocols.http.requests.bodies import check_utf8
 from logmq.records.json_input import missing_value_warning, seconds_warning, syntax_problem
 from logmq.security.session import Session
 from logmq.wire.http.producing import NO_TEXT, LinesAnswer, NewRecord, Range
@@ -71,9 +70,8 @@ class LinesProducer:
 
     def _contents_of(self, lines: bytes) -> Sequence[Content]:
         try:
-            check_utf8(lines)
             records = _RECORD.decode_lines(lines)
-        except (msgspec.DecodeError, RecursionError, InvalidInput):
+        except (msgspec.DecodeError, RecursionError):
             records = []
         if len(records) != lines.count(b"\n") + (not lines.endswith(b"\n")):
             records = self._one_by_one(lines)
@@ -95,7 +93,6 @@ class LinesProducer:
                 continue
             name = self._name(len(records))
             try:
-                check_utf8(line)
                 records.append(_RECORD.decode(line))
             except msgspec.ValidationError as error:
                 found = advise(invalid_input(error))
@@ -104,8 +101,6 @@ class LinesProducer:
                 raise InvalidInput(f"the line is not JSON: {syntax_problem(line, error)}", name.rstrip(".")) from None
             except RecursionError:
                 raise InvalidInput("the line is nested too deeply", name.rstrip(".")) from None
-            except InvalidInput as error:
-                raise InvalidInput(str(error), name.rstrip(".")) from None
         return records
 
 

@@ -22,7 +22,7 @@ from logmq.protocols.http.calls.throttling import wait_to_produce
 from logmq.protocols.http.problems import InvalidInput
 from logmq.protocols.http.requests.bodies import body_too_large, chunks_of, wrong_encoding
 from logmq.protocols.http.requests.body_memory import memory_of
-from logmq.values.utf8 import Utf8Stream, WrongEncoding
+from logmq.values.text import NotText, TextDecoder
 
 _SLICES_SIZE = 4 * HTTP_SLICE_SIZE
 """The memory for two slices, each of which may end with a whole chunk."""
@@ -62,21 +62,21 @@ class Slices:
 
     async def read(self) -> None:
         """Read the body until it ends or fails, which `next` reports."""
-        text = Utf8Stream()
+        text = TextDecoder()
         try:
             async for chunk in chunks_of(self._request):
-                self._keep(self._splitter.add(text.feed(chunk)))
+                self._keep(self._splitter.add(text.decode(chunk).encode()))
                 if self._splitter.held_size > self._part_size_max:
                     raise body_too_large(self._part_size_max, "one record")
                 await self._wait_for_memory()
                 while self._size >= HTTP_SLICE_SIZE:
                     self._taken.clear()
                     await self._taken.wait()
-            self._keep(self._splitter.add(text.feed(b"", last=True)))
+            self._keep(self._splitter.add(text.decode(b"", last=True).encode()))
             self._keep(self._splitter.end())
         except (LogMQError, ClientDisconnect) as error:
             self._error = error
-        except WrongEncoding as error:
+        except NotText as error:
             self._error = wrong_encoding(error)
         self._ended = True
         self._changed.set()

@@ -25,7 +25,7 @@ from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import BodyTooLarge, BodyTooSlow, InvalidInput, invalid_input
 from logmq.protocols.http.requests.body_memory import memory_of
 from logmq.records.json_input import syntax_problem
-from logmq.values.utf8 import WrongEncoding, as_utf8
+from logmq.values.text import NotText, decode_text
 from logmq.wire.http.call import Query
 
 T = TypeVar("T")
@@ -177,14 +177,14 @@ async def json_of(request: Request, decoder: msgspec.json.Decoder[T], item_count
 def utf8_of(body: bytes) -> bytes:
     """A body of text in UTF-8, without the byte-order mark of a file that was sent. Raises: InvalidInput."""
     try:
-        return as_utf8(body)
-    except WrongEncoding as error:
+        return decode_text(body).encode()
+    except NotText as error:
         raise wrong_encoding(error) from None
 
 
-def wrong_encoding(error: WrongEncoding) -> InvalidInput:
-    """The error for a body whose encoding is not clear."""
-    return InvalidInput(f"the body is not UTF-8: {error}; send it as UTF-8")
+def wrong_encoding(error: NotText) -> InvalidInput:
+    """The error for a body that should be text, and is not."""
+    return InvalidInput(f"the body cannot be read: {error}; send text as UTF-8, and bytes as base64")
 
 
 def decoded(data: bytes, decoder: msgspec.json.Decoder[T]) -> T:
@@ -197,15 +197,6 @@ def decoded(data: bytes, decoder: msgspec.json.Decoder[T]) -> T:
         raise InvalidInput(f"the body is not JSON: {syntax_problem(data, error)}") from None
     except RecursionError:
         raise InvalidInput("the body is nested too deeply") from None
-
-
-def check_utf8(data: bytes) -> None:
-    """Check the encoding, which is not decoded where strings are stored as they are. Raises: InvalidInput."""
-    try:
-        if not data.isascii():
-            data.decode()
-    except UnicodeDecodeError as error:
-        raise InvalidInput(f"the body is not UTF-8 (byte {error.start}); send bytes as base64") from None
 
 
 def check_object_count(data: bytes) -> None:

@@ -22,7 +22,7 @@ from logmq.protocols.http.problems import Fault
 from logmq.protocols.http.records.new_records import only_record
 from logmq.protocols.http.records.producing import PendingRecords, RecordWriter
 from logmq.protocols.http.records.slices import ObjectSplitter, Slices, slices_of
-from logmq.protocols.http.requests.bodies import check_utf8, decoded
+from logmq.protocols.http.requests.bodies import decoded
 from logmq.protocols.http.rest_proxy import v3
 from logmq.protocols.http.rest_proxy.errors import EmptyBody, RestProxyError, error_of
 from logmq.security.session import Session
@@ -46,7 +46,6 @@ class Delivery:
         """Its number among the records of `pending`."""
         self.sent_ms = 0
         try:
-            check_utf8(body)
             self.record = decoded(body, _RECORD)
             self.content = v3.content_of(self.record)
         except LogMQError as error:

@@ -293,7 +293,7 @@ class Bounds(Struct, frozen=True):
     high_watermark: int
     last_stable_offset: int
     leader_epoch: int
-    """Always 0. Brokers of earlier versions expect it from their peers; the real one is `Epochs.current`."""
+    """Always 0, and part of what peers exchange. The real one is `Epochs.current`."""
     hidden_at_end: int = 0
     """How many offsets directly before the last stable one hold nothing for readers, as after an aborted transaction.
     """

@@ -4,7 +4,7 @@ Programs set them when they create topics, and read them back later. Impossible 
 noticed as it would be with Kafka. Names, types, bounds and defaults are those of Kafka 4.
 
 *Foreign* settings are those of older Kafka releases, Confluent and Redpanda that make no difference here. They are
-accepted, but not stored: Kafka 4 does not describe them either, and brokers of earlier releases could not.
+accepted, but not stored: Kafka 4 does not describe them either.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@
     header       [id, kind, fields]     id: of the call, chosen by the caller
                                         kind: the call's name in a request, "ok" or "error" in an answer,
                                         "cancel" from a caller that no longer wants an answer,
-                                        "ping", to which any answer will do, such as an older broker's error,
+                                        "ping", to which any answer will do,
                                         "goodbye" (id 0) from a broker that is closing the connection, and has begun
                                         none of the calls that are still unanswered,
                                         "tunnel", the only call of its connection: after "ok", that carries the

@@ -138,7 +138,7 @@ def compress(compression: Compression, data: bytes, level: int | None = None) ->
 
 
 def shrink(compression: Compression, body: bytes, level: int | None = None) -> bytes | None:
-    """The compressed records of a batch; None if that saves nothing, or if earlier releases would not show so much."""
+    """The compressed records of a batch; None if that saves nothing, or if they are too large to be shown."""
     if len(body) > SHOWN_BATCH_SIZE_MAX:
         return None
     compressed = compress(compression, body, level)

@@ -2,7 +2,7 @@
 
     ... | logmq-outbox-owner | c4 40 | the application's name, padded with spaces to 64 bytes
 
-That is a last header in MessagePack, so earlier releases can decode the row, and its fixed size lets SQL find it.
+That is a last header in MessagePack, whose fixed size lets SQL find it.
 A row without an owner belongs to every application.
 """
 

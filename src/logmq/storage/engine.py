@@ -208,7 +208,7 @@ class Chunk(Struct, frozen=True):
     data: bytes
     marks: Sequence[Mark] = ()
     format: Format | None = None
-    """The format of `data`; None if there is no data, or if a broker of an earlier version was asked."""
+    """The format of `data`; None if there is no data."""
 
     def is_plain(self, topic: TopicMetadata) -> bool:
         """Whether the chunk has frames, not batches.

@@ -2,8 +2,7 @@
 
     {"layout": {...the fields of `KeyLayout`...}, "overrides": {"key.hash": "crc32"}}
 
-They are kept apart from the rest of the topic, because releases before 0.8 fail on facts and settings that they do not
-know. Those releases leave this value alone.
+They are stored apart from the rest of the topic.
 """
 
 from __future__ import annotations

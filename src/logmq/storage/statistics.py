@@ -18,7 +18,7 @@ class LogStatistics(Struct, frozen=True):
     appended_bytes: int = 0
     """Grows with each append and never otherwise; restarts when the log is opened."""
     has_transactions: bool = True
-    """False if the log is known to have no markers or records of transactions. Earlier brokers do not tell."""
+    """False if the log is known to have no markers or records of transactions."""
     was_compacted: bool = False
     """Whether compaction is known to have worked on the log, whatever its policy is now."""
 

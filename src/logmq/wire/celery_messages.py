@@ -2,7 +2,7 @@
 
 Celery's transport puts the envelope of a message into the header `celery`, as JSON. With Celery's protocol 2, that has
 the task, its id and a description of its arguments. With protocol 1, the call is in the message's value.
-Since 0.6.0, the sender adds the field `hides_arguments` if it knows whether that description hides a secret.
+The sender adds the field `hides_arguments` if it knows whether that description hides a secret.
 
 A Celery worker acknowledges a task whether or not it succeeds, and reports the outcome of the run afterwards. To retry
 a task, it sends a new message with the same id.

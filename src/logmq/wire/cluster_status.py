@@ -74,7 +74,7 @@ class RequestRates(Struct, frozen=True):
     dollars_per_month: float
     """At S3's list prices."""
     broker_count: int
-    """The brokers that are included. Those that have just started, and earlier versions, report nothing."""
+    """The brokers that are included. Those that have just started report nothing."""
 
 
 class Overview(Struct, frozen=True):

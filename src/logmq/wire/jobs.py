@@ -87,7 +87,7 @@ WorkerProblem: TypeAlias = Annotated[str, Meta(max_length=WORKER_NAME_SIZE_MAX, 
 
 
 class WorkerProfile(Struct, frozen=True, array_like=True):
-    """What a worker says about itself. Workers of earlier releases and of other protocols say nothing."""
+    """What a worker says about itself. Workers of other protocols say nothing."""
 
     release: str = ""
     slots: int | None = None

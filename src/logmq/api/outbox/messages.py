@@ -43,10 +43,7 @@ class Message(msgspec.Struct, frozen=True):
 
 
 class Event(msgspec.Struct, frozen=True, rename={"value": "event"}):
-    """A message in the table that is not a job.
-
-    Workers of earlier releases would make a queue of its topic. They cannot decode this, and so leave it to others.
-    """
+    """A message in the table that is not a job, so its topic gets no queue."""
 
     id: str
     value: bytes | None

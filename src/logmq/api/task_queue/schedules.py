@@ -40,7 +40,7 @@ class Schedule(NamedTuple):
     headers: Sequence[tuple[str, bytes | None]] = ()
 
     def __repr__(self) -> str:
-        """Workers compare their declarations by this, so without headers it is what earlier releases make."""
+        """Stored declarations are compared by this text, so it must not change."""
         text = f"name={self.name!r}, value={self.value!r}, timing={self.timing!r}, priority={self.priority!r}"
         return f"Schedule({text}, headers={self.headers!r})" if self.headers else f"Schedule({text})"
 

@@ -99,7 +99,7 @@ class GroupAdmin:
         """Delete offsets for topics that no member reads, durably. Raises: UnknownGroup, GroupHasMembers."""
         await self._forget_offsets(name, [], list(partitions))
 
-    # Earlier versions have one request for these two calls, so each has a parameter that it does not use.
+    # Peers send the same arguments for these two calls, so each has a parameter that it does not use.
 
     @routed("groups.commit", once=True)
     async def _commit(self, name: str, offsets: OffsetList, unused: list[int], producer_id: int | None = None) -> None:

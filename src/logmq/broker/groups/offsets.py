@@ -13,8 +13,7 @@ it is ignored: its members would commit offsets of records that are gone.
 A record also has the "metadata" and the "leader_epoch" that the client sent, if any. The last record for a group and
 partition counts. One with a "producer_id" belongs to that producer's transaction and does not count yet. When the
 transaction ends, it is deleted (its offset is null); if it commits, the same record without the producer follows.
-The number of the decision is stored with them, as the deletion of an offset that never exists, which earlier versions
-ignore:
+The number of the decision is stored with them, as the deletion of an offset that never exists:
 
     {"group": "", "producer_id": 7, "topic": "", "partition": 0, "offset": null, "decision": 4711}
 

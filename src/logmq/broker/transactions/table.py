@@ -5,7 +5,7 @@
     {"id": "", "forgotten": true, "archived": {...}}       moves states into a `Block` of the archive
     {"id": "", "forgotten": true, "expired": 4096}         deletes the block with this number
 
-No id is empty, so releases before 0.11 can still load a table with the last two kinds.
+No real id is empty, which tells the last two kinds from the others.
 """
 
 from __future__ import annotations

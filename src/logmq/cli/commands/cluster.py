@@ -433,10 +433,8 @@ def recover(
         click.echo(sentence, err=True)
     for doubt in done.doubts:
         click.echo(f"in doubt: {doubt}", err=True)
-    if done.doubts and is_postgresql(cluster):
+    if done.doubts:
         click.echo(WAITING, err=True)
-    elif done.doubts:
-        click.echo(f"{WAITING}. Until then, start no brokers of earlier releases, which would not wait", err=True)
 
 
 @cluster.command()

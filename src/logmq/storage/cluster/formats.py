@@ -135,7 +135,7 @@ class Extent(msgspec.Struct, frozen=True, array_like=True, gc=False):
     crc: int
     timestamp_ms: int
     span: tuple[int, int] | None = None
-    """The first and next offset of its whole segment, if that has other extents too. Older versions ignore it."""
+    """The first and next offset of its whole segment, if that has other extents too."""
 
     @property
     def segment_offsets(self) -> tuple[int, int]:

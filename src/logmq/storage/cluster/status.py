@@ -85,7 +85,7 @@ async def problems_of(kv: KVStore, found: Overview, etcd: EtcdStatus | UnsetType
     for broker in found.brokers:
         own = [problem for problem in reports.get(broker.incarnation, []) if problem.kind not in left_out]
         has_reported_store = any(problem.kind in {ProblemKind.OBJECT_STORE, ProblemKind.DATABASE} for problem in own)
-        if STALLED + broker.incarnation in stalled and not has_reported_store:  # earlier releases report nothing else
+        if STALLED + broker.incarnation in stalled and not has_reported_store:
             own.append(Problem(ProblemKind.OBJECT_STORE, "cannot use the object store; its log has the reason"))
         problems += [f"the broker at {broker.address}: {problem.message}" for problem in own]
     return problems

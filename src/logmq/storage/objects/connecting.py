@@ -82,7 +82,7 @@ def open_objects(url: str) -> ScannableObjects:
 
 
 def _check_slashes(url: str, directory: Path) -> None:
-    """In `file://mnt/backup`, `mnt` is a host, which earlier releases ignored. Raises: StartupError."""
+    """In `file://mnt/backup`, `mnt` is a host. Only objects that are in `/backup` excuse that. Raises: StartupError."""
     parts = urlsplit(url)
     if parts.netloc.lower() in {"", "localhost"}:
         return

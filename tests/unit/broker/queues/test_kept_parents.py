@@ -284,8 +284,7 @@ async def test_a_copy_is_only_for_children_even_if_results_are_kept_longer_later
 
 
 @on_one_broker
-async def test_a_copy_looks_to_earlier_releases_like_a_repeated_move(rig: Rig) -> None:
-    """They find it as a parent, and otherwise ignore it, since it has expired."""
+async def test_a_copy_has_the_time_the_value_and_the_headers_of_its_original(rig: Rig) -> None:
     await prepare(rig)
     await enqueue(rig, CHILDREN, after=await run(rig, b"1"))
     await asyncio.sleep(1)

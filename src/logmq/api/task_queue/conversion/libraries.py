@@ -1,7 +1,7 @@
 """Chooses the libraries that convert an annotation: msgspec if it can, and pydantic for what msgspec does not know.
 
 The order of the libraries and of their formats is part of the stored data. A value is stored in the first format from
-which it can be read back, and earlier releases know only the first of each type.
+which it can be read back.
 """
 
 from __future__ import annotations

@@ -47,7 +47,7 @@ class Reader:
     def read_back(self, stored: bytes, tree: Any = None) -> Any:
         """Decode for the sender's check, which may have the `tree` of the JSON already.
 
-        It has none of the remedies for changed classes, so what passes also reaches the workers of earlier releases.
+        It has none of the remedies for changed classes, which must not hide a loss.
         """
         return self._load(stored, tree, renames=False)
 

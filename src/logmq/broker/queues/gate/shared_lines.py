@@ -1,7 +1,7 @@
 """Which jobs wait in the line of another exclusive key than their own.
 
 A job can name such a line, as tasks do for keys that are equal but spelled differently. All other jobs with its key
-follow it there, because they must still exclude it, and producers before 0.6.0 name no line.
+follow it there, because they must still exclude it, even if they name no line.
 """
 
 from __future__ import annotations

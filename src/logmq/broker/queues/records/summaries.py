@@ -1,6 +1,6 @@
 """Keeps a queue's summary in step with its records. Each move stores its counts in the row that completes it.
 
-Releases up to 0.7.0 store records without counting them, before an upgrade or after a rollback. Those are *gaps* in the
+A results topic may have records that were stored without being counted, by releases up to 0.7. Those are *gaps* in the
 summary's coverage, and are read when somebody first asks. That takes two passes: the one for failed jobs decodes only
 those, and so is much quicker than the one that counts them all and stores how far it has come.
 """

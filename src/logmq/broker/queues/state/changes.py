@@ -1,7 +1,7 @@
 """The changes to the state of a queue. A running queue and a queue that is being loaded apply the same ones.
 
 A change with a tag is stored as it is: as a MessagePack array that starts with its tag and the number of its queue. New
-fields go at the end, with a default, so that earlier releases can read the rows. For the others, see rows.py.
+fields go at the end, with a default, so that stored rows stay readable. For the others, see rows.py.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ class Finished(_Change, frozen=True, tag=7):
     offsets: list[int]
     result: JobResult | None = None
     records: list[JobResult] = []
-    """Job records, perhaps of other jobs. In a stored row they have no values, which some earlier releases drop."""
+    """Job records, perhaps of other jobs. In a stored row they have no values."""
     outcome: str = ""
     """How they have ended, as a record would say it. Empty if they are merely forgotten."""
 

@@ -181,7 +181,7 @@ class Lock(Struct, array_like=True, eq=False, gc=False):
     after: dict[int, int] = {}
     """For some jobs, the offset of a job with the same key that has to succeed first, at the same worker."""
     is_batch: bool = False
-    """Whether its jobs share a slot and an outcome. Earlier releases take a batch for prefetched jobs."""
+    """Whether its jobs share a slot and an outcome."""
 
     @property
     def is_prefetched(self) -> bool:

@@ -7,13 +7,12 @@
     0-17@<version>#…    empty         that of an attempt which has failed, with the token of its lock
     0-17@<version>#…?   empty         that of a prefetched job whose lock has expired, which has used no attempt
 
-A later record of a job replaces an earlier one, unless that one is final. Earlier releases look only for keys of the
-first kind. The topic also has the tables of job_index.py.
+A later record of a job replaces an earlier one, unless that one is final. The topic also has the tables of
+job_index.py.
 
 An expired end is copied to the end of the topic if a child still needs it, or if it is that of a duplicate whose
 original is still known. The copy has the same key, value and time, and the header `logmq-copied`, with the time of the
 copy in milliseconds. Only the lookups of parents and duplicates use it.
-To earlier releases it is a repeated move, which their other lookups ignore because it has expired.
 """
 
 from __future__ import annotations
@@ -38,7 +37,7 @@ HEADER = "logmq-record"
 REPORTED = b"!run"
 PREFETCHED = b"?"
 FAILED_BATCH = b"*" + PREFETCHED
-"""It ends like the other, so that earlier releases do not count such a record as an attempt either."""
+"""It ends like the other, since such a record does not count as an attempt either."""
 DUPLICATE_MARKER = b'"duplicate_of":'
 """A batch without these bytes has no record that names an original."""
 _COPIED = "logmq-copied"

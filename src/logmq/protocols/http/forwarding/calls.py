@@ -30,7 +30,7 @@ class ForwardedRequest(msgspec.Struct, frozen=True, array_like=True):
     login_method: str | None
     """How it logged in, a `Method`."""
     client_address: str = ""
-    """The client's address, which a trusted proxy may have passed on. Earlier releases send none."""
+    """The client's address, which a trusted proxy may have passed on."""
 
 
 class ResponseStart(msgspec.Struct, frozen=True, array_like=True):

@@ -57,7 +57,7 @@ class Note:
     terms: dict[int, int] = field(default_factory=dict)
     """Empty in notes of earlier versions."""
     metadata_version: int = 0
-    """As in a `Section`. It is not among the counters, where earlier versions would take it for a lost change."""
+    """As in a `Section`. It is not among the counters."""
 
     @classmethod
     def of(cls, heads: Mapping[int, Head]) -> Note:

@@ -1,8 +1,8 @@
 """Keeps the catalog (catalog.py) up to date with etcd.
 
 A change is first committed in etcd, then saved in a catalog, and only then confirmed to the client. Other brokers see
-it before it is saved, but write no object until it is. If its author does not save it, because it has crashed, is a
-command or is of an earlier version, they do.
+it before it is saved, but write no object until it is. If its author does not save it, because it has crashed or is
+a command, they do.
 """
 
 from __future__ import annotations

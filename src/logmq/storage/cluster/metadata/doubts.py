@@ -3,7 +3,7 @@
 An outdated `retention.ms` or `cleanup.policy` would destroy records within seconds of the start.
 
     entries/recovery/doubts    JSON: the reasons, in words. As an entry, it is also in the catalog and in backups
-    holds/recovery             suspends garbage collection, also that of earlier releases. Every recovery writes it
+    holds/recovery             suspends garbage collection. Every recovery writes it
                                empty. After a failover that is merely in doubt, it then gets the time in milliseconds
     resumed                    empty. It replaces a hold whose time is `cluster_resume_retention_ms` ago
 

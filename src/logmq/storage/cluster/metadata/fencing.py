@@ -118,7 +118,7 @@ async def check_unused(objects: Objects) -> None:
     is_written_to = await _gets_notes(objects)
     is_answered = question not in (await list_catalogs(objects)).questions
     await objects.delete([question])
-    # Brokers of earlier versions do not answer, but they keep writing notes. A single note may be a broker's last.
+    # A broker that does not answer may still keep writing notes. A single note may be a broker's last.
     if is_answered or (is_written_to and await _gets_notes(objects)):
         raise StartupError(
             "brokers with another --cluster are using these objects: check that address, or stop those brokers first"

@@ -56,7 +56,7 @@ _POLICY = "cleanup.policy"
 _KEY_FACTS = "key_facts"
 _FACTS = "format_facts"
 _CONVERTING = "converting"
-"""Earlier versions do not know this format, so they cannot join and append to logs that have been replaced."""
+"""The stored format of a topic while its logs are being replaced."""
 _DROP_POLL_S = 0.05
 _TIME_MAX_S = 30.0
 """The time limit for a read or change, including the wait for its turn; clients get an error before they give up."""

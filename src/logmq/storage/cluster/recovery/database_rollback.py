@@ -77,7 +77,6 @@ class Record(msgspec.Struct, frozen=True):
     objects: str = ""
     """The location of the bucket; empty without one. The first broker decides, before it announces itself."""
 
-    # Earlier releases drop these fields when they write the record.
     users: list[str] = []
     """The names with which brokers have logged in. Some poolers choose the server by that alone."""
     is_mere_doubt: bool = False

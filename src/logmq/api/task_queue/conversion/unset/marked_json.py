@@ -5,7 +5,7 @@ that were not set, and the white space after the colon says more about them:
 
     {"name":"Ada","email"<tab>:null,"token"<tab>:<space>"7f0c…"}
 
-That is the same JSON to any other reader, such as an earlier release or an HTTP client, and strings cannot contain it.
+That is the same JSON to any other reader, such as an HTTP client, and strings cannot contain it.
 In memory it is a *tree* of dicts, lists and scalars, with an `Unset` in place of each marked value.
 """
 

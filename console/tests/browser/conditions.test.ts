@@ -94,7 +94,7 @@ test("a merged job links to the job that does its work in another queue", async 
   const original = await enqueue("pages", "reindex", { unique: "books" });
   await until(pathOf("pages"), { ready: 1, waiting: 0 });
   const merged = await enqueue("documents", "reindex", { unique: "books" });
-  await until(`${pathOf("documents")}/jobs/${merged}`, { state: "done" });
+  await until(`${pathOf("documents")}/jobs/${merged}`, { state: "duplicate" });
   const view = await openConsole({ url: broker.url });
   const dialog = view.page.getByRole("dialog");
   await view.goto(`${pageOf("documents", "ready")}?job=${merged}`);

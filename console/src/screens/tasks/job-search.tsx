@@ -86,7 +86,7 @@ export function JobSearch({ scope, query }: { scope: Scope; query: URLSearchPara
       )}
       {jobs.length === 0 && after === null && (
         <Empty icon="search" title="No matching jobs.">
-          <p>Every word must occur in a job's arguments, its error or the name of its task. Finished jobs are found for as long as their records are kept.</p>
+          <p>Every word must occur in a job's arguments, its error or the name of its task. Jobs that have ended are found for as long as their records are kept.</p>
         </Empty>
       )}
       {isValid && after !== null && !isRunning && (
@@ -201,7 +201,6 @@ function columnsOf(search: string): Column<FoundJob>[] {
 function noteOf({ state, ended, due_ms, waits_for, worker, attempts = 0 }: FoundJob): string {
   const notes = [
     (state === "delayed" || state === "ready") && attempts > 0 && "retrying",
-    ended?.outcome === "duplicate" && "as a duplicate",
     ended?.started_ms && `in ${span(ended.finished_ms - ended.started_ms)}`,
     due_ms && (!waits_for || due_ms > brokerNow()) && `due ${ago(due_ms, brokerNow())}`,
     state === "running" && worker && `on ${worker}`,

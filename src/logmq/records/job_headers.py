@@ -95,6 +95,9 @@ _UUID_SHAPE = b"00000000-0000-0000-0000-000000000000,"
 _DIGITS_AS_ZEROS = bytes.maketrans(b"123456789abcdef", b"0" * 15)
 _HEADER_OVERHEAD_SIZE = 32
 """Enough for the lengths in a header, and for the rest of what a batch adds to a record."""
+_USUAL_AGE_MS = 1_000
+"""A record's delay is not shortened by this much of its age. Otherwise jobs with equal delays could change their order,
+if a relay sends them in two requests and the first request takes longer."""
 _CLOCK_TOLERANCE_MS = 1_000
 """A timestamp that is this close to the broker's clock serves as the time of arrival."""
 _DUE_MIN_MS = 10**11
@@ -343,7 +346,7 @@ def with_remaining_durations(headers: Headers, age_ms: int) -> Headers:
     delay_ms, _, _ = read_job_headers(headers, 0)
     remaining_ms = {}
     if delay_ms is not None:
-        remaining_ms[DELAY] = max(0, delay_ms - age_ms)
+        remaining_ms[DELAY] = max(0, delay_ms - max(0, age_ms - _USUAL_AGE_MS))
     if _is_duration(expiry := values.get(EXPIRES) or b""):
         overdue_ms = max(0, age_ms - (delay_ms or 0))
         remaining_ms[EXPIRES] = max(0, _parse_duration(EXPIRES, expiry) - overdue_ms)

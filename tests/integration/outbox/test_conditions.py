@@ -75,12 +75,22 @@ def test_a_relayed_job_or_event_has_only_the_rest_of_its_time(shop):
     assert relay_batch(shop)
     assert stale.status().state == "ready"
 
-    shop.log.move_time(HOUR + 1)
+    shop.log.move_time(HOUR + 2)
     assert (shop.work(), stale.status().state) == ([7], "expired")
     with shop.log.worker("readers") as worker:
         (event,) = worker.take(topics=[events])
         event.done()
     assert ENQUEUED not in event.headers
+
+
+@on_sqlite
+def test_jobs_with_equal_delays_become_due_in_their_order(shop):
+    with shop.engine.begin() as connection:
+        for number in range(150):
+            shop.outbox.enqueue(connection, shop.ship.using(delay=HOUR, exclusive="key"), number)
+    assert relay_batch(shop)
+    shop.log.move_time(2 * HOUR)
+    assert shop.work() == list(range(150))
 
 
 @on_sqlite

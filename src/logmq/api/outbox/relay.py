@@ -608,6 +608,7 @@ def _send_within_limit(
         buffer = Buffer(runner.session.buffer_of(sender, topic._codec, runner.call_soon), runner, topic)
 
     request_limit = runner.session.request_limit
+    now_ms = topic._codec.now_ms()  # only once, or a job could become due before an earlier job with the same delay
     buffered_size = 0
     with buffer:
         for message in messages:
@@ -615,7 +616,7 @@ def _send_within_limit(
             if buffered_size + size > request_limit:
                 buffer.flush()
                 buffered_size = 0
-            headers = headers_to_send(message, topic._codec.now_ms())
+            headers = headers_to_send(message, now_ms)
             buffer.send(message.value, key=message.key, headers=headers, timestamp=time)
             buffered_size += size
 

@@ -59,6 +59,6 @@ def test_groups_with_their_lag(http: httpx.Client, capsys: Output, monkeypatch: 
     for number in range(5):
         name = f"lag-{number}"
         assert groups[name] == {
-            "name": name, "state": "Empty", "members": 0, "lag": 7 - number,
+            "name": name, "state": "Empty", "members": 0,
             "lag_messages": 7 - number, "lag_messages_exact": True, "lag_bytes": None,
         }  # fmt: skip

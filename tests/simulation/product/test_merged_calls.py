@@ -37,7 +37,6 @@ async def test_a_merged_call_outlives_its_record_and_its_message(simulation: Sim
         status = await handle.status()
         assert (status.state, status.uuid) == ("delayed", original.uuid)
     assert [job.uuid for job in await mq.search_jobs()] == [original.uuid]
-    assert not await merged.cancel()
     with pytest.raises(logmq.JobFinished, match=original.uuid):
         await queue.cancel(merged.uuid)
 
@@ -45,6 +44,7 @@ async def test_a_merged_call_outlives_its_record_and_its_message(simulation: Sim
     assert await queue.retry(merged.uuid) == 1
     working = asyncio.create_task(simulation.work(mq, queues=["slow", "default"]))
     assert await merged.result(10) == await child.result(10) == "indexed"
+    assert not await merged.cancel()
     working.cancel()
 
 

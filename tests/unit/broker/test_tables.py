@@ -211,6 +211,11 @@ async def test_an_error_of_a_feature_crosses_brokers(cluster: tuple[Network, lis
 OFFSET = {"offset": 5, "committed_ms": 1, "metadata": "", "leader_epoch": -1, "last_decision": 0}
 READER = {"member_id": "m", "instance_id": None, "client_id": "c", "client_host": "h", "partitions": [["t", 0]]}
 OVERVIEW = ["g", "classic", "Stable", "consumer", "range", 1, 3]
+EXTENDED_RESPONSES = {
+    "groups.list": [{0: [[*OVERVIEW, False]]}],
+    "groups.report": [[*OVERVIEW, False], [READER], [[["t", 0], OFFSET]], [1, "h", 2], []],
+}
+"""These have gained fields at their ends, which the last release ignores."""
 
 
 @pytest.mark.parametrize(
@@ -236,5 +241,6 @@ def test_the_wire_format_of_released_calls_is_unchanged(
     procedure = method._rpc.procedure
     assert procedure.name == name
     for kind, message in ((procedure.request, request_), (procedure.response, response)):
-        sent = msgspec.msgpack.encode(message)
-        assert msgspec.msgpack.encode(msgspec.msgpack.decode(sent, type=kind)) == sent
+        decoded = msgspec.msgpack.decode(msgspec.msgpack.encode(message), type=kind)
+        sent_today = EXTENDED_RESPONSES.get(name, response) if message is response else message
+        assert msgspec.msgpack.encode(decoded) == msgspec.msgpack.encode(sent_today)

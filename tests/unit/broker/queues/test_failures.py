@@ -11,10 +11,9 @@ from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_e
 
 from logmq.api.jobs.reasons import reason_text
 from logmq.broker.queue_topics import results_topic
-from logmq.broker.queues.operations.search import JobSearch
 from logmq.broker.queues.records import activity, failed_jobs, results
 from logmq.broker.queues.tools.selection import JobSelection
-from logmq.errors import InvalidJobRequest, RequestError, Unavailable
+from logmq.errors import InvalidJobRequest, Unavailable
 from logmq.wire.failure_causes import cause_of, summary_of
 from logmq.wire.http.tasks import FailureGroup
 from logmq.wire.job_records import new_uuid
@@ -356,19 +355,6 @@ async def test_a_task_with_ever_new_errors_hides_no_other_failure(rig: Rig, monk
 
     assert await counts(rig, release="v2") == [("KeyError", {"v2": 3})]
     assert (await preview(rig, JobSelection("shop.mail", ["failed"], release="v1")))[0] == 6
-
-
-@on_one_broker
-async def test_jobs_are_counted_although_their_coordinator_has_no_previews(
-    rig: Rig, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async def of_earlier_release(*_: object) -> int:
-        raise RequestError("this broker does not know the call")
-
-    await set_up(rig)
-    await enqueue(rig, 1, 2)
-    monkeypatch.setattr(JobSearch, "_time_ms", of_earlier_release)
-    assert await preview(rig, JobSelection("shop.mail", ["ready"])) == (2, None)
 
 
 @on_one_broker

@@ -88,6 +88,7 @@ async def test_jobs_in_all_states_are_found_once_with_the_newest_first(rig: Rig)
 async def test_all_words_must_occur_in_the_call_as_it_is_shown(rig: Rig) -> None:
     await set_up(rig)
     await enqueue(rig, "Zoë García", "Zoë Smith", "Ann García")
+    await asyncio.sleep(0.01)  # so that the end of the first job is the newest event
     await rig.ack(*await rig.take())
 
     assert await found(rig, words=["garcía", 'to="zoë']) == [("Zoë García", "done")]

@@ -52,6 +52,17 @@ def number_of_member(announcement: Mapping[str, Any]) -> int:
     return number
 
 
+# -- the text protocol -------------------------------------------------------------------------------------------------
+
+
+def is_send_probe(line: bytes, following: bytes) -> bool:
+    """Whether a line is the bare SEND by which its client asks whether that command exists.
+
+    The client waits for the answer, so the first four bytes that follow the line can only be those of another SEND.
+    """
+    return line == b"SEND" and following in {b"", b"SEND"}
+
+
 # -- keys --------------------------------------------------------------------------------------------------------------
 
 KEY_RECORDS = "/topics/{topic}/keys/{key}/records"

@@ -242,7 +242,6 @@ MISTAKES: list[tuple[bytes, bytes]] = [
     (b"FOLLOW old 0\n", b"OUT_OF_RANGE"),
     (b"FOLLOW t\n", b"MISSING_ARGUMENT"),
     (b"FOLLOW t 0 1\n", b"UNEXPECTED_ARGUMENT"),
-    (b"SEND\n", b"MISSING_ARGUMENT"),
     (b"SEND t -- " + b"x" * 1_100_000 + b"\n", b"MESSAGE_TOO_LARGE"),
     (b"WRITE t/7 1\nx\n", b"UNKNOWN_PARTITION"),
     (b"CREATE\n", b"MISSING_ARGUMENT"),
@@ -307,6 +306,13 @@ async def test_an_invalid_request_gets_an_error(line: bytes, code: bytes) -> Non
     assert not await stored(session.broker, T0)
 
 
+async def test_the_probe_of_protocol_3_keeps_its_connection() -> None:
+    """That client sends a bare SEND, and waits for the answer."""
+    session = await _session_with_topics()
+    assert (await session.say(b"SEND\n")).startswith(b"ERR MISSING_ARGUMENT ")
+    assert await session.say(b"PING\n") == b"PONG\n"
+
+
 BODY = b"a\ndrop t\nb c"
 NOTE = "Привет, это заметка\ndrop t"
 
@@ -324,6 +330,7 @@ MALFORMED = [
     (b"write\tnotes\t12\r", b"UNKNOWN_COMMAND"),
     (b" WRITE notes 12", b"UNKNOWN_COMMAND"),
     (b"\xef\xbb\xbfWRITE notes 12", b"UNKNOWN_COMMAND"),
+    (b"SEND", b"MISSING_ARGUMENT"),
     (b"SEND ", b"MISSING_ARGUMENT"),
     (b"SEND t 12", b"MISSING_ARGUMENT"),
     (b"SEND t lenght=12", b"MISSING_ARGUMENT"),

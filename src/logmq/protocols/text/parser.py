@@ -34,6 +34,7 @@ from logmq.protocols.text.commands import parse_line
 from logmq.protocols.text.errors import LineTooLong, MessageLineTooLong, MissingNewline, UnfinishedLine
 from logmq.protocols.text.requests import AnnouncedWrite, Blank, Invalid, ProduceMessages, Request, Send
 from logmq.protocols.text.runs import REACH_MIN, take_consumes, take_produces
+from logmq.wire import protocol_3
 
 
 class _Mode(Enum):
@@ -193,7 +194,8 @@ class Parser:
             parsed = parse_line(line)
         except LogMQError as error:
             error.with_traceback(None)  # a traceback would keep the chunk alive
-            return self._give_up(error) if _may_announce_body(line) else Invalid(error)
+            is_probe = protocol_3.is_send_probe(line, following=self._data[self._position : self._position + 4])
+            return self._give_up(error) if _may_announce_body(line) and not is_probe else Invalid(error)
         if isinstance(parsed, AnnouncedWrite):
             return self._begin_body(parsed)
         return parsed
@@ -318,8 +320,6 @@ class Parser:
 
 def _may_announce_body(line: bytes) -> bool:
     """Whether a line is meant as a WRITE or SEND, even if it is indented or has tabs or a byte order mark."""
-    if line == b"SEND":  # clients of 0.14 ask in this way whether the command exists, and wait for the answer
-        return False
     words = line.removeprefix(BOM_UTF8).split(maxsplit=1)
     return bool(words) and words[0].upper() in {b"WRITE", b"SEND"}
 

@@ -43,6 +43,16 @@ def test_matching_jobs_are_cancelled_although_no_worker_runs(mq, engine):
     assert sorted(shop.work()) == [1, 2]
 
 
+def test_the_jobs_at_the_broker_are_cancelled_even_if_the_outbox_cannot_be_read(mq, sqlite):
+    shop = new_shop(mq, sqlite)
+    job = shop.ship.enqueue(7)
+    with sqlite.begin() as connection:
+        connection.exec_driver_sql("DROP TABLE logmq_outbox")
+    with pytest.raises(sa.exc.OperationalError):
+        mq.cancel_jobs(argument=("order", 7))
+    assert job.status().state == "cancelled"
+
+
 def test_in_a_test_the_jobs_are_counted_and_cancelled_too(logmq_own_broker, sqlite):
     shop = new_shop(logmq_own_broker, sqlite)
     shop.order(7, 8)
@@ -92,5 +102,5 @@ def test_rows_that_cannot_be_relayed_are_an_error(mq, sqlite, monkeypatch):
     with sqlite.begin() as connection:
         until_ms = mq._time_source()() + 2 * OUTBOX_CLAIM_MS
         connection.exec_driver_sql(f"UPDATE logmq_outbox SET claimed_until_ms = {until_ms}")
-    with pytest.raises(logmq.TimedOut, match="jobs are still in the outbox"):
+    with pytest.raises(logmq.TimedOut, match="the jobs in the outbox were not changed"):
         mq.cancel_jobs("ship")

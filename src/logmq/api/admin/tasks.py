@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any, TypedDict, TypeVar
 from uuid import UUID
 
+import msgspec
 from msgspec.structs import replace
 
 from logmq.api.admin.queues import check_states, job_record_of, time_or_none
@@ -165,12 +166,24 @@ class TaskAdmin:
         if not body.filters():
             raise TypeError(f"{action}_jobs needs a task, or a filter such as release or failure")
 
-        may_be_in_outbox = not body.retrying and not _UNSTARTED_STATES.isdisjoint(body.chosen_states())
-        if may_be_in_outbox and self._catch_up_outboxes is not None:
+        unstarted = [] if body.retrying else sorted(_UNSTARTED_STATES.intersection(body.chosen_states()))
+        if not unstarted or self._catch_up_outboxes is None:
+            return await self._change(body)
+        if body.dry_run or isinstance(body, calls.TaskToRetry):
             await self._catch_up_outboxes()
+            return await self._change(body)
 
-        request = calls.RETRY_TASK(body) if action == "retry" else calls.CANCEL_TASK(body)
-        what = f"{action} jobs" if task is None else f"{action} the jobs of task {task}"
+        count = await self._change(body)  # first, since these jobs must not start while the outboxes catch up
+        await self._catch_up_outboxes()
+        return count + await self._change(msgspec.structs.replace(body, states=unstarted))
+
+    async def _change(self, body: calls.TaskToRetry | calls.TaskToCancel) -> int:
+        """Change the matching jobs that the broker has, and return their number."""
+        if isinstance(body, calls.TaskToRetry):
+            action, request = "retry", calls.RETRY_TASK(body)
+        else:
+            action, request = "cancel", calls.CANCEL_TASK(body)
+        what = f"{action} jobs" if body.task is None else f"{action} the jobs of task {body.task}"
         changed = await self._admin.caller(what).call_at_most_once(request)
         return changed.count
 

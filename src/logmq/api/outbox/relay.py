@@ -297,8 +297,8 @@ class Relay(ABC):
                 moved_s = monotonic()
             waited_s = monotonic() - moved_s
             if waited_s > _STALLED_S:
-                problem = f"jobs are still in the outbox, and no row has left it for {_STALLED_S:g} s"
-                raise TimedOut(f"no job was changed: {problem}; see the log of the workers")
+                problem = f"no row has left the outbox for {_STALLED_S:g} s"
+                raise TimedOut(f"the jobs in the outbox were not changed: {problem}; see the log of the workers")
 
             is_unattended = is_unattended or waited_s > _UNATTENDED_S
             has_relayed = is_unattended and self.relay_batch()

@@ -1,9 +1,9 @@
 """Keeps retention and compaction from deleting what queues still need.
 
 A queue *owns* its topic, its results topic and its dead-letter topics. The leader of a partition deletes nothing beyond
-the *release point* of any owner. The leader asks the coordinators for those points every second, and notes them in the
-registry, where the storage engine looks them up. The points are never stored, and are 0 until an owner has answered.
-So if a step comes late, too much is kept instead of too little.
+the *release point* of any owner. The leader asks the coordinators for those points every few seconds, and notes them in
+the registry, where the storage engine looks them up. The points are never stored, and are 0 until an owner has
+answered. So if a step comes late, too much is kept instead of too little.
 
 A queue that only readers of its topic have used holds records back for a limited time. Otherwise the right to read a
 topic would be enough to keep it from ever being erased.
@@ -29,6 +29,10 @@ from logmq.runtime.turns import Turns, in_turns
 from logmq.storage.engine import LogStore
 
 _QUEUES_PER_TURN = 500
+_PAUSE_SHARE = 1 / 6
+"""The pause between two updates of the release points, as a share of the interval between two checks of retention."""
+_FIRST_UPDATES_S = 5.0
+"""For this long after a change of the queues, as at the start, each call asks for the release points."""
 
 PointsByOwner: TypeAlias = dict[str, dict[str, dict[int, int]]]
 """Release points by topic, group and partition."""
@@ -94,12 +98,18 @@ class Holds:
         self._ask = ask
         self._asking = asyncio.Lock()
         """Held until an answer is noted, so that an earlier answer cannot replace a later one."""
+        self._version = -1
+        self._changed_s = 0.0
+        """When `update_all` first saw this version of the registry."""
+        self._due_s = 0.0
         self._limits_due_s = 0.0
         self._silent_since_s: dict[str, float] = {}
         """The groups whose coordinators did not answer the last time, by the clock of locks."""
 
     async def update_all(self) -> None:
-        """Ask for the release points of all owned topics, and report the owners that have long been silent."""
+        """Ask for the release points of all owned topics if that is due. To be called every second or so."""
+        if not self._is_due():
+            return
         topics = self._deletable(self._registry.owned_topics())
         self._registry.forget_releases(except_for={topic.name for topic in topics})
         self._note_silence(await self._update(topics))
@@ -109,6 +119,16 @@ class Holds:
             async for topic in in_turns(topics):
                 if any(entry.is_limited for entry in self._registry.of_topic(topic.name).values()):
                     self._registry.set_limits(topic, await self._limits_of(topic))
+
+    def _is_due(self) -> bool:
+        now_s = self._context.clock.monotonic()
+        if self._version != self._registry.version:
+            self._version = self._registry.version
+            self._changed_s = now_s
+        if now_s < self._due_s and now_s >= self._changed_s + _FIRST_UPDATES_S:
+            return False
+        self._due_s = now_s + self._config.retention_check_interval_ms / 1000 * _PAUSE_SHARE
+        return True
 
     async def update(self, names: Collection[str]) -> None:
         """Ask for the release points of these topics."""

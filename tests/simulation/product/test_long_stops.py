@@ -146,6 +146,36 @@ async def test_a_broker_that_runs_for_only_two_seconds_deletes_expired_results(s
     assert await shop.first_offset() > 0
 
 
+@on_one_broker(**SETTINGS)
+async def test_the_results_that_follow_a_duplicate_expire_in_an_idle_queue(simulation) -> None:
+    shop = await shop_on(simulation)
+    for _ in range(2):
+        await shop.enqueue(**{"dedup-id": "same"})
+    await shop.end_next("done", result=1)
+    await asyncio.sleep(1)
+    await shop.run_parent()
+    simulation.skip(3 * DAY_S)
+    await asyncio.sleep(SETTLE_S)
+    assert await shop.first_offset() == 3
+
+
+@pytest.mark.parametrize("has_child", [False, True])
+@on_both_engines(**SETTINGS)
+async def test_a_size_limit_deletes_unexpired_results_unless_a_child_may_need_them(simulation, has_child: bool) -> None:
+    shop = await shop_on(simulation)
+    parent = await shop.run_parent()
+    await shop.call("PATCH", f"/topics/{RESULTS}", {"settings": {"retention.bytes": "1000", "segment.bytes": "1024"}})
+    if has_child:
+        await shop.enqueue(after=parent, delay="1h")
+        await asyncio.sleep(SETTLE_S)
+    for _ in range(5):
+        await shop.enqueue()
+        await shop.end_next("done", result="x" * 1000)
+        await asyncio.sleep(2)
+    await asyncio.sleep(SETTLE_S)
+    assert (await shop.first_offset() == 0) == has_child
+
+
 @on_both_engines(**SETTINGS)
 async def test_a_failed_child_that_is_retried_after_16_days_gets_its_parents_result(simulation) -> None:
     shop = await shop_on(simulation)

@@ -427,7 +427,7 @@ class QueueCoordinator:
                 served.queue.advance()
                 keeper = tidied_keeper(key[0])
                 if keeper is not None and served.results.has_topic:
-                    await self._release_results(served, keeper.needed_from_ms(served))
+                    await self._release_results(served, keeper)
                     served = self.find(*key)  # it may have been deleted meanwhile
                 served.queue.forget_old_endings()
                 served.queue.wake_job_waiters()
@@ -454,10 +454,10 @@ class QueueCoordinator:
                     if keeper is not None:
                         await keeper.refresh(served)
 
-    async def _release_results(self, served: ServedQueue, before_ms: int) -> None:
-        """Let retention delete a queue's results from before this time, except for the duplicates that are needed."""
-        self._duplicate_keepers[served].tidy(before_ms)
-        await served.release_points.release_results(before_ms)
+    async def _release_results(self, served: ServedQueue, keeper: ParentKeeper) -> None:
+        """Let retention delete those of a queue's results that neither a child nor a duplicate needs."""
+        self._duplicate_keepers[served].tidy(keeper.needed_from_ms(served))
+        await served.release_points.release_results(keeper.released_before_ms(served))
 
     def _tidy_parent_keeper(self, group: str) -> ParentKeeper | None:
         """Returns the group's keeper, which is up to date; None if the group has no results."""

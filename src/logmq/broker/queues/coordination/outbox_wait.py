@@ -23,6 +23,9 @@ from logmq.limits import (
 
 _log = logger(__name__)
 
+_PAUSE_MIN_S = 0.1
+"""A relay that runs usually reports just after the start."""
+
 
 async def wait_until_relayed(context: QueueContext, group: str, since_s: float) -> bool:
     """Wait until a group's outboxes have only new rows, and none from before `since_s`, a time of the lock clock.
@@ -44,7 +47,7 @@ async def wait_until_relayed(context: QueueContext, group: str, since_s: float) 
                 return True
             if waited_ms >= UNRELEASED_TIME_MAX_MS:
                 problems.report(ProblemKind.RETENTION, _problem(group), subject)
-            await asyncio.sleep(OUTBOX_REPORT_INTERVAL_S)
+            await asyncio.sleep(min(_PAUSE_MIN_S + waited_ms / 1000, OUTBOX_REPORT_INTERVAL_S))
     finally:
         problems.clear(ProblemKind.RETENTION, subject)
 

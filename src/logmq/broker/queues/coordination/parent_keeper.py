@@ -39,6 +39,8 @@ from logmq.wire.job_records import as_uuid
 _INTERVAL_MIN_MS = 60_000
 _INTERVAL_MAX_MS = 24 * 3_600_000
 """Between these limits, the time between two passes is the group's shortest retention of results."""
+_BACKLOG_AGE_MS = 5_000
+"""A queue whose unread messages may be older than this has a backlog."""
 _JOBS_PER_TURN = 500
 _GATHERED_COUNT = 50_000
 """Parents that are collected before they are looked up, since many children may have the same ones."""
@@ -60,6 +62,8 @@ class ParentKeeper:
         """Empty while the group waits for its outboxes."""
         self._oldest_child_ms = 0
         """No child has arrived earlier, or is still to arrive with an earlier time."""
+        self._is_childless = False
+        """Whether the group had no child when it was last looked at, and no backlog that may hide a child."""
         self._may_have_late_children = False
         """Whether an outbox may have brought children whose parents had expired, and have not been copied yet."""
         self._copied_before_ms: dict[ServedQueue, int] = {}
@@ -95,6 +99,12 @@ class ParentKeeper:
         unexpired_ms = self._oldest_child_ms - served.queue.settings.result_retention_ms
         return max(unexpired_ms, self._copied_before_ms.get(served, 0))
 
+    def released_before_ms(self, served: ServedQueue) -> int:
+        """The time before which retention may delete a queue's results. A size limit also takes unexpired results."""
+        if served.results.has_size_limit and (self._is_childless or not served.queue.may_hold):
+            return self._clock.now_ms()
+        return self.needed_from_ms(served)
+
     async def refresh(self, served: ServedQueue) -> None:
         """Ask where the partitions of a queue end, since a full one does not follow them. Raises: Unavailable."""
         if any(jobs.ready.count or jobs.blocked.count for jobs in served.queue.state.partitions.values()):
@@ -124,6 +134,7 @@ class ParentKeeper:
             since_s = self._context.lock_clock.monotonic()
             self._passing.cancel()
             self._unread = {}
+            self._is_childless = False
 
     async def _learn_ends(self) -> None:
         """Learn where the queues' partitions end, now that they have the rows of the outboxes."""
@@ -151,6 +162,7 @@ class ParentKeeper:
         if self._has_failed_for_long:
             dead_ms = max(dead_ms, now_ms - DEAD_JOB_PARENTS_KEPT_MS)
         self._oldest_child_ms = min(live_ms, dead_ms, unread_ms)
+        self._is_childless = live_ms == dead_ms == NEVER and now_ms - unread_ms < _BACKLOG_AGE_MS
 
     # -- a pass --------------------------------------------------------------------------------------------------------
 

@@ -350,6 +350,17 @@ class Results:
         """The step, in milliseconds, by which expired results are released to retention."""
         return min(_RELEASE_STEP_MAX_MS, self._queue.settings.result_retention_ms // RETAINED_SEGMENTS)
 
+    @property
+    def has_size_limit(self) -> bool:
+        """Whether the results topic has `retention.bytes`, by which an operator lets results go before they expire."""
+        topic = self._logs.topics.by_name.get(self._name)
+        return topic is not None and topic.settings.retention_bytes is not None
+
+    def may_have_duplicates(self) -> bool:
+        """Whether the results topic may have the record of a duplicate, also one that is being appended just now."""
+        unmoved = self._state.unmoved_results.values()
+        return not self.duplicates.is_empty or any(one.end and one.end.outcome == "duplicate" for one in unmoved)
+
     def settled_before_ms(self) -> int:
         """A time before which all records have expired, and have been moved to the results topic."""
         expired_ms = self.expired_ms()

@@ -27,6 +27,9 @@ from logmq.model import TopicPartition
 Points: TypeAlias = dict[str, dict[int, int]]
 """Offsets by topic and partition."""
 
+_SIZE_STEP_MS = 1_000
+"""The step by which results are released if their topic has `retention.bytes`."""
+
 
 class _Expiry(NamedTuple):
     """The offset in a results topic before which all results are older than a time."""
@@ -66,13 +69,14 @@ class ReleasePoints:
         return durable
 
     async def release_results(self, before_ms: int) -> None:
-        """Note that the results from before this time have expired, and no child needs them.
+        """Note that retention may delete the results from before this time, as far as children are concerned.
 
         To be called every second or so. If the calls fail for long, that is reported as a problem.
         """
         if (topic := self._logs.topics.by_name.get(self._results_topic)) is None:
             return
-        before_ms = max(0, before_ms - before_ms % self._results.release_step_ms)
+        step_ms = _SIZE_STEP_MS if self._results.has_size_limit else self._results.release_step_ms
+        before_ms = max(0, before_ms - before_ms % step_ms)
         if (topic.id, before_ms) == (self._expiry.topic_id, self._expiry.time_ms):
             return
 
@@ -120,9 +124,10 @@ class ReleasePoints:
         topic = self._logs.topics.by_name.get(self._results_topic)
         if topic is None or topic.id != self._expiry.topic_id:
             return 0
-        if not self._queue.may_hold:
-            return self._expiry.offset
-        return min(self._expiry.offset, self._results.duplicates.start)
+        duplicates_start = self._results.duplicates.start
+        if duplicates_start < self._expiry.offset and self._queue.may_hold and self._results.may_have_duplicates():
+            return duplicates_start
+        return self._expiry.offset
 
     def _letter_points(self) -> Points:
         """The points for dead letters. None is beyond its partition's end, since later letters may be needed."""

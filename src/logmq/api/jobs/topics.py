@@ -12,7 +12,7 @@ from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
 from logmq.client.errors import TimedOut
 from logmq.diagnostics.log_relay import logger
-from logmq.errors import Unavailable, UnknownTopic
+from logmq.errors import Unavailable, UnknownQueue, UnknownTopic
 
 T = TypeVar("T")
 
@@ -74,21 +74,27 @@ class WorkerTopics:
 
         try:
             result = await ask()
-        except UnknownTopic:
+        except UnknownQueue:  # the topic was deleted and is back, and the next request opens the new queue
+            result = None
+        except UnknownTopic:  # also if the topic is back by now
             if self.may_be_lost:
                 self._known.clear()
             elif self.outlives_deletion:
                 await self._find_deleted(topics, timeout_s)
-            else:
+            elif await self._missing(topics, timeout_s):
                 self._known.clear()
                 raise
             result = None
         self.note_found()
         return result
 
+    async def _missing(self, topics: Sequence[str], timeout_s: float) -> list[str]:
+        """Those of the worker's topics that the broker lacks now. Raises: LogMQError."""
+        return [topic for topic in self.without_deleted(topics) if not await self.exists(topic, timeout_s)]
+
     async def _find_deleted(self, topics: Sequence[str], timeout_s: float) -> None:
         """Note which of these topics are gone. The broker refuses a request for jobs as a whole. Raises: LogMQError."""
-        missing = [topic for topic in self.without_deleted(topics) if not await self.exists(topic, timeout_s)]
+        missing = await self._missing(topics, timeout_s)
         self.deleted.update(missing)
         for topic in missing:
             _log.error("topic %s was deleted; the worker goes on with its other queues until the topic is back", topic)

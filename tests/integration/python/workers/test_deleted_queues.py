@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
@@ -93,6 +94,7 @@ def test_a_periodic_task_goes_on_if_its_topic_is_back_before_the_worker_has_miss
             for _ in range(2):  # a worker without a free slot asks for no jobs
                 export.enqueue()
                 assert started.acquire(timeout=30)
+            time.sleep(0.5)  # the request that follows a delivery would miss the topic
             mq.delete_topic(CRM)
             job = sync.enqueue()
             until(lambda: mq.topic(CRM).schedules())

@@ -9,10 +9,6 @@ import io
 class NotText(ValueError):
     """The bytes are not text in the expected encoding. The caller adds what the user can do about that."""
 
-    def __init__(self, line_number: int, encoding: str | None) -> None:
-        expected = "UTF-8 (Windows often saves UTF-16 or cp1252)" if encoding is None else f"text in {encoding}"
-        super().__init__(f"line {line_number:,} is not {expected}")
-
 
 class TextDecoder:
     """Decodes a text that arrives in chunks."""
@@ -30,11 +26,11 @@ class TextDecoder:
         try:
             text = self._decoder.decode(chunk, last)
         except UnicodeDecodeError as error:
-            raise NotText(self._line_number + error.object.count(b"\n", 0, error.start), self._encoding) from None
+            raise self._refusal(error.object.count(b"\n", 0, error.start)) from None
         except UnicodeError:  # the codec of UTF-16 misses its byte-order mark
-            raise NotText(self._line_number, self._encoding) from None
+            raise self._refusal(0) from None
         if (position := text.find("\0")) >= 0:  # as in UTF-16 without a mark, which is otherwise valid UTF-8
-            raise NotText(self._line_number + text.count("\n", 0, position), self._encoding)
+            raise self._refusal(text.count("\n", 0, position))
 
         if self._is_at_start and text:  # most codecs leave the mark in the text
             self._is_at_start = False
@@ -42,6 +38,12 @@ class TextDecoder:
         if not last:
             self._line_number += text.count("\n")
         return text
+
+    def _refusal(self, line_count: int) -> NotText:
+        """The error for a bad byte that follows `line_count` whole lines of the current chunk."""
+        encoding = self._encoding
+        expected = "UTF-8 (Windows often saves UTF-16 or cp1252)" if encoding is None else f"text in {encoding}"
+        return NotText(f"line {self._line_number + line_count:,} is not {expected}")
 
 
 def decode_text(data: bytes, encoding: str | None = None) -> str:

@@ -128,7 +128,7 @@ def test_groups_are_known_to_every_broker(three: Brokers) -> None:
     assert told[0][0] == b"OFFSET 0" and f"OFFSET {name}/1 0 9 9".encode() in told[0]
     pages = [http(port, "GET", f"/groups?search={name}") for port in three.ports]
     assert pages[0] == pages[1] == pages[2]
-    assert [line["group"] for line in pages[0]["groups"]] == groups and pages[0]["groups"][0]["lag_records"] == 9
+    assert [line["group"] for line in pages[0]["groups"]] == groups and pages[0]["groups"][0]["lag_bytes"] == 9
     shown = [http(port, "GET", f"/groups/{groups[3]}") for port in three.ports]
     assert shown[0] == shown[1] == shown[2]
     assert int(shown[0]["coordinator"].rpartition(":")[2]) in three.ports

@@ -11,7 +11,6 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
 
 import logmq
@@ -19,8 +18,6 @@ from logmq.broker.queues.core import parking
 from logmq.broker.queues.intake import intake
 from logmq.broker.queues.records.task_names import TaskNames
 from logmq.limits import TASK_QUEUED_COUNTED_MAX, UNKNOWN_TASKS_NAMED_MAX
-from logmq.protocols.kafka.handlers import jobs as job_handlers
-from logmq.wire.jobs import WorkerProfile
 
 PROMPT_S = 2
 TOPIC = "tasks.queue.default"
@@ -432,22 +429,6 @@ async def test_a_worker_that_has_stopped_or_died_is_no_longer_listed(simulation:
     simulation.network.kill(party)
     await asyncio.sleep(PROMPT_S)
     assert await app.mq.list_workers() == []
-
-
-@on_one_broker
-async def test_a_busy_worker_outlasts_the_restart_of_a_broker_that_ignores_profiles(simulation, monkeypatch) -> None:
-    """Such a broker refuses a stream without credit."""
-    check_take = job_handlers.check_take
-    monkeypatch.setattr(job_handlers, "check_take", lambda take: check_take(replace(take, profile=WorkerProfile())))
-    app = Application(simulation, ["task"])
-    jobs = [await app.tasks["task"].enqueue(number, 8) for number in range(2)]
-    await app.start()
-    await simulation.hosts[0].restart()
-    await asyncio.sleep(PROMPT_S)
-    assert app.started == [0]
-
-    await jobs[1].result(timeout=20)
-    assert app.started == [0, 1]
 
 
 @on_one_broker

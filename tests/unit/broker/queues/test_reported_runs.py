@@ -81,7 +81,7 @@ async def test_a_reported_run_replaces_the_acknowledgement(rig: Rig) -> None:
     assert (record.task, record.worker, record.attempts) == ("mail", "w", 1)
     assert (record.finished_ms - record.started_ms, round((reported_ms - record.finished_ms) / 1000)) == (3_000, 2)
 
-    assert await searched(rig) == {"0-0": "done", "0-1": "failed", "0-2": "finished", "0-3": "acknowledged"}
+    assert await searched(rig) == {"0-0": "done", "0-1": "failed", "0-2": "retried", "0-3": "acknowledged"}
     assert await searched(rig, "acknowledged") == {"0-3": "acknowledged"}
     counters = (await rig.report()).tasks["mail"]
     assert counters.outcomes == {"done": 1, "failed": 1, "retried": 1, "acknowledged": 1}

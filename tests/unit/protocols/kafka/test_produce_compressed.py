@@ -47,10 +47,10 @@ async def test_many_delays_are_resolved_on_a_thread(
 
     def watched(headers: tuple, now_ms: int) -> tuple:
         threads.add(threading.current_thread())
-        return with_due_time(headers, now_ms)
+        return accept_headers(headers, now_ms)
 
-    with_due_time = due_times.with_due_time
-    monkeypatch.setattr(due_times, "with_due_time", watched)
+    accept_headers = due_times.accept_headers
+    monkeypatch.setattr(due_times, "accept_headers", watched)
     if exists:
         await staged.broker.topics.create("t", format=Format.BATCH)
     records = [BatchRecord(number, NOW_MS, None, b"%d" % number, ((DELAY, b"1s"),)) for number in range(5_001)]

@@ -89,7 +89,7 @@ class WorkerTopics:
         return result
 
     async def _missing(self, topics: Sequence[str], timeout_s: float) -> list[str]:
-        """Those of the worker's topics that the broker lacks now. Raises: LogMQError."""
+        """Ask the broker which of the worker's topics it lacks now. Raises: LogMQError."""
         return [topic for topic in self.without_deleted(topics) if not await self.exists(topic, timeout_s)]
 
     async def _find_deleted(self, topics: Sequence[str], timeout_s: float) -> None:

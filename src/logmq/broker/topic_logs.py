@@ -111,6 +111,11 @@ class TopicLogs:
         """Whether the record at an offset is acknowledged, but readers may need a sync to see it."""
         return offset < self.acknowledged_end(partition) and offset >= self.led.bounds(partition).last_stable_offset
 
+    async def make_visible(self, partition: TopicPartition, offset: int) -> None:
+        """Sync early if the record at an offset is acknowledged, but waits for the sync interval."""
+        if self.awaits_sync(partition, offset):
+            await self.sync_acknowledged([partition])
+
     def check_producible(self, partition: TopicPartition, *, keyed: bool = False) -> TopicMetadata:
         """The topic of a partition that clients may write to; `keyed` means that the caller checks the records' keys.
 

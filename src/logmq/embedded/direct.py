@@ -105,8 +105,7 @@ class Direct:
         self, partition: TopicPartition, offset: int, count: int | None
     ) -> tuple[list[Message], int]:
         """Read messages for a reader that does not wait, with an early sync if they are not visible yet."""
-        if self._broker.awaits_sync(partition, offset):
-            await self._broker.sync_acknowledged([partition])
+        await self._broker.make_visible(partition, offset)
         return await self.read(partition, offset, count)
 
     async def wait(self, partition: TopicPartition, offset: int, timeout_s: float) -> None:

@@ -2,7 +2,7 @@
 
 The worker snoozes the job, with a `Refusal` as the `json` of that acknowledgement.
 The broker adds the header `WAITED` when it sends a job that it has parked. The header is not stored.
-Both pass unchanged between a worker and its child processes, whatever their releases.
+Both pass unchanged between a worker and its child processes.
 """
 
 from __future__ import annotations

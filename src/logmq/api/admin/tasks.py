@@ -9,7 +9,6 @@ from functools import partial
 from typing import Any, TypedDict, TypeVar
 from uuid import UUID
 
-import msgspec
 from msgspec.structs import replace
 
 from logmq.api.admin.queues import check_states, job_record_of, time_or_none
@@ -175,7 +174,7 @@ class TaskAdmin:
 
         count = await self._change(body)  # first, since these jobs must not start while the outboxes catch up
         await self._catch_up_outboxes()
-        return count + await self._change(msgspec.structs.replace(body, states=unstarted))
+        return count + await self._change(replace(body, states=unstarted))
 
     async def _change(self, body: calls.TaskToRetry | calls.TaskToCancel) -> int:
         """Change the matching jobs that the broker has, and return their number."""

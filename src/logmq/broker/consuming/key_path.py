@@ -77,8 +77,7 @@ class KeyPath:
         Raises: Conflict, if that record was lost or overtaken; and as `page`.
         """
         partition = TopicPartition(self._topic.name, last.partition)
-        if self._logs.awaits_sync(partition, last.offset):
-            await self._logs.sync_acknowledged([partition])
+        await self._logs.make_visible(partition, last.offset)
         # Begin at that record itself: the next offset may belong to a much later part of the history.
         page = await self.page(None, Place(last.partition, last.offset), count + 1, size)
         await self.check_seen(last)

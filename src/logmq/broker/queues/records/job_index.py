@@ -337,8 +337,7 @@ class JobIndex:
 
     async def _message_at(self, offset: int) -> BatchRecord | None:
         """None if it has been deleted. Raises: Damaged, Unavailable."""
-        if self._logs.awaits_sync(self._partition, offset):
-            await self._logs.sync_acknowledged([self._partition])
+        await self._logs.make_visible(self._partition, offset)
         try:
             chunk = await read(self._logs, self._partition, offset, 1)
             page = await page_of(self.log.topic, chunk, offset, count_max=1, size_max=READ_SIZE)

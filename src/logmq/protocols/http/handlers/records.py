@@ -270,8 +270,7 @@ async def download_record(request: Request) -> Response:
     partition = TopicPartition(request.path_params["topic"], query.partition)
     context.broker.topics.check_partition(partition)
     offset = _offset_in(request.path_params["offset"])
-    if context.broker.awaits_sync(partition, offset):
-        await context.broker.sync_acknowledged([partition])
+    await context.broker.make_visible(partition, offset)
     try:
         with Share(context.broker.transit.answers) as share:
             await wait_to_read(context.broker, share, partition, offset, 1)

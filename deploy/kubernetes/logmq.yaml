@@ -23,6 +23,8 @@ type: Opaque
 stringData:
   LOGMQ_CLUSTER: "etcd://etcd-0.etcd:2379,etcd-1.etcd:2379,etcd-2.etcd:2379/logmq"
   LOGMQ_OBJECTS: "s3://bucket/logmq"
+  # For the superuser root. Brokers do not start until it has at least 8 characters.
+  LOGMQ_INITIAL_ROOT_PASSWORD: "..."
   AWS_REGION: "eu-central-1"
   # Unless the pods have a role:
   # AWS_ACCESS_KEY_ID: "..."
@@ -100,13 +102,11 @@ spec:
             # The service's names; the one without a dot is always allowed.
             - name: LOGMQ_HTTP_ALLOWED_HOSTS
               value: logmq.$(POD_NAMESPACE),logmq.$(POD_NAMESPACE).svc,logmq.$(POD_NAMESPACE).svc.cluster.local
+            - name: LOGMQ_AUTHENTICATION
+              value: "required"
             # Limits the cost of requests on S3. An acknowledgement takes up to 0.35 s; see docs/running/clusters.md.
             - name: LOGMQ_CLUSTER_LINGER_MS
               value: "250"
-            # Gives full access to anyone who can reach the service. To use logins instead, create the first user with
-            # `logmq user add root --superuser --cluster etcd://...` and set LOGMQ_AUTHENTICATION to required.
-            - name: LOGMQ_INSECURE
-              value: "true"
           # These two only connect. A broker that is waiting for etcd may not answer, and a restart would not help it.
           startupProbe:
             tcpSocket:

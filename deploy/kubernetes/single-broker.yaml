@@ -1,6 +1,6 @@
 # One broker without a volume: kubectl apply --filename deploy/kubernetes/single-broker.yaml
 # It backs itself up to a bucket, and a new pod restores that backup. Losing the node loses the last few seconds: see
-# docs/running/backups.md. Put the bucket's address and keys into the secret. After changing it, run
+# docs/running/backups.md. Fill in the secret. After changing it, run
 # `kubectl rollout restart statefulset/logmq`. There is no disruption budget, as it would keep the node from being drained.
 
 apiVersion: v1
@@ -10,6 +10,8 @@ metadata:
 type: Opaque
 stringData:
   LOGMQ_BACKUP: "s3://bucket/logmq"
+  # For the superuser root. Brokers do not start until it has at least 8 characters.
+  LOGMQ_INITIAL_ROOT_PASSWORD: "..."
   AWS_REGION: "eu-central-1"
   # Unless the pod has a role:
   # AWS_ACCESS_KEY_ID: "..."
@@ -20,7 +22,7 @@ kind: Service
 metadata:
   name: logmq
 spec:
-  # For clients outside Kubernetes, require logins, add `type: LoadBalancer`, and set LOGMQ_ADVERTISE to its address.
+  # For clients outside Kubernetes, add `type: LoadBalancer`, and set LOGMQ_ADVERTISE to its address.
   selector:
     app: logmq
   ports:
@@ -65,9 +67,6 @@ spec:
           env:
             - name: LOGMQ_BACKUP_RESTORE
               value: "true"
-            # If another pod takes the backup over, this one refuses writes and is no longer ready.
-            - name: LOGMQ_BACKUP_FENCE
-              value: "true"
             - name: LOGMQ_PORT
               value: "8080"
             - name: POD_NAMESPACE
@@ -76,9 +75,8 @@ spec:
                   fieldPath: metadata.namespace
             - name: LOGMQ_HTTP_ALLOWED_HOSTS
               value: logmq.$(POD_NAMESPACE),logmq.$(POD_NAMESPACE).svc,logmq.$(POD_NAMESPACE).svc.cluster.local
-            # Gives full access to anyone who can reach the service. deploy/README.md shows how to use logins instead.
-            - name: LOGMQ_INSECURE
-              value: "true"
+            - name: LOGMQ_AUTHENTICATION
+              value: required
           # The probes need no login. With LOGMQ_TLS=require, add `scheme: HTTPS` to each.
           # There is no answer until the restore has finished, which may take up to six hours.
           startupProbe:

@@ -13,9 +13,11 @@ from tests.integration.deployment.shipped import by_kind, chart
 
 from logmq.config import Config, load_config
 from logmq.config.quantities import parse_duration
+from logmq.errors import InvalidConfig
 from logmq.storage.cluster.engine import LEAVE_TIME_MAX_S
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
+ROOT_PASSWORD = "LOGMQ_INITIAL_ROOT_PASSWORD"
 CHART = DEPLOY / "helm" / "logmq"
 COMPOSE: dict[str, Any] = yaml.safe_load((DEPLOY / "cluster" / "compose.yaml").read_text())
 KUBERNETES: dict[str, Any] = {
@@ -70,7 +72,7 @@ def test_compose_runs_two_brokers_on_postgresql_alone() -> None:
 def test_the_chart_for_postgresql_has_no_bucket_and_no_linger() -> None:
     """The password is in the secret."""
     made = by_kind(chart("credentials.PGPASSWORD=secret", file="values-postgresql.yaml"))
-    assert made["Secret"]["stringData"].keys() == {"LOGMQ_CLUSTER", "PGPASSWORD"}
+    assert made["Secret"]["stringData"].keys() == {"LOGMQ_CLUSTER", "PGPASSWORD", ROOT_PASSWORD}
     (container,) = made["Deployment"]["spec"]["template"]["spec"]["containers"]
     assert {"name": "LOGMQ_CLUSTER_LINGER_MS", "value": "0"} in container["env"]
 
@@ -82,7 +84,10 @@ def test_kubernetes_keeps_nothing_on_its_nodes() -> None:
     (container,) = POD["spec"]["containers"]
     assert container["envFrom"] == [{"secretRef": {"name": KUBERNETES["Secret"]["metadata"]["name"]}}]
     plain = {one["name"]: one["value"] for one in container["env"] if "value" in one}
-    config = settings(KUBERNETES["Secret"]["stringData"] | plain)
+    with pytest.raises(InvalidConfig, match="LOGMQ_INITIAL_ROOT_PASSWORD"):  # the placeholder is no password
+        settings(KUBERNETES["Secret"]["stringData"] | plain)
+    config = settings(KUBERNETES["Secret"]["stringData"] | plain | {ROOT_PASSWORD: "correct horse"})
+    assert (config.authentication, config.insecure) == ("required", False)
     assert config.cluster is not None
     assert config.objects is not None
     assert config.advertise is None, "pods find out their own addresses"
@@ -122,9 +127,18 @@ def test_the_examples_contain_no_placeholder_keys() -> None:
 @pytest.mark.needs("helm")
 def test_the_manifests_match_the_chart_with_its_default_values() -> None:
     """Except for the checksum of the secret, which nothing would update in the manifests."""
-    made = by_kind(chart())
+    made = by_kind(chart(f"credentials.{ROOT_PASSWORD}=..."))
     del made["Deployment"]["spec"]["template"]["metadata"]["annotations"]["checksum/secret"]
     assert made == KUBERNETES
+
+
+@pytest.mark.needs("helm")
+def test_the_chart_generates_a_password_unless_it_gets_one() -> None:
+    first, second, given = [
+        by_kind(chart(*values))["Secret"]["stringData"][ROOT_PASSWORD]
+        for values in ([], [], [f"credentials.{ROOT_PASSWORD}=correct-horse"])
+    ]
+    assert (len(first), first != second, given) == (32, True, "correct-horse")
 
 
 @pytest.mark.needs("helm")
@@ -138,7 +152,7 @@ def test_a_changed_secret_restarts_the_brokers() -> None:
 @pytest.mark.needs("helm")
 def test_each_broker_gets_an_external_address() -> None:
     """Its service also leads to a broker that is not ready. Without authentication the chart refuses to create any."""
-    text = chart("external.domain=mq.example.com", "settings.LOGMQ_AUTHENTICATION=required")
+    text = chart("external.domain=mq.example.com")
     services = [one for one in yaml.safe_load_all(text) if one.get("spec", {}).get("type") == "LoadBalancer"]
     assert [one["metadata"]["name"] for one in services] == ["logmq-0", "logmq-1", "logmq-2"]
     for one in services:
@@ -146,7 +160,7 @@ def test_each_broker_gets_an_external_address() -> None:
         assert one["spec"]["publishNotReadyAddresses"]
     assert by_kind(text)["StatefulSet"]["spec"]["podManagementPolicy"] == "Parallel"
     with pytest.raises(ValueError, match="full access to anyone"):
-        chart("external.domain=mq.example.com")
+        chart("external.domain=mq.example.com", "settings.LOGMQ_AUTHENTICATION=off")
 
 
 def test_the_chart_names_every_value_that_it_uses() -> None:

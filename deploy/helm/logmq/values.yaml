@@ -6,17 +6,19 @@ objects: s3://bucket/logmq
 secret: ""
 
 # Variables of the object store's own tools; empty ones are left out. The pods need no keys if they have a role.
+# An existing `secret` needs LOGMQ_INITIAL_ROOT_PASSWORD too, unless the cluster has its users.
 credentials:
+  # For the superuser root, which is created if there are no users. If it is empty, the chart generates one and keeps it.
+  LOGMQ_INITIAL_ROOT_PASSWORD: ""
   AWS_REGION: eu-central-1
   AWS_ACCESS_KEY_ID: ""
   AWS_SECRET_ACCESS_KEY: ""
 
 # Further settings as variables, such as LOGMQ_RETENTION_MS; see docs/reference/settings.md. Over HTTP the broker answers to the
 # service's names in the cluster; for others, such as that of an ingress, set LOGMQ_HTTP_ALLOWED_HOSTS to all of them.
-# LOGMQ_INSECURE gives full access to anyone who can reach the service. To use logins instead, set
-# LOGMQ_AUTHENTICATION: required, and add LOGMQ_INITIAL_ROOT_PASSWORD to the credentials.
+# To give full access to anyone who can reach the service, set LOGMQ_AUTHENTICATION: "off" and LOGMQ_INSECURE: "true".
 settings:
-  LOGMQ_INSECURE: "true"
+  LOGMQ_AUTHENTICATION: required
   # Keeps the requests of three busy brokers under $200 a month on S3. An acknowledgement then takes up to 0.35 s, and longer for
   # librdkafka's idempotent producers (see docs/running/clusters.md). Use 20 with an object store that does not charge for requests.
   LOGMQ_CLUSTER_LINGER_MS: "250"

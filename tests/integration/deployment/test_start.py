@@ -20,6 +20,8 @@ from tests.integration.output import Output
 from tests.support.certificates import Authority
 
 READY = r"ready on \S+:8080"
+ROOT = {"LOGMQ_INITIAL_ROOT_PASSWORD": "correct horse", "LOGMQ_USER": "root", "LOGMQ_PASSWORD": "correct horse"}
+"""The secret's password, and the login of the commands that a test runs in the container."""
 
 pytestmark = pytest.mark.needs("namespaces")
 
@@ -64,9 +66,12 @@ def is_healthy(container: Container) -> bool:
 def get(container: Container, path: str, *hosts: str) -> str:
     """What the broker answers over HTTP, asked from inside by each of these names."""
     program = f"""
+import base64, os
 from urllib.request import Request, urlopen
+password = os.environ.get("LOGMQ_PASSWORD")
+login = {{"Authorization": b"Basic " + base64.b64encode(f"root:{{password}}".encode())}} if password else {{}}
 for host in {hosts}:
-    print(urlopen(Request("http://127.0.0.1:8080{path}", headers={{"Host": host}})).read().decode())"""
+    print(urlopen(Request("http://127.0.0.1:8080{path}", headers={{"Host": host, **login}})).read().decode())"""
     code, text = container.run("/opt/logmq/bin/python", "-c", program)
     assert code == 0, text
     return text
@@ -153,7 +158,7 @@ def etcd(network: Network, tmp_path_factory: pytest.TempPathFactory) -> Iterator
 
 def cluster_of(etcd: str, name: str) -> dict[str, str]:
     """Values for the placeholders: objects are in the container's own directory, since there is one broker."""
-    return {"LOGMQ_CLUSTER": f"{etcd}/{name}", "LOGMQ_OBJECTS": f"file://{shipped.DATA}/objects"}
+    return {"LOGMQ_CLUSTER": f"{etcd}/{name}", "LOGMQ_OBJECTS": f"file://{shipped.DATA}/objects"} | ROOT
 
 
 _KUBELET = """
@@ -196,6 +201,7 @@ def test_kubernetes(network: Network, etcd: str, tmp_path: Path) -> None:
     with started(shipped.pod(manifests, cluster_of(etcd, "manifests")), network, tmp_path) as container:
         assert failing_probes(container, manifests) == []
         assert container.run("logmq", "produce", "t", "hello")[0] == 0
+        assert "requires a login" in container.run("env", "-u", "LOGMQ_USER", "logmq", "produce", "t", "stranger")[1]
         names = ("logmq", "logmq.default", "logmq.default.svc", "logmq.default.svc.cluster.local:8080")
         assert get(container, "/topics", *names).count('"name":"t"') == len(names)
 
@@ -204,7 +210,7 @@ def test_kubernetes(network: Network, etcd: str, tmp_path: Path) -> None:
 def test_kubernetes_with_a_single_broker(network: Network, tmp_path: Path) -> None:
     """The broker passes its probes."""
     manifests = shipped.by_kind((shipped.ROOT / "deploy" / "kubernetes" / "single-broker.yaml").read_text())
-    with started(shipped.pod(manifests, {"LOGMQ_BACKUP": "/tmp/backup"}), network, tmp_path) as container:
+    with started(shipped.pod(manifests, {"LOGMQ_BACKUP": "/tmp/backup"} | ROOT), network, tmp_path) as container:
         assert failing_probes(container, manifests) == []
 
 
@@ -228,8 +234,8 @@ def test_a_broker_without_etcd_is_not_ready_but_is_not_restarted(tmp_path: Path)
 
 _TLS = ["tlsSecret=certificate", "settings.LOGMQ_TLS=require"]
 _CHART_VALUES = {
-    "tls": _TLS,
-    "logins": [*_TLS, "settings.LOGMQ_AUTHENTICATION=required"],
+    "tls": [*_TLS, "settings.LOGMQ_AUTHENTICATION=off", "settings.LOGMQ_INSECURE=true"],
+    "logins": _TLS,
     "client certificates": [*_TLS, "settings.LOGMQ_TLS_CLIENT_CA=/run/tls/ca.crt"],
 }
 
@@ -258,7 +264,7 @@ def test_the_probes_of_the_chart_pass(
 @pytest.mark.long
 def test_a_broker_of_the_chart_announces_its_external_address(network: Network, etcd: str, tmp_path: Path) -> None:
     """It also answers HTTP requests for that name."""
-    manifests = shipped.by_kind(shipped.chart("external.domain=mq.example.com", "external.insecure=true"))
+    manifests = shipped.by_kind(shipped.chart("external.domain=mq.example.com"))
     with started(shipped.pod(manifests, cluster_of(etcd, "external")), network, tmp_path) as container:
         assert failing_probes(container, manifests) == []
         assert "logmq-0.mq.example.com:8080" in get(container, "/cluster", "logmq-0.mq.example.com:8080")

@@ -3,7 +3,7 @@
 {{- if .Values.secret -}}
 {{- (lookup "v1" "Secret" .Release.Namespace .Values.secret).data | toJson | sha256sum -}}
 {{- else -}}
-{{- include (print .Template.BasePath "/secret.yaml") . | sha256sum -}}
+{{- pick .Values "cluster" "objects" "credentials" | toJson | sha256sum -}}
 {{- end -}}
 {{- end -}}
 
@@ -14,6 +14,11 @@
 {{- else if not (kindIs "invalid" .) -}}
 {{- . -}}
 {{- end -}}
+{{- end -}}
+
+{{/* Not empty if every client must log in. */}}
+{{- define "logmq.logins" -}}
+{{- if eq (toString (.Values.settings).LOGMQ_AUTHENTICATION) "required" -}}true{{- end -}}
 {{- end -}}
 
 {{/* Not empty if every client must present a certificate. */}}

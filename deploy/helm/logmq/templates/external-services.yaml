@@ -1,5 +1,5 @@
 {{- if (.Values.external).domain }}
-{{- $authenticates := or (eq (toString (.Values.settings).LOGMQ_AUTHENTICATION) "required") (include "logmq.mutualTls" .) }}
+{{- $authenticates := or (include "logmq.logins" .) (include "logmq.mutualTls" .) }}
 {{- if not (or $authenticates .Values.external.insecure) }}
 {{- fail "external.domain would give full access to anyone who can reach the load balancers: set settings.LOGMQ_AUTHENTICATION=required, or external.insecure=true on a private network" }}
 {{- end }}

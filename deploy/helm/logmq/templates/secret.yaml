@@ -14,4 +14,8 @@ stringData:
   {{ $name }}: {{ include "logmq.variable" $value | quote }}
   {{- end }}
   {{- end }}
+  {{- if and (include "logmq.logins" .) (not (.Values.credentials).LOGMQ_INITIAL_ROOT_PASSWORD) }}
+  {{- $kept := ((lookup "v1" "Secret" .Release.Namespace .Release.Name).data).LOGMQ_INITIAL_ROOT_PASSWORD }}
+  LOGMQ_INITIAL_ROOT_PASSWORD: {{ $kept | default "" | b64dec | default (randAlphaNum 32) | quote }}
+  {{- end }}
 {{- end }}

@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 from logmq.config.container import memory_limit
 from logmq.config.kinds import ADDRESS, PASSWORD, TOPICS, is_postgresql
+from logmq.config.quantities import check_retention_unit
 from logmq.config.settings import SETTINGS, Config, Setting
 from logmq.errors import InvalidConfig
 from logmq.limits import MEMORY_AMPLE_SIZE, MEMORY_SIZE_MIN
@@ -103,6 +104,11 @@ def _exists(file: Path) -> bool:
 
 def _read_flags(flags: Mapping[str, object]) -> dict[str, Any]:
     assert flags.keys() <= SETTINGS.keys(), flags
+    try:
+        for name, value in flags.items():
+            check_retention_unit(name, str(value))
+    except ValueError as error:
+        raise InvalidConfig(str(error)) from None
     return {
         name: _parse(SETTINGS[name], _text(SETTINGS[name], value), SETTINGS[name].flag)
         for name, value in flags.items()

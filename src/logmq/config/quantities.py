@@ -12,7 +12,18 @@ MINUTE = 60 * SECOND
 HOUR = 60 * MINUTE
 DAY = 24 * HOUR
 
-_DURATION_UNITS = {"": 1, "ms": 1, "s": SECOND, "m": MINUTE, "min": MINUTE, "h": HOUR, "d": DAY}
+_DURATION_WORDS = {"millisecond": 1, "second": SECOND, "minute": MINUTE, "hour": HOUR, "day": DAY}
+_DURATION_UNITS = {
+    "": 1,
+    "ms": 1,
+    "s": SECOND,
+    "m": MINUTE,
+    "min": MINUTE,
+    "h": HOUR,
+    "d": DAY,
+    **_DURATION_WORDS,
+    **{f"{word}s": unit for word, unit in _DURATION_WORDS.items()},
+}
 _SIZE_UNITS = {
     "": 1,
     "b": 1,
@@ -25,6 +36,7 @@ _SIZE_UNITS = {
     "tb": 10**12,
     "tib": 1024 * GIB,
 }
+_RETENTION_UNITS = {"retention.ms": ("ms", "d"), "retention.bytes": ("B", "GiB")}
 _QUANTITY = re.compile(r"(-?[0-9]{1,19}(?:\.[0-9]{1,9})?) ?([A-Za-z]*)")
 
 
@@ -34,13 +46,26 @@ def parse_whole(text: str) -> int:
 
 
 def parse_duration(text: str) -> int:
-    """Parse a time such as `100ms`, `30s`, `10m`, `12h`, `7d` or `250` into milliseconds. Raises: ValueError."""
+    """Parse a time such as `100ms`, `30s`, `10m`, `7d`, `7 days` or `250` into milliseconds. Raises: ValueError."""
+    if text.endswith("M"):  # many people write that for months
+        raise ValueError(text)
     return _parse_quantity(text, _DURATION_UNITS)
 
 
 def parse_size(text: str) -> int:
     """Parse a size such as `1GiB` (binary), `64MB` (decimal) or `4096` into bytes. Raises: ValueError."""
     return _parse_quantity(text, _SIZE_UNITS)
+
+
+def check_retention_unit(name: str, text: str) -> None:
+    """Refuse a retention that is so small that its unit was probably left out. Raises: ValueError, with advice."""
+    unit, larger = _RETENTION_UNITS.get(name.replace("_", "."), ("", ""))
+    if unit and re.fullmatch(r"0*[1-9][0-9]{0,2}", text.strip()):
+        number = int(text)
+        raise ValueError(
+            f"{name}={number} would delete all messages almost at once; add a unit, as in {number}{larger}, or write"
+            f" {number}{unit} if you mean that"
+        )
 
 
 def show_duration(duration_ms: int) -> str:

@@ -77,6 +77,7 @@ COPIED = "logmq-copied"
 
 _DEAD_LETTER = "__dlq.errors.topic"
 """Every dead letter has this header. Its deduplication id is that of its job, which several groups may have failed."""
+_DURATIONS = frozenset({DELAY, DEBOUNCE, MAX_DEBOUNCE})
 _MARKS_OF_STORED = frozenset({_DEAD_LETTER, OUTBOX_ID, COPIED})
 """A message with one of these headers has been stored before, and its sender can no longer correct it."""
 _PREFIX = b"logmq-job-"
@@ -283,13 +284,17 @@ def read_conditions(headers: Iterable[tuple[str, bytes | None]], due_ms: int) ->
 
 
 def check_names(headers: Sequence[tuple[str, bytes | None]]) -> None:
-    """Refuse an unknown job header, unless the message has been stored before. Raises: InvalidJobHeader."""
+    """Refuse an unknown job header or unit, unless the message has been stored before. Raises: InvalidJobHeader."""
     for name, value in headers:
         if name not in RULES and name.startswith("logmq-job-"):
-            if _MARKS_OF_STORED.isdisjoint(dict(headers)):
-                reason = "no job header has this name, and names that begin with logmq-job- are reserved"
-                raise InvalidJobHeader(shown(name), value, reason)
-            return
+            reason = "no job header has this name, and names that begin with logmq-job- are reserved"
+        elif name in _DURATIONS and value is not None and value.endswith(b"M"):
+            reason = "M could be taken for months; write m for minutes, or d for days"
+        else:
+            continue
+        if _MARKS_OF_STORED.isdisjoint(dict(headers)):
+            raise InvalidJobHeader(shown(name), value, reason)
+        return
 
 
 def as_copy(headers: Headers) -> Headers:
@@ -443,7 +448,7 @@ def _parse_time(name: str, value: bytes) -> int:
 
 def _parse_duration(name: str, value: bytes) -> int:
     try:
-        delay_ms = parse_duration(value.decode("ascii")) if value[-1:].isalpha() or value == b"0" else -1
+        delay_ms = parse_duration(value.decode("ascii").lower()) if value[-1:].isalpha() or value == b"0" else -1
     except ValueError:
         delay_ms = -1
     if not 0 <= delay_ms <= JOB_DELAY_MAX_MS:

@@ -266,13 +266,26 @@ class _Setting(click.Option):
         return super().get_help_record(ctx)
 
 
+class _SettingAndValue(NameAndValue):
+    def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> tuple[str, str]:
+        """Split the name from the value, and check that a retention has its unit. Raises: BadParameter."""
+        from logmq.config.quantities import check_retention_unit  # noqa: PLC0415
+
+        name, text = super().convert(value, param, ctx)
+        try:
+            check_retention_unit(name, text)
+        except ValueError as error:
+            raise click.BadParameter(str(error)) from None
+        return name, text
+
+
 partitions_option = click.option("--partitions", "-p", type=CountParameter(min=1), help="Number of partitions.")
 settings_option = click.option(
     "settings",
     "--set",
     "-s",
     cls=_Setting,
-    type=NameAndValue("retention.ms=7d"),
+    type=_SettingAndValue("retention.ms=7d"),
     multiple=True,
     help="Set a topic setting.",
 )

@@ -7,9 +7,9 @@
     │   ├── MessageTooLarge, InvalidTimestamp, KeyMissing, ValuesOnly, SeveralLeaders
     │   ├── TooManyTopics, TooManyPartitions, InvalidQuota
     │   ├── NotAuthorized       ask an administrator: the client may not do this (one class for each type of resource)
-    │   ├── InvalidRule, UnknownRule, TooManyRules
+    │   ├── InvalidRule, UnknownRule, TooManyRules, RulesNotEnforced
     │   ├── NotAuthenticated, AuthenticationFailed
-    │   ├── InvalidUserName, InvalidPassword, UnknownUser, UserExists, TooManyUsers
+    │   ├── InvalidUserName, InvalidPassword, UnknownUser, UserExists, TooManyUsers, LastSuperuser
     │   ├── InvalidTokenName, UnknownToken, TokenExists, TooManyTokens
     │   ├── UnknownTransaction, InvalidTransactionState, InvalidTransactionTimeout
     │   ├── UnknownQueue, TooManyQueues, GroupInUse, InvalidJobHeader, InvalidJobId, InvalidJobRequest
@@ -351,6 +351,16 @@ class TooManyRules(RequestError):
         self.limit = limit
 
 
+class RulesNotEnforced(RequestError):
+    """A rule would have no effect, and the operator has not chosen that."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "the rule would have no effect, because no client has to log in; restart the broker with --authentication"
+            " required, or with --authentication off to store rules for later"
+        )
+
+
 class NotAuthenticated(RequestError):
     """The client must log in first."""
 
@@ -400,6 +410,16 @@ class TooManyUsers(RequestError):
 
     def __init__(self, limit: int) -> None:
         super().__init__(f"user limit reached ({limit}); delete users that are no longer needed")
+
+
+class LastSuperuser(RequestError):
+    """Without this user, nobody could manage the broker."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(
+            f"user {name!r} is the last superuser; first add another one with: logmq user add NAME --superuser"
+        )
+        self.name = name
 
 
 class InvalidTokenName(RequestError):

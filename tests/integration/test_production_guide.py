@@ -70,4 +70,7 @@ def test_a_django_project_gets_logins_a_rate_limit_and_a_backup(tmp_path, applic
         run(as_root, keep)
         until(lambda: '"ok"' in run(as_root, "logmq backup status --format json"))
         run(as_root, rehearse)
+        look = re.search(r"run `logmq serve --data-dir rehearsal --port 8081 (.*?)`", page)[1].split()
+        BrokerProcess(tmp_path / "rehearsal", f"--config={tmp_path}/logmq.toml", *look).stop()
+        assert '"ok"' in run(as_root, "logmq backup status --format json")
     assert application in shell("logmq user list --data-dir rehearsal", tmp_path)

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from logmq.config import Config
 from logmq.runtime.clock import SYSTEM_CLOCK, Clock
 from logmq.security.security import Security
-from logmq.storage.engine import Meta
+from logmq.storage.engine import EntryCheck, Meta
 
 
 class EntriesInMemory:
@@ -30,8 +30,12 @@ class EntriesInMemory:
             else:
                 kept[key] = value
 
-    async def revise_entry(self, kind: str, key: str, revise: Callable[[str | None], str | None]) -> str | None:
+    async def revise_entry(
+        self, kind: str, key: str, revise: Callable[[str | None], str | None], check: EntryCheck | None = None
+    ) -> str | None:
         value = revise(self.kinds.get(kind, {}).get(key))
+        if check is not None:
+            await check(value)
         await self.change_entries(kind, {key: value})
         return value
 

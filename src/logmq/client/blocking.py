@@ -209,9 +209,9 @@ class Client:
         """Return all access rules (ACLs), sorted by their text."""
         return self._run(self._connection.acls())
 
-    def add_acl(self, rule: Rule) -> None:
-        """Add an access rule, which takes effect at once. Adding an existing rule does nothing."""
-        self._run(self._connection.add_acl(rule))
+    def add_acl(self, rule: Rule) -> bool:
+        """Add an access rule, and return whether the broker enforces rules. Adding an existing rule does nothing."""
+        return self._run(self._connection.add_acl(rule))
 
     def remove_acl(self, rule: Rule) -> None:
         """Remove an access rule. Raises `ServerError` if there is no such rule."""

@@ -24,6 +24,7 @@ from logmq.client.replies import (
     GroupSummary,
     MemberLine,
     Message,
+    NotEnforced,
     Ok,
     PartitionSummary,
     Pong,
@@ -321,9 +322,9 @@ class Connection:
         """Return all access rules (ACLs), sorted by their text."""
         return [line.rule for line in await self._list(requests.ACLS, AclLine)]
 
-    async def add_acl(self, rule: Rule) -> None:
-        """Add an access rule, which takes effect at once. Adding an existing rule does nothing."""
-        await self._ask(requests.add_acl(rule), Ok)
+    async def add_acl(self, rule: Rule) -> bool:
+        """Add an access rule, and return whether the broker enforces rules. Adding an existing rule does nothing."""
+        return isinstance(await self._ask(requests.add_acl(rule), Ok, NotEnforced), Ok)
 
     async def remove_acl(self, rule: Rule) -> None:
         """Remove an access rule. Raises `ServerError` if there is no such rule."""

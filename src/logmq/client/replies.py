@@ -86,6 +86,10 @@ class EndOfLog(NamedTuple):
     """Nothing is stored at or after the offset yet."""
 
 
+class NotEnforced(NamedTuple):
+    """An access rule was stored, and has no effect while authentication is off."""
+
+
 class Pong(NamedTuple):
     """The broker is alive."""
 
@@ -202,6 +206,7 @@ Reply = (
     | Failure
     | CommittedOffset
     | EndOfLog
+    | NotEnforced
     | Pong
     | Goodbye
     | TopicSummary
@@ -354,6 +359,7 @@ _LINES: dict[str, Callable[[list[str]], Reply]] = {
     "SECRET": lambda words: Secret(words[1]),
     "ACL": lambda words: AclLine(parse_rule(" ".join(words[1:]))),
     "NONE": lambda words: CommittedOffset(None),
+    "NOT_ENFORCED": lambda words: NotEnforced(),
     "PONG": lambda words: Pong(),
     "BYE": lambda words: Goodbye(),
 }

@@ -75,9 +75,10 @@ class Config(Struct, frozen=True):
         "PEM file of CAs for mutual TLS; every TLS client must present a certificate signed by one of them",
     )
     authentication: str = _setting(
-        "off",
-        kinds.choice("off", "required"),
-        "whether clients must log in; with off, anyone who can connect has full access",
+        "auto",
+        kinds.choice("auto", "off", "required"),
+        "whether clients must log in; with off, anyone who can connect has full access. auto is off, but refuses"
+        " superusers and access rules",
     )
     initial_root_password: str | None = _setting(
         None, kinds.PASSWORD, "if there are no users, create the superuser root with it; use the variable, not the flag"
@@ -108,9 +109,14 @@ class Config(Struct, frozen=True):
         None, kinds.BACKUP, "where to keep a continuous backup, such as s3://bucket/path; see docs/running/backups.md"
     )
     backup_restore: bool = _setting(False, kinds.SWITCH, "restore the backup at startup if data_dir is empty")
-    backup_protect: bool = _setting(False, kinds.SWITCH, "refuse to take the backup over with a restored data_dir")
+    backup_takeover: bool = _setting(
+        False, kinds.SWITCH, "let a data_dir from logmq restore take the backup over from its broker; for one start"
+    )
+    backup_protect: bool = _setting(
+        False, kinds.SWITCH, "never take the backup over, even with backup_restore or backup_takeover"
+    )
     backup_fence: bool = _setting(
-        False, kinds.SWITCH, "refuse writes and fail the readiness check once another broker has taken the backup over"
+        True, kinds.SWITCH, "refuse writes and fail the readiness check once another broker has taken the backup over"
     )
     backup_interval_ms: int = _setting(SECOND, kinds.duration(10), "interval between uploads to the backup")
     backup_retention_ms: int = _setting(

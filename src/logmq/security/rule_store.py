@@ -6,15 +6,14 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from operator import attrgetter
 
-from logmq.errors import InvalidRule, StartupError, TooManyRules
+from logmq.errors import InvalidRule, RulesNotEnforced, StartupError, TooManyRules
 from logmq.limits import ACL_CHANGES_AT_ONCE_MAX, ACL_COUNT_MAX
 from logmq.runtime.turns import in_turns
 from logmq.security.access_rules import Authorizer
 from logmq.security.rule_filter import EVERY_RULE, RuleFilter
-from logmq.storage.engine import Meta
+from logmq.storage.engine import RULE_KIND, Meta
 from logmq.wire.acl import Rule, parse_rule
 
-KIND = "acl"
 TURN_FILTER_COUNT = 1
 """Filters that are compared with all rules in one turn of the event loop, in up to 10 ms."""
 
@@ -22,8 +21,11 @@ TURN_FILTER_COUNT = 1
 class RuleStore:
     """The only way to change access rules. Empty before `reload`."""
 
-    def __init__(self, meta: Meta, authorizer: Authorizer, refresh: Callable[[], Awaitable[None]]) -> None:
-        """`refresh` calls `reload` if another broker has changed anything."""
+    def __init__(
+        self, meta: Meta, authorizer: Authorizer, refresh: Callable[[], Awaitable[None]], *, is_wanted: bool = True
+    ) -> None:
+        """`refresh` calls `reload` if another broker has changed anything. Without `is_wanted`, `add` refuses."""
+        self._is_wanted = is_wanted
         self._refresh = refresh
         self._meta = meta
         self._authorizer = authorizer
@@ -43,15 +45,19 @@ class RuleStore:
     async def add(self, rules: Iterable[Rule]) -> list[Rule]:
         """Add rules; returns the new ones. Durability: they survive, and are in force, when this returns.
 
-        Up to `ACL_CHANGES_AT_ONCE_MAX` are added together, more in steps. Raises: TooManyRules, Unavailable, DiskFull.
+        Up to `ACL_CHANGES_AT_ONCE_MAX` are added together, more in steps.
+
+        Raises: RulesNotEnforced, TooManyRules, Unavailable, DiskFull.
         """
+        if not self._is_wanted:
+            raise RulesNotEnforced
         await self._refresh()
         async with self._lock:
             new = [rule for rule in dict.fromkeys(rules) if rule not in self._rules]
             if len(self._rules) + len(new) > ACL_COUNT_MAX:
                 raise TooManyRules(ACL_COUNT_MAX)
             for some in _in_steps(new):
-                await self._meta.change_entries(KIND, {str(rule): "" for rule in some})
+                await self._meta.change_entries(RULE_KIND, {str(rule): "" for rule in some})
                 self._apply(some, ())
             return new
 
@@ -61,7 +67,7 @@ class RuleStore:
         async with self._lock:
             found = [self.matching(each) async for each in in_turns(filters, TURN_FILTER_COUNT)]
             for some in _in_steps(list(dict.fromkeys([rule for rules in found for rule in rules]))):
-                await self._meta.change_entries(KIND, dict.fromkeys(map(str, some)))
+                await self._meta.change_entries(RULE_KIND, dict.fromkeys(map(str, some)))
                 self._apply((), some)
             return found
 
@@ -72,7 +78,7 @@ class RuleStore:
         """
         async with self._lock:
             try:
-                kept = set(map(parse_rule, await self._meta.entries(KIND)))
+                kept = set(map(parse_rule, await self._meta.entries(RULE_KIND)))
             except InvalidRule as error:
                 raise StartupError(f"an access rule cannot be read: {error}; use the LogMQ that wrote it") from None
             here = set(self._rules)

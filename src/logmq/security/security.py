@@ -56,7 +56,8 @@ class Security:
         self._hashing = Hashing()
         self.sessions = LiveSessions(self._end, _call_later)
         """Sessions that have logged in."""
-        self.users = Users(meta, clock, self._hashing, self.sessions.end_user)
+        named = self._superusers if self.required else None
+        self.users = Users(meta, clock, self._hashing, self.sessions.end_user, named_superusers=named)
         self.tokens = Tokens(meta, clock, self.users, self.refresher.refresh)
         self.authenticator = Authenticator(
             self.users, self.tokens, self._hashing, clock, self.metrics, secret, self.refresher.try_refresh
@@ -64,7 +65,9 @@ class Security:
         self._authorizer = Authorizer(
             AccessRules(), self.is_superuser, everyone_if_no_rule=config.allow_everyone_if_no_acl
         )
-        self.rules = RuleStore(meta, self._authorizer, self.refresher.refresh)
+        self.rules = RuleStore(
+            meta, self._authorizer, self.refresher.refresh, is_wanted=config.authentication != "auto"
+        )
         """Access rules, which are only enforced if `required`."""
         self.quotas = Quotas(meta, config, clock, QuotaMetrics())
         """Rate limits of users."""
@@ -124,7 +127,7 @@ class Security:
         return has_changed
 
     async def delete_user(self, name: str) -> None:
-        """Delete a user and its tokens, and end its sessions. Raises: UnknownUser, Unavailable, DiskFull."""
+        """Delete a user and its tokens, and end its sessions. Raises: as `Users.delete`."""
         await self.users.delete(name)
         await self.tokens.revoke_all(name)
 

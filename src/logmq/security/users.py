@@ -9,14 +9,15 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from logmq.errors import InvalidUserName, TooManyUsers, UnknownUser, UserExists
+from logmq.errors import InvalidUserName, LastSuperuser, TooManyUsers, UnknownUser, UserExists
 from logmq.limits import USER_COUNT_MAX, USER_NAME_SIZE_MAX
 from logmq.runtime.clock import Clock
 from logmq.security.credentials import Credential, Mechanism
@@ -95,9 +96,19 @@ class Users:
     """All users. Each change survives, and is in force for new logins, when its call returns."""
 
     def __init__(
-        self, meta: Meta, clock: Clock, hashing: Hashing, on_gone: Callable[[str], None] = lambda _: None
+        self,
+        meta: Meta,
+        clock: Clock,
+        hashing: Hashing,
+        on_gone: Callable[[str], None] = lambda _: None,
+        *,
+        named_superusers: Collection[str] | None = None,
     ) -> None:
-        """`on_gone` is called with the name of each deleted user."""
+        """`on_gone` is called with the name of each deleted user.
+
+        With `named_superusers`, which is the setting `superusers`, the last superuser cannot be deleted.
+        """
+        self._named_superusers = named_superusers
         self._meta = meta
         self._clock = clock
         self._hashing = hashing
@@ -159,7 +170,7 @@ class Users:
         await self._change(name, lambda user: _known(name, user).with_credentials(credentials))
 
     async def delete(self, name: str) -> None:
-        """Delete a user and end its sessions. Raises: UnknownUser, Unavailable, DiskFull."""
+        """Delete a user and end its sessions. Raises: UnknownUser, LastSuperuser, Unavailable, DiskFull."""
 
         def delete(user: User | None) -> None:
             _known(name, user)
@@ -172,7 +183,7 @@ class Users:
 
         Raises:
             UnknownUser: a credential that is to be removed is not there.
-            InvalidUserName, TooManyUsers, Unavailable, DiskFull.
+            InvalidUserName, LastSuperuser, TooManyUsers, Unavailable, DiskFull.
         """
 
         def alter(user: User | None) -> User | None:
@@ -209,12 +220,26 @@ class Users:
             return None if user is None else user.to_entry()
 
         async with self._changing:
-            entry = await self._meta.revise_entry(KIND, name, revise)
+            entry = await self._meta.revise_entry(KIND, name, revise, partial(self._keep_a_superuser, name))
             before = self._by_name.pop(name, None)
             if entry is not None:
                 self._by_name[name] = User.from_entry(name, entry)
             if before is not None and not _is_same(before, self._by_name.get(name)):
                 self._on_gone(name)
+
+    async def _keep_a_superuser(self, name: str, new_entry: str | None) -> None:
+        """Check the deletion of a user against the stored users. Raises: LastSuperuser, Unavailable."""
+        named = self._named_superusers
+        if named is None or new_entry is not None:
+            return
+        has_certificate = any(not _NAME.fullmatch(one) for one in named)
+        if has_certificate:
+            return
+
+        stored = await self._meta.entries(KIND)
+        superusers = [one for one, entry in stored.items() if one in named or json.loads(entry)["superuser"]]
+        if superusers == [name]:
+            raise LastSuperuser(name)
 
 
 def _known(name: str, user: User | None) -> User:

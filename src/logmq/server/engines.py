@@ -20,6 +20,7 @@ from logmq.storage.local import engine as local
 from logmq.storage.local.file_systems import shared_type
 from logmq.storage.local.files import Directory, SyncFailed
 from logmq.storage.local.foreign_files import set_foreign_files_aside
+from logmq.storage.local.names import META
 
 if TYPE_CHECKING:
     from logmq.storage.cluster.membership.admission import Prober
@@ -104,10 +105,9 @@ async def open_engine(
         _log.error("this broker is no longer a member of the cluster", extra={"reason": str(error)})
         fail(error, EXIT_TAKEN_OVER)
 
-    if config.backup_restore and config.backup is None:
+    # A rehearsal runs on a restored directory, with production's settings and `--backup none`.
+    if config.backup_restore and config.backup is None and not (config.data_dir / META).exists():
         raise InvalidConfig("--backup-restore needs --backup, the address of the backup")
-    if config.backup_fence and config.backup is None:
-        raise InvalidConfig("--backup-fence needs --backup, the address of the backup")
     if config.backup is not None:
         if directory is None:
             raise InvalidConfig("--backup is for a single broker: back up a cluster with logmq cluster backup")

@@ -84,7 +84,7 @@ class Reception:
             requires_tls=tls is not None and tls.required,
             peers=None if peering is None else peering.service,
         )
-        if config.backup_fence:
+        if config.backup is not None and config.backup_fence:
             dismissing = connections.dismiss_while(lambda: engine.membership.outage is not None)
             stack.callback(asyncio.create_task(dismissing).cancel)
         return cls(sockets, connections, config, tls)

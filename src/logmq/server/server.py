@@ -29,6 +29,7 @@ from logmq.runtime.background import Tasks
 from logmq.runtime.loading import loading
 from logmq.server.banner import clients_fact, tls_facts
 from logmq.server.clients import Clients
+from logmq.server.enforcement import check_rules, check_superusers
 from logmq.server.engines import (
     EXIT_TAKEN_OVER,
     Memory,
@@ -84,6 +85,7 @@ class Server:
         self._exit_code = EXIT_OK
         self._config = self._host.fit(self._config)
         check_exposure(self._config)
+        check_superusers(self._config)
         self._tls = self._tls or _open_tls(self._config)  # the files may be in the middle of a renewal by now
         async with AsyncExitStack() as stack:
             self._host.listen_for_stop(self._stop, stack)  # a stop may follow the banner at once
@@ -179,6 +181,7 @@ class Server:
         )
         if engine is None:
             return None
+        await check_rules(config, engine.meta)
         peering = None
         if config.cluster is not None:
             from logmq.server.peering import make_peering  # noqa: PLC0415 - a single broker does not load it

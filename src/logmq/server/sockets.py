@@ -88,10 +88,12 @@ def check_exposure(config: Config) -> None:
     """
     if config.insecure or authenticates_clients(config):
         return
-    if config.websocket_tunnel:  # a router on this machine opens even the loopback address to others
+    if config.websocket_tunnel or config.http_allowed_hosts:  # a proxy opens even the loopback address to others
+        setting = "websocket_tunnel" if config.websocket_tunnel else "http_allowed_hosts"
         raise InvalidConfig(
-            "with websocket_tunnel, anyone who reaches the router could read, write and delete everything, since"
-            " authentication is off; choose one: --authentication required, or --insecure on a network that you trust"
+            f"with {setting}, anyone who reaches the proxy could read, write and delete everything, since"
+            " authentication is off; choose one: --authentication required (first: logmq user add), or --insecure on"
+            " a network that you trust"
         )
     addresses = [(config.host, config.port), *[(address.host, address.port) for address in config.listen]]
     for host, port in addresses:

@@ -593,10 +593,13 @@ class LogStore(LedRecords, Inspectable, Protocol):
         ...
 
 
-ENTRY_KINDS = ("acl", "codec", "group", "outbox", "queue", "quota", "registry", "secret", "token", "user")
+RULE_KIND = "acl"
+ENTRY_KINDS = (RULE_KIND, "codec", "group", "outbox", "queue", "quota", "registry", "secret", "token", "user")
 """The kinds of entries in `Meta` that are copied with a store as they are. The only other one is in epochs.py."""
 
 
+EntryCheck = Callable[[str | None], Awaitable[None]]
+"""Gets the new value of an entry, may read other entries, and raises to prevent the change."""
 ReviseLayout = Callable[[TopicMetadata], KeyLayout]
 """Returns the next key layout of a topic. It may be called several times. If it raises, nothing is changed."""
 
@@ -715,11 +718,13 @@ class Meta(Protocol):
         """
         ...
 
-    async def revise_entry(self, kind: str, key: str, revise: Callable[[str | None], str | None]) -> str | None:
+    async def revise_entry(
+        self, kind: str, key: str, revise: Callable[[str | None], str | None], check: EntryCheck | None = None
+    ) -> str | None:
         """Replace an entry by what `revise` makes of its current value, and return that. None stands for no entry.
 
-        No other broker's change comes between the two. `revise` may be called several times. If it raises, nothing is
-        changed.
+        No other broker's change of any entry comes between `revise`, `check` and the replacement. Both may be called
+        several times. If either raises, nothing is changed.
         """
         ...
 

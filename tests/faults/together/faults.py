@@ -198,7 +198,7 @@ def restore(stage: Stage, random: Random) -> None:
         shutil.rmtree(deployment.data_dir)
         code, words = logmq("restore", f"--from={deployment.backup_dir}", f"--data-dir={deployment.data_dir}")
         assert code == 0, words
-        deployment.start(*deployment.nodes)
+        deployment.start(*deployment.nodes, flags=["--backup-takeover"])
 
 
 def restore_at_start(stage: Stage, random: Random) -> None:

@@ -22,7 +22,7 @@ def test_a_lost_machine_is_restored_with_messages_groups_settings_users_and_rule
     backup = str(tmp_path / "backup")
     assert run(["sh", "-c", f"echo secret-password | {sys.executable} -m logmq user add root --superuser"
         f" --data-dir {tmp_path / 'data'}"])[0] == 0  # fmt: skip
-    with BrokerProcess(tmp_path / "data", "--backup", backup, QUICK) as broker:
+    with BrokerProcess(tmp_path / "data", "--backup", backup, "--authentication=off", QUICK) as broker:
         server = f"--server={broker.port}"
         assert logmq("topic", "create", "orders", "-p", "2", "--set", "retention.ms=3d", server)[0] == 0
         assert logmq("acl", "add", "billing", "read", "topic:orders", server)[0] == 0
@@ -43,7 +43,9 @@ def test_a_lost_machine_is_restored_with_messages_groups_settings_users_and_rule
     code, output = logmq("restore", "--from", backup, "--data-dir", str(tmp_path / "new"))
     assert (code, "1 topic, " in output) == (0, True), output
     assert logmq("verify", "--data-dir", str(tmp_path / "new"))[0] == 0
-    with BrokerProcess(tmp_path / "new", "--backup", backup, "--authentication=required") as broker:
+    with BrokerProcess(
+        tmp_path / "new", "--backup", backup, "--backup-takeover", "--authentication=required"
+    ) as broker:
         server = f"logmq://root:secret-password@127.0.0.1:{broker.port}"
         with Client(server) as log:
             assert [one.value for one in log.topic("orders", type=str).subscribe(group="billing", timeout=0.5)] == [
@@ -131,9 +133,9 @@ def test_an_unfinished_restore_prevents_a_start_without_backup_restore(tmp_path)
     assert values(tmp_path / "data", "t") == ["whole"]
 
 
-def test_a_running_broker_whose_backup_is_taken_over_reports_it_and_keeps_serving(tmp_path):
+def test_without_the_fence_a_broker_whose_backup_is_taken_over_reports_it_and_keeps_serving(tmp_path):
     backup = str(tmp_path / "backup")
-    with BrokerProcess(tmp_path / "old", "--backup", backup, QUICK) as old:
+    with BrokerProcess(tmp_path / "old", "--backup", backup, QUICK, variables={"LOGMQ_BACKUP_FENCE": "false"}) as old:
         old.ask(b"PRODUCE t both")
         wait_until(old)
         with Broker(tmp_path / "new", backup=backup, backup_restore=True) as new:
@@ -145,21 +147,6 @@ def test_a_running_broker_whose_backup_is_taken_over_reports_it_and_keeps_servin
             assert old.ask(b"PRODUCE t older") == [b"OK 15"]
     assert logmq("restore", "--from", backup, "--data-dir", str(tmp_path / "third"))[0] == 0
     assert values(tmp_path / "third", "t") == ["both", "new"]
-
-
-def test_a_rehearsal_with_the_settings_of_an_idle_broker_cannot_take_a_protected_backup(tmp_path):
-    settings = {"backup": tmp_path / "backup", "backup_protect": True}
-    Broker(tmp_path / "production", **settings).start().close()
-    with Broker(tmp_path / "production", **settings) as production:
-        with pytest.raises(StartupError, match="backup_protect keeps it from taking the backup over"):
-            Broker(tmp_path / "rehearsal", backup_restore=True, **settings).start()
-        production.append("t", "later")
-
-    code, output = logmq("restore", f"--from={tmp_path / 'backup'}", f"--data-dir={tmp_path / 'new'}")
-    assert (code, "for a rehearsal, leave out --backup" in output) == (0, True)
-    Broker(tmp_path / "new", backup=tmp_path / "backup").start().close()
-    Broker(tmp_path / "new", **settings).start().close()
-    assert values(tmp_path / "new", "t") == ["later"]
 
 
 @pytest.mark.parametrize(

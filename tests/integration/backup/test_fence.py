@@ -1,4 +1,4 @@
-"""With `backup_fence`, a broker that has been replaced acknowledges nothing more."""
+"""A broker that has been replaced acknowledges nothing more."""
 
 import asyncio
 import socket
@@ -24,7 +24,7 @@ from logmq.storage.local.backup import continuous
 def test_a_replaced_broker_refuses_writes_in_every_protocol_and_is_not_ready(tmp_path):
     backup = str(tmp_path / "backup")
     with (
-        BrokerProcess(tmp_path / "old", "--backup", backup, "--backup-fence", QUICK) as old,
+        BrokerProcess(tmp_path / "old", "--backup", backup, QUICK) as old,
         httpx.Client(
             base_url=f"http://127.0.0.1:{old.port}", verify=False, timeout=60, headers={"connection": "close"}
         ) as http,
@@ -32,7 +32,7 @@ def test_a_replaced_broker_refuses_writes_in_every_protocol_and_is_not_ready(tmp
         old.ask(b"PRODUCE t both")
         wait_until(old)
         assert http.get("/readyz").status_code == 200
-        with Broker(tmp_path / "new", backup=backup, backup_restore=True, backup_fence=True) as new:
+        with Broker(tmp_path / "new", backup=backup, backup_restore=True) as new:
             new.append("t", "new")
             wait_until(new)
         old.ask(b"PRODUCE other noticed")  # an idle broker would take some seconds
@@ -56,12 +56,12 @@ def test_a_replaced_broker_refuses_writes_in_every_protocol_and_is_not_ready(tmp
 def test_a_replaced_broker_says_that_nothing_was_stored_and_closes_connections(tmp_path):
     backup = str(tmp_path / "backup")
     with (
-        BrokerProcess(tmp_path / "old", "--backup", backup, "--backup-fence", QUICK) as old,
+        BrokerProcess(tmp_path / "old", "--backup", backup, QUICK) as old,
         Client(f"127.0.0.1:{old.port}") as client,
     ):
         client.topic("t").send(b"both")
         wait_until(old)
-        with Broker(tmp_path / "new", backup=backup, backup_restore=True, backup_fence=True):
+        with Broker(tmp_path / "new", backup=backup, backup_restore=True):
             old.ask(b"PRODUCE other noticed")
         wait_until(old, "refused")
 
@@ -88,14 +88,9 @@ def test_a_replacement_that_is_outdated_after_its_restore_does_not_start(tmp_pat
         return outcome
 
     monkeypatch.setattr(continuous, "restore", restore_during_traffic)
-    with BrokerProcess(tmp_path / "old", "--backup", backup, "--backup-fence", QUICK) as old:
+    with BrokerProcess(tmp_path / "old", "--backup", backup, QUICK) as old:
         wait_until(old)
         with pytest.raises(StartupError, match="this data directory is older"):
-            Broker(tmp_path / "new", backup=backup, backup_restore=True, backup_fence=True).start()
+            Broker(tmp_path / "new", backup=backup, backup_restore=True).start()
         assert old.ask(b"PRODUCE t after")[0].startswith(b"OK")
         wait_until(old)
-
-
-def test_the_setting_needs_a_backup(tmp_path):
-    with pytest.raises(StartupError, match="needs --backup"):
-        Broker(tmp_path, backup_fence=True).start()

@@ -96,7 +96,7 @@ async def test_an_idle_broker_reports_that_its_backup_was_taken_over(site, idle_
     site.clock.ms += 60_000
     await eventually(lambda: idle_backup.statistics().state == "refused")
     assert "taken over" in idle_backup.statistics().error
-    assert "the backup is not working" in caplog.text
+    assert "this broker refuses writes" in caplog.text
 
 
 async def test_an_idle_broker_uploads_everything_again_if_its_backup_was_emptied(site, idle_backup):

@@ -14,6 +14,7 @@ from logmq.storage.local.backup.catalog import find_point
 from logmq.storage.local.backup.format import BackupError, BytesLost
 from logmq.storage.local.backup.ownership import Note, Refused, claim
 from logmq.storage.local.backup.restore import restore
+from logmq.storage.local.backup.writer import Writer
 from logmq.storage.objects.retrying import RetryingObjects
 
 
@@ -97,6 +98,16 @@ async def test_uploads_of_the_old_broker_after_a_takeover_are_never_restored(sit
     assert any(b"oldold" in data for data in site.bucket.objects.values())
     assert await (await site.restore())[0].state() == await new.state()
     await assert_refused(site, site.host, "another broker has taken it over")
+
+
+async def test_a_takeover_is_also_refused_once_a_store_answers_that_was_away_at_the_start(site):
+    await site.ship("t", b"kept")
+    rehearsal, _ = await site.restore()
+    note, before = Note(rehearsal.disk), dict(site.bucket.objects)
+    note.takeover_refusal = "a rehearsal"
+    with pytest.raises(Refused, match="a rehearsal"):
+        await Writer.join(site.bucket, rehearsal.source, note)
+    assert site.bucket.objects == before
 
 
 async def test_a_broker_that_dies_before_its_first_point_does_not_lock_out_the_owner(site):

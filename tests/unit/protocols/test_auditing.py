@@ -151,7 +151,10 @@ async def test_access_rules(tmp_path: Path, caplog: pytest.LogCaptureFixture) ->
     fields: dict[str, Any] = {"permission": "allow", "principal": "User:eve", "resource_type": "topic"}
     rules = [{**fields, "operation": name, "resource_name": "t"} for name in ("read", "write")]
     config = Config(data_dir=tmp_path / "kafka", authentication="required", superusers=("root",))
-    async with http_stage(tmp_path / "http") as http, admin_session(tmp_path / "kafka", config) as kafka:
+    async with (
+        http_stage(tmp_path / "http", authentication="off") as http,
+        admin_session(tmp_path / "kafka", config) as kafka,
+    ):
         for _ in range(2):
             await http.client.post("/acls", json={"rules": rules})
         await http.client.delete("/acls?operation=write")
@@ -184,7 +187,7 @@ async def test_text_commands_are_audited(caplog: pytest.LogCaptureFixture) -> No
 
 async def test_deleting_your_own_user_is_audited(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """Users who delete themselves are named, although their sessions have ended before the line is written."""
-    async with http_stage(tmp_path, authentication="required", superusers=("alice",)) as http:
+    async with http_stage(tmp_path, authentication="required", superusers=("alice", "CN=admin")) as http:
         security = http.context.security
         await security.users.add("alice", PASSWORD)
         await http.client.delete("/users/alice", auth=("alice", PASSWORD))
@@ -192,7 +195,7 @@ async def test_deleting_your_own_user_is_audited(tmp_path: Path, caplog: pytest.
         text = await connect(security=security)
         text.connection.data_received(f"AUTH alice {PASSWORD}\nDROPUSER alice\n".encode())
         await eventually(lambda: text.transport.written.count(b"OK\n") == 2)
-    config = Config(data_dir=tmp_path / "kafka", authentication="required", superusers=("alice",))
+    config = Config(data_dir=tmp_path / "kafka", authentication="required", superusers=("alice", "CN=admin"))
     async with admin_session(tmp_path / "kafka", config) as client:
         await client.context.security.users.add("alice", PASSWORD)
         both = tuple({"name": "alice", "mechanism": mechanism} for mechanism in (1, 2))

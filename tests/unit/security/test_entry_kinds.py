@@ -3,8 +3,8 @@
 from logmq.broker import applied_codecs, outboxes, queue_registry
 from logmq.broker.groups import settings
 from logmq.broker.registry import coordinator
-from logmq.security import quotas, rule_store, security, tokens, users
-from logmq.storage.engine import ENTRY_KINDS
+from logmq.security import quotas, security, tokens, users
+from logmq.storage.engine import ENTRY_KINDS, RULE_KIND
 
 
 def test_migration_knows_every_kind_of_entry() -> None:
@@ -17,7 +17,7 @@ def test_migration_knows_every_kind_of_entry() -> None:
         settings.KIND,
         users.KIND,
         tokens.KIND,
-        rule_store.KIND,
+        RULE_KIND,
         quotas._KIND,
         security._SECRETS,
     }

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import cast
 
 import pytest
@@ -10,7 +11,7 @@ from tests.support.clocks import MovedClock as SetClock
 from tests.support.security import EntriesInMemory
 from tests.unit.security.surroundings import SlowEntries
 
-from logmq.errors import InvalidPassword, InvalidUserName, UnknownUser, UserExists
+from logmq.errors import InvalidPassword, InvalidUserName, LastSuperuser, UnknownUser, UserExists
 from logmq.limits import PASSWORD_SIZE_MAX
 from logmq.runtime.clock import SYSTEM_CLOCK, Clock
 from logmq.security.credentials import Credential, Mechanism
@@ -132,3 +133,27 @@ async def test_a_stale_reload_does_not_restore_a_deleted_user() -> None:
     await users.add("alice", PASSWORD)
     await asyncio.gather(users.load(), users.delete("alice"))
     assert users.get("alice") is None
+
+
+@pytest.mark.parametrize(
+    ("named", "flagged", "is_last"),
+    [
+        ((), ["ada"], True),
+        (("ada",), [], True),
+        (("nobody",), ["ada"], True),
+        (("bob",), ["ada"], False),
+        (("ada",), ["bob"], False),
+        (("CN=admin",), ["ada"], False),
+        ((), [], False),
+        (None, ["ada"], False),
+    ],
+)
+async def test_the_last_superuser_stays(named: tuple[str, ...] | None, flagged: list[str], is_last: bool) -> None:
+    """A name in the setting counts only if it is a user's or a certificate's."""
+    users = Users(cast(Meta, EntriesInMemory()), SYSTEM_CLOCK, Hashing(), named_superusers=named)
+    for name in ("ada", "bob"):
+        await users.add(name, PASSWORD, superuser=name in flagged)
+
+    with suppress(LastSuperuser):
+        await users.delete("ada")
+    assert (users.get("ada") is not None) == is_last

@@ -52,6 +52,14 @@ def test_everything_else_may_be(settings: dict[str, Any]) -> None:
     check_exposure(Config(**settings))
 
 
+@pytest.mark.parametrize("settings", [{"http_allowed_hosts": ("hooks.example.com",)}, {"websocket_tunnel": True}])
+def test_a_proxy_opens_the_loopback_address_to_others(settings: dict[str, Any]) -> None:
+    with pytest.raises(InvalidConfig, match=rf"with {next(iter(settings))}.*--authentication required .*--insecure"):
+        check_exposure(Config(**settings))
+    check_exposure(Config(**settings, insecure=True))
+    check_exposure(Config(**settings, authentication="required"))
+
+
 def test_an_unknown_name_is_for_binding_to_refuse(monkeypatch: pytest.MonkeyPatch) -> None:
     """Binding has the better message. The flag makes every name unknown, so that no name server is asked."""
     monkeypatch.setattr(socket, "AI_PASSIVE", socket.AI_PASSIVE | socket.AI_NUMERICHOST)

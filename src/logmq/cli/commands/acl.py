@@ -57,8 +57,10 @@ def add(user: str, operations: str, resource: str, deny: bool, host: str, server
     rules = _rules(user, operations, resource, deny, host)
     with TextClient(server) as client:
         for rule in rules:
-            client.add_acl(rule)
-            click.echo(f"added {rule}", err=True)
+            if client.add_acl(rule):
+                click.echo(f"added {rule}", err=True)
+            else:
+                click.echo(f"stored {rule}, which has no effect until --authentication is required", err=True)
 
 
 @acl.command()

@@ -82,7 +82,10 @@ def restore(
             err=True,
         )
     if until_ms is None and not topics:
-        click.echo("a broker with the same --backup takes it over; for a rehearsal, leave out --backup", err=True)
+        click.echo(
+            "to replace the backup's broker, start with --backup-takeover; for a rehearsal, with --backup none",
+            err=True,
+        )
     exit_if_damaged(outcome, "everything else was restored, and the broker reports these offsets as damaged")
 
 

@@ -101,6 +101,8 @@ CODES: Mapping[type[errors.LogMQError], ErrorCode] = {
     errors.UnknownUser: ErrorCode.resource_not_found,
     errors.UserExists: ErrorCode.duplicate_resource,
     errors.TooManyUsers: ErrorCode.policy_violation,
+    errors.LastSuperuser: ErrorCode.policy_violation,
+    errors.RulesNotEnforced: ErrorCode.security_disabled,
     errors.RequestError: ErrorCode.invalid_request,
     errors.SeveralLeaders: ErrorCode.invalid_request,
     errors.NotLeader: ErrorCode.not_leader_or_follower,

@@ -132,14 +132,14 @@ def list_rules(context: TextContext, _request: ListRules) -> bytes:
 
 
 async def change_rule(context: TextContext, request: ChangeRule) -> bytes:
-    """Add or remove an access rule, and answer `OK` once that is durable. Adding an existing rule is not an error."""
+    """Add or remove an access rule, and answer once that is durable. Adding an existing rule is not an error."""
     if request.removes:
         (removed,) = await context.security.rules.remove([exactly(request.rule)])
         if not removed:
             raise UnknownRule(str(request.rule))
-    else:
-        await context.security.rules.add([request.rule])
-    return OK
+        return OK
+    await context.security.rules.add([request.rule])
+    return OK if context.security.required else b"NOT_ENFORCED\n"
 
 
 async def create_topic(context: TextContext, request: CreateTopic) -> bytes:

@@ -29,7 +29,7 @@ from logmq.runtime.clock import Clock
 from logmq.runtime.sources import uuid4
 from logmq.runtime.threads import ThreadPool
 from logmq.storage.conversion import specs_with_copies
-from logmq.storage.engine import ReviseLayout
+from logmq.storage.engine import EntryCheck, ReviseLayout
 from logmq.storage.key_facts import key_facts, other_overrides, with_key_facts
 from logmq.storage.local.database import Database
 from logmq.storage.local.files import Files, SyncFailed
@@ -484,11 +484,15 @@ class SqliteMeta:
 
         await self._run(change, grows=bool(puts))
 
-    async def revise_entry(self, kind: str, key: str, revise: Callable[[str | None], str | None]) -> str | None:
+    async def revise_entry(
+        self, kind: str, key: str, revise: Callable[[str | None], str | None], check: EntryCheck | None = None
+    ) -> str | None:
         """Replace an entry by what `revise` makes of its current value, and return that. None stands for no entry."""
         query = "SELECT value FROM entries WHERE kind = ? AND key = ?"
         row = await self._run(lambda: self._database.execute(query, (kind, key)).fetchone())
         value = revise(None if row is None else row[0])
+        if check is not None:
+            await check(value)
         await self.change_entries(kind, {key: value})
         return value
 

@@ -12,9 +12,11 @@ from tests.simulation.cluster.world import Faults, Link, World
 from tests.support.clocks import MovedClock
 
 from logmq.config import Config
-from logmq.errors import TopicExists, Unavailable, UnknownTopic
+from logmq.errors import LastSuperuser, TopicExists, Unavailable, UnknownTopic
 from logmq.limits import CLUSTER_PLACES_KEPT_MAX
 from logmq.model import Format
+from logmq.security.hashing import Hashing
+from logmq.security.users import KIND, User, Users
 from logmq.storage.cluster.formats import BROKERS, CHANGES, TOPICS
 from logmq.storage.cluster.metadata.meta import ClusterMeta
 from logmq.storage.cluster.services.services import ServiceTimeout, StoredValue
@@ -217,3 +219,19 @@ def test_who_changes_nothing_any_more_leaves_nothing_behind() -> None:
         assert set(world.values) == {"counters", "entries/user/alice"}
 
     run(end())
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_brokers_that_delete_all_superusers_at_the_same_time_leave_one(seed: int) -> None:
+    async def delete() -> None:
+        world, names = World(), ["ada", "bob", "eve"]
+        metas = [meta(world, f"broker-{seed}-{name}", lost_reply=0.2) for name in names]
+        await metas[0].change_entries(KIND, {name: User(name, True, 0).to_entry() for name in names})
+        brokers = [Users(one, MovedClock(), Hashing(), named_superusers=()) for one in metas]
+
+        outcomes = await asyncio.gather(*map(Users.delete, brokers, names), return_exceptions=True)
+
+        refused = [one.name for one in outcomes if isinstance(one, LastSuperuser)]
+        assert (list(await metas[0].entries(KIND)), outcomes.count(None)) == (refused, 2)
+
+    run(delete())

@@ -46,7 +46,7 @@ from logmq.storage.cluster.services.services import (
     until_answered,
 )
 from logmq.storage.conversion import specs_with_copies
-from logmq.storage.engine import LogSpec, ReviseLayout
+from logmq.storage.engine import EntryCheck, LogSpec, ReviseLayout
 from logmq.storage.key_facts import key_facts, other_overrides, with_key_facts
 
 _log = logger("logmq.storage.cluster.meta")
@@ -445,12 +445,14 @@ class ClusterMeta:
         await self._change(None, lambda _counters, _topic: None, keys)
         await self._save()
 
-    async def revise_entry(self, kind: str, key: str, revise: Callable[[str | None], str | None]) -> str | None:
+    async def revise_entry(
+        self, kind: str, key: str, revise: Callable[[str | None], str | None], check: EntryCheck | None = None
+    ) -> str | None:
         """Replace an entry by what `revise` makes of its current value, and return that. None stands for no entry.
 
-        `revise` may be called several times. Raises: Unavailable.
+        `revise` and `check` may be called several times. Raises: Unavailable.
         """
-        _, value = await self._change(f"{ENTRIES}{kind}/{key}", lambda _counters, current: revise(current))
+        _, value = await self._change(f"{ENTRIES}{kind}/{key}", lambda _counters, current: revise(current), check=check)
         await self._save()
         return value
 
@@ -501,6 +503,7 @@ class ClusterMeta:
         change: Change,
         entries: Mapping[str, str | None] = _NO_ENTRIES,
         time_max_s: float = _TIME_MAX_S,
+        check: EntryCheck | None = None,
     ) -> tuple[Fields, str | None]:
         """Carry out a change once; returns the new counters and value. Raises: Unavailable, and as `change`."""
         made: dict[str, tuple[Fields, str | None]] = {}
@@ -522,6 +525,8 @@ class ClusterMeta:
                         if not await self._until_answered(self._is_alive):
                             raise Unavailable("this broker was declared dead")
                     value = change(counters, None if current is None else current.value.decode())
+                    if check is not None:
+                        await check(value)  # after the counters, so a change of what it reads fails the commit
                     if key is not None or entries:
                         counters[_VERSION] = counters.get(_VERSION, 0) + 1
                     token = uuid4().hex  # a new one for each attempt, as a late one may be the one that succeeds

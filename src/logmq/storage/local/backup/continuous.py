@@ -19,7 +19,7 @@ from logmq.limits import BACKUP_UPLOADS_MAX
 from logmq.runtime.clock import DATE_CHANGE_MIN_MS, Clock
 from logmq.storage.local.backup.catalog import Found, find_point, find_point_to_continue, show_time
 from logmq.storage.local.backup.format import BackupError, BytesLost, StoreUnusable
-from logmq.storage.local.backup.ownership import Note, Refused
+from logmq.storage.local.backup.ownership import Note, Refused, Restorer
 from logmq.storage.local.backup.reserving import has_data
 from logmq.storage.local.backup.restore import restore, select, size_of
 from logmq.storage.local.backup.source import Moment, Source
@@ -53,9 +53,9 @@ _LAST_TIDYING_S = 5.0
 _WARNING_INTERVAL_S = 60.0
 _PROGRESS_INTERVAL_S = 5.0
 _FENCED = "this broker refuses writes, because its backup is no longer its own (backup_fence); use its replacement"
-_PROTECTED = (
-    "this data directory was restored, and backup_protect keeps it from taking the backup over. For a rehearsal, leave"
-    " out --backup. If the original broker is gone for good, start once without backup_protect"
+_RESTORED = (
+    "this data directory was restored from the backup, and taking the backup over would stop the writes of the broker"
+    " that made it. For a rehearsal, add --backup none. If that broker is gone for good, start once {how}"
 )
 
 
@@ -100,15 +100,15 @@ class ContinuousBackup:
             restored = ""
             if found is not None and config.backup_restore and not has_data(directory):
                 restored = await _restore(objects, found, directory, clock)
-            backup = cls(objects, Note(directory, url), config, clock)
-            if config.backup_protect and backup._note.is_restored:
-                raise Refused(_PROTECTED)
+                note = Note(directory, url)
+            note.takeover_refusal = _takeover_refusal(config, note.restorer)
             if found is not None:
-                backup._note.check(found.point)
+                note.check(found.point)
         except BackupError as error:
             raise BackupError(f"{url}: {error}") from error
         except (OSError, SyncFailed) as error:
             raise StartupError(f"{config.data_dir} cannot be restored or backed up: {error}") from error
+        backup = cls(objects, note, config, clock)
         backup._found, backup._restored = found, restored
         return backup
 
@@ -252,11 +252,11 @@ class ContinuousBackup:
     def _report(self, state: str, error: Exception) -> None:
         is_news = state == "refused" and self._state != state
         self._state, self._error = state, str(error) or repr(error)
-        if state == "refused":
+        is_fenced = isinstance(error, Refused) and self._config.backup_fence  # a damaged backup stops no broker
+        if is_fenced:
             self.refuse_writes(_FENCED)
+        if state == "refused":
             self._knows_owner.set()
-            if is_news and self._config.backup_fence:
-                _log.error(_FENCED)
         if self._source is not None:
             self._source.problems.report(ProblemKind.BACKUP, f"the backup is not working: {self._error}")
         self._has_tried.set()
@@ -265,7 +265,7 @@ class ContinuousBackup:
             is_expected = isinstance(error, ServiceTimeout | LogMQError | OSError)
             _log.log(
                 logging.WARNING if is_expected and state == "failing" else logging.ERROR,
-                "the backup is not working; the broker keeps serving, and will retry",
+                _FENCED if is_fenced else "the backup is not working; the broker keeps serving, and will retry",
                 exc_info=None if is_expected else error,
                 extra=self._facts(),
             )
@@ -273,6 +273,15 @@ class ContinuousBackup:
     def _facts(self) -> dict[str, object]:
         reason = self._error or "the upload is still in progress"
         return {"backup": self._url, "reason": reason, "behind_s": round(self.statistics().lag_s)}
+
+
+def _takeover_refusal(config: Config, restorer: Restorer | None) -> str | None:
+    """Why these settings let no directory of this restorer take its backup over; None if they do."""
+    if config.backup_protect:
+        return _RESTORED.format(how="with --backup-takeover and without backup_protect")
+    if config.backup_takeover or (config.backup_restore and restorer is Restorer.BROKER):
+        return None
+    return _RESTORED.format(how="with --backup-takeover")
 
 
 async def _look(objects: Objects, url: str, *, is_known: bool) -> Found | None:
@@ -307,7 +316,10 @@ async def _restore(objects: Objects, found: Found, directory: Directory, clock: 
             due_s = clock.monotonic() + _PROGRESS_INTERVAL_S
             _log.info("restoring", extra={"done": f"{done / max(1, total):.0%}"})
 
-    findings = (await restore(giving_up(objects), found, directory, directory.path, progress=progress)).findings()
+    restoring = restore(
+        giving_up(objects), found, directory, directory.path, progress=progress, restorer=Restorer.BROKER
+    )
+    findings = (await restoring).findings()
     for finding in findings:
         _log.error("the backup is damaged; the rest was restored", extra={"reason": finding})
     return f"from the backup, as of {time}" + ("; INCOMPLETE: see the log" if findings else "")

@@ -10,13 +10,18 @@ claimants, at least one sees both.
 directory; a restore writes those of the point that it has restored. So a directory whose note lacks the backup's newest
 point is a stranger, an older copy, or a machine that has been replaced.
 
-    backup   JSON behind a checksum (checked.py): the last number of each token, and the checksum of the backup's
-             address, padded to one sector. A copy follows in the next sector, except in files of releases before 0.11.1
+**Takeovers.** An idle broker uploads nothing, so a restore cannot tell whether the backup's broker is gone. The note
+remembers the restored token, and continuing from that token needs the operator's consent.
+
+    backup   JSON behind a checksum (checked.py): the last number of each token, the checksum of the backup's address
+             (after a restore, of a `Restorer`), and until a takeover the checksum of the restored token. It is
+             padded to one sector. A copy follows in the next sector, except in files of releases before 0.11.1
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
+from enum import StrEnum
 
 import msgspec
 
@@ -32,11 +37,18 @@ _GENERATIONS, _CLAIMS = "generations/", "claims/"
 _NOTE_SIZE = 512
 """The size of each copy. Overwriting them needs no space, and a write that is cut off damages at most one."""
 _TOKENS_MAX = 8
-_ADDRESS = "address"
+_ADDRESS, _RESTORED = "address", "restored"
 
 
 class Refused(BackupError):
     """This directory must not write to the backup."""
+
+
+class Restorer(StrEnum):
+    """Who has restored a directory. Its note has the value in place of an address."""
+
+    COMMAND = ""
+    BROKER = "broker"
 
 
 class Note:
@@ -52,12 +64,17 @@ class Note:
             first, second = copies[:_NOTE_SIZE].rstrip(), copies[_NOTE_SIZE:].rstrip()
             if body := checked.decode(first) or checked.decode(second):
                 self._numbers = msgspec.json.decode(body, type=dict[str, int])
-        self._address = crc32c(url.encode(errors="replace"))
+        self._address = _checksum(url)
         last_address = self._numbers.pop(_ADDRESS, None)
+        self._restored_token = self._numbers.pop(_RESTORED, None)
         self.has_address = last_address == self._address
         """Whether the last point went to the same address, so that there should be a backup."""
-        self.is_restored = last_address == crc32c(b"")
-        """Whether a restore wrote it, and no point has been written since."""
+        self.restorer = next((one for one in Restorer if _checksum(one) == last_address), None)
+        """Who has restored the directory, if no point has been written since."""
+        if self.restorer is not None:
+            self._restored_token = _checksum(next(reversed(self._numbers)))
+        self.takeover_refusal: str | None = None
+        """Why the directory may not continue the backup that it was restored from; None if it may."""
 
     @property
     def exists(self) -> bool:
@@ -72,18 +89,27 @@ class Note:
             raise refusal(newest, reason)
         if number < newest.number:
             raise refusal(newest, "this data directory is older")
+        if _checksum(newest.token) == self._restored_token:
+            if self.takeover_refusal is not None:
+                raise Refused(self.takeover_refusal)
+            self._restored_token = None
         self._numbers[newest.token] = self._numbers.pop(newest.token)  # the last to be forgotten
 
     def write(self, token: str, number: int) -> None:
         """Note a point. Durability: it survives a power cut once this returns. Raises: OSError, SyncFailed."""
         self._numbers = dict([*{**self._numbers, token: number}.items()][-_TOKENS_MAX:])
         file = self._files.create(BACKUP)
-        body = msgspec.json.encode({**self._numbers, _ADDRESS: self._address})
+        restored = {} if self._restored_token is None else {_RESTORED: self._restored_token}
+        body = msgspec.json.encode({**self._numbers, _ADDRESS: self._address, **restored})
         file.write_at(0, [checked.encode(body).ljust(_NOTE_SIZE)] * 2)
         file.sync()
         if not self._is_created:
             self._files.sync_names()
             self._is_created = True
+
+
+def _checksum(text: str) -> int:
+    return crc32c(text.encode(errors="replace"))
 
 
 def refusal(newest: Point, reason: str) -> Refused:

@@ -39,7 +39,7 @@ from logmq.storage.local.backup.format import (
     StoredLog,
     StoredSegment,
 )
-from logmq.storage.local.backup.ownership import Note
+from logmq.storage.local.backup.ownership import Note, Restorer
 from logmq.storage.local.backup.reserving import reserve
 from logmq.storage.local.compaction import notes
 from logmq.storage.local.confirmation import require_confirmation
@@ -135,6 +135,7 @@ async def restore(
     *,
     topics: Collection[str] = (),
     progress: Progress = lambda size: None,
+    restorer: Restorer = Restorer.COMMAND,
 ) -> Outcome:
     """Restore a point into the locked directory at `path`: all topics, or only these and the internal ones.
 
@@ -146,7 +147,9 @@ async def restore(
     restored_topics = await _write_meta(path, point, {partition.topic for partition in logs} if topics else None)
     if found.skips_changes:
         await asyncio.to_thread(require_confirmation, files, "the backup had lost changes, perhaps of settings")
-    await asyncio.to_thread(_finish, files, point, logs, is_whole=not topics)
+    if not topics:  # only a whole directory may continue the backup
+        await asyncio.to_thread(Note(files, restorer).write, point.token, point.number)
+    await asyncio.to_thread(_finish, files, point, logs)
     return Outcome(point, logs, _problems(found, download.damaged), lost, expired, restored_topics)
 
 
@@ -380,13 +383,11 @@ async def _write_meta(path: Path, point: Point, topics: Collection[str] | None) 
         await meta.close()
 
 
-def _finish(files: Files, point: Point, logs: Mapping[TopicPartition, StoredLog], *, is_whole: bool) -> None:
-    """The rest of steps 3 and 4. Only a whole directory may continue the backup."""
+def _finish(files: Files, point: Point, logs: Mapping[TopicPartition, StoredLog]) -> None:
+    """The rest of steps 3 and 4."""
     states = {log.log_id: log.state() for log in logs.values()}
     create_journal_file(files, 1, JOURNAL_FIRST_FILE_SIZE, beside_commits=False)
     notes.write(files, {log.log_id: Compacted() for log in logs.values() if log.was_compacted})
-    if is_whole:
-        Note(files).write(point.token, point.number)
     checkpoint.write(files, checkpoint.Checkpoint(point.commit, point.time_ms, states))
     files.unlink(RESTORING)
     files.sync_names()

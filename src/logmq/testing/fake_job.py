@@ -23,6 +23,7 @@ from logmq.api.task_queue.current_job import CurrentJob
 from logmq.api.task_queue.defined_task import DefinedTask
 from logmq.api.task_queue.messages import checked_headers
 from logmq.api.task_queue.options import DEFAULT_ATTEMPTS
+from logmq.api.worker import databases
 from logmq.limits import JOB_LOCK_MAX_MS
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.values.arguments import check_count, checked
@@ -125,9 +126,9 @@ class _Job(AsyncJob[bytes], eq=False):
 
 
 class _CurrentJob(CurrentJob, eq=False):
-    def save_bookmark(self, value: object, *, may_stop: bool = True) -> Any:
+    def save_bookmark(self, value: object, *, may_stop: bool = True, unrelated_transaction: bool = False) -> Any:
         """Save at once, since the task may or may not be async."""
-        return self._save_now(value, may_stop)
+        return self._save_now(value, may_stop, unrelated_transaction)
 
 
 class _Handle(JobHandle):
@@ -152,7 +153,7 @@ class _Handle(JobHandle):
         return self._fake.is_stopping
 
     def is_in_transaction(self) -> bool:
-        return False
+        return databases.is_in_transaction()
 
     def restart_time_limit(self, attempt: Attempt) -> None:
         pass

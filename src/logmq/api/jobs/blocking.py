@@ -110,11 +110,12 @@ class Job(HeldJob[T_co], eq=False):
         if self._decide(Outcome.RETURN, wait):
             self._confirm()
 
-    def save_bookmark(self, value: object, *, may_stop: bool = True) -> None:
+    def save_bookmark(self, value: object, *, may_stop: bool = True, unrelated_transaction: bool = False) -> None:
         """Store how far the job has come, so that its next run can go on from there with `bookmark`.
 
         The value is anything that JSON can hold in 4 KiB, and is durable when this returns. It is not atomic with your
-        database, so commit the work first.
+        database, so commit the work first. Under `work`, this raises `RuntimeError` within Django's `atomic`, or while
+        SQLAlchemy has uncommitted writes. If those are none of the job's work, pass `unrelated_transaction=True`.
 
         If `work` runs the job and is stopping, this then raises a `BaseException` that gives the job back without using
         an attempt. A resumable job that was cancelled ends in the same way. `may_stop=False` prevents both.
@@ -122,7 +123,7 @@ class Job(HeldJob[T_co], eq=False):
         Raises `LockLost` if the job may be running elsewhere or the broker was restored during this run, `TypeError`,
         `MessageTooLarge` and `TimedOut`.
         """
-        with self._saving(value, may_stop) as ack:
+        with self._saving(value, may_stop, unrelated_transaction) as ack:
             self._handle.save(self._attempt, ack)
 
     def __enter__(self) -> Self:

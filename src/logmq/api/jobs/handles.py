@@ -59,8 +59,8 @@ _save_numbers = itertools.count(1)
 
 _PAST = {Outcome.DONE: "done", Outcome.RETRY: "retried", Outcome.REJECT: "rejected", Outcome.RETURN: "released"}
 _IN_TRANSACTION = (
-    "saves its bookmark inside a database transaction. If that rolls back, as it does when the worker stops,"
-    " the next run skips the work; commit first, and then save"
+    "inside a database transaction: if that rolls back, as it does when the worker stops, the next run skips the work."
+    " Commit first, and then save; if the transaction has none of the job's work, pass unrelated_transaction=True"
 )
 _DROPPED = "the program dropped the job without acknowledging it; use `with job:`, or call done(), retry() or reject()"
 
@@ -371,18 +371,19 @@ class HeldJob(Record[T_co], eq=False, gc=True):
             ) from None
 
     @contextmanager
-    def _saving(self, value: object, may_stop: bool) -> Iterator[Ack]:
+    def _saving(self, value: object, may_stop: bool, unrelated_transaction: bool) -> Iterator[Ack]:
         """Check and encode a bookmark, and yield its acknowledgement, which the block has to send to the broker.
 
         Afterwards this notes the result, and with `may_stop` ends the run if the job was cancelled or its worker is
         stopping.
         """
         checked(may_stop, bool, "may_stop")
+        checked(unrelated_transaction, bool, "unrelated_transaction")
         attempt: Attempt = self._attempt
         host: SaveHost | None = self._handle.host
         ack = self._checked_save(value)
-        if host is not None and host.is_in_transaction():
-            warn_once(attempt, _IN_TRANSACTION)
+        if host is not None and not unrelated_transaction and host.is_in_transaction():
+            raise RuntimeError(f"cannot save the bookmark of {attempt} {_IN_TRANSACTION}")
 
         is_cancelled = False
         try:

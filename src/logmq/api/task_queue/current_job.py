@@ -65,14 +65,15 @@ class CurrentJob(AsyncJob[bytes], eq=False):
         """Give back a job that has not been started."""
         return Confirmation(self, self._decide(Outcome.RETURN, wait))
 
-    def save_bookmark(self, value: object, *, may_stop: bool = True) -> Any:
+    def save_bookmark(self, value: object, *, may_stop: bool = True, unrelated_transaction: bool = False) -> Any:
         """Store how far the job has come, and end the run if the worker is stopping. See `Job.save_bookmark`."""
         if running_loop() is not None:
-            return _save_bookmark(self, value, may_stop=may_stop)
-        return self._save_now(value, may_stop)  # as within `to_thread`, where nothing can be awaited
+            return _save_bookmark(self, value, may_stop=may_stop, unrelated_transaction=unrelated_transaction)
+        # As within `to_thread`, where nothing can be awaited.
+        return self._save_now(value, may_stop, unrelated_transaction)
 
-    def _save_now(self, value: object, may_stop: bool) -> Confirmation:
-        with self._saving(value, may_stop) as ack:
+    def _save_now(self, value: object, may_stop: bool, unrelated_transaction: bool) -> Confirmation:
+        with self._saving(value, may_stop, unrelated_transaction) as ack:
             self._handle.save(self._attempt, ack)
         return Confirmation(self, is_wanted=False)
 

@@ -133,14 +133,28 @@ def test_a_step_that_outlives_its_run_is_logged(client, caplog):
     assert "goes on after the end of its run" in caplog.text
 
 
+def is_refused(job):
+    """Whether a job has failed without a bookmark, because it has saved inside a transaction."""
+    status = job.status()
+    if status.state == "done":
+        return False
+    assert (status.state, status.bookmark) == ("failed", None)
+    return "inside a database transaction" in status.error
+
+
 @pytest.mark.parametrize(
-    ("statement", "commits", "warning_count"),
-    [("INSERT INTO pages VALUES (1)", False, 1), ("INSERT INTO pages VALUES (1)", True, 0), ("SELECT 1", False, 0)],
+    ("statement", "commits", "is_unrelated", "expected"),
+    [
+        ("INSERT INTO pages VALUES (1)", False, False, True),
+        ("INSERT INTO pages VALUES (1)", False, True, False),
+        ("INSERT INTO pages VALUES (1)", True, False, False),
+        ("SELECT 1", False, False, False),
+    ],
 )
-def test_a_save_before_the_commit_of_a_write_is_logged(client, tmp_path, caplog, statement, commits, warning_count):
+def test_a_save_before_the_commit_of_a_write_raises(client, tmp_path, statement, commits, is_unrelated, expected):
     engine = sa.create_engine(f"sqlite:///{tmp_path}/shop.db", poolclass=sa.NullPool)
 
-    @client.task(name="read")
+    @client.task(name="read", max_attempts=1)
     def read() -> None:
         with engine.connect() as connection:
             connection.execute(sa.text("CREATE TABLE pages (number)"))
@@ -148,11 +162,11 @@ def test_a_save_before_the_commit_of_a_write_is_logged(client, tmp_path, caplog,
                 connection.execute(sa.text(statement))
                 if commits:
                     connection.commit()
-                logmq.current_job().save_bookmark(page)
+                logmq.current_job().save_bookmark(page, unrelated_transaction=is_unrelated)
 
-    read.enqueue()
-    client.work(timeout=0, raise_errors=True)
-    assert caplog.text.count("inside a database transaction") == warning_count
+    job = read.enqueue()
+    client.work(timeout=0)
+    assert is_refused(job) == expected
 
 
 class Base(orm.DeclarativeBase):
@@ -178,14 +192,14 @@ CHANGES = {
 
 @pytest.mark.parametrize("change", CHANGES)
 @pytest.mark.parametrize("commits", [False, True])
-def test_a_save_before_the_flush_of_a_session_is_logged(client, tmp_path, caplog, change, commits):
+def test_a_save_before_the_flush_of_a_session_raises(client, tmp_path, change, commits):
     engine = sa.create_engine(f"sqlite:///{tmp_path}/shop.db", poolclass=sa.NullPool)
     Base.metadata.create_all(engine)
     with orm.Session(engine) as session:
         session.add(Page(id=1))
         session.commit()
 
-    @client.task(name="read")
+    @client.task(name="read", max_attempts=1)
     def read() -> None:
         with orm.Session(engine) as session:
             CHANGES[change](session, session.get(Page, 1))
@@ -193,21 +207,22 @@ def test_a_save_before_the_flush_of_a_session_is_logged(client, tmp_path, caplog
                 session.commit()
             logmq.current_job().save_bookmark(1)
 
-    read.enqueue()
-    client.work(timeout=0, raise_errors=True)
-    assert ("inside a database transaction" in caplog.text) == (change != "nothing" and not commits)
+    job = read.enqueue()
+    client.work(timeout=0)
+    assert is_refused(job) == (change != "nothing" and not commits)
 
 
-def test_an_async_session_without_a_flush_is_logged_too(client, caplog):
-    @client.task(name="read")
+@pytest.mark.parametrize("is_unrelated", [False, True])
+def test_a_save_before_the_flush_of_an_async_session_raises_too(client, is_unrelated):
+    @client.task(name="read", max_attempts=1)
     async def read() -> None:
         session = AsyncSession()
         session.add(Page())
-        await logmq.current_job().save_bookmark(1)
+        await logmq.current_job().save_bookmark(1, unrelated_transaction=is_unrelated)
 
-    read.enqueue()
-    client.work(timeout=0, raise_errors=True)
-    assert "inside a database transaction" in caplog.text
+    job = read.enqueue()
+    client.work(timeout=0)
+    assert is_refused(job) != is_unrelated
 
 
 def test_the_option_must_be_a_bool(client):

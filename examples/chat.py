@@ -42,7 +42,7 @@ def language_model() -> openai.OpenAI:
     return openai.OpenAI(max_retries=0, timeout=120)
 
 
-@mq.task(name="complete", strict=True, max_attempts=5)
+@mq.task(name="complete", max_attempts=5)
 def complete(messages: list[ChatCompletionMessageParam], tools: list[ChatCompletionToolParam]) -> ChatCompletion:
     return language_model().chat.completions.create(model=MODEL, messages=messages, tools=tools)
 

@@ -12,7 +12,7 @@ def folder() -> Path:
     return path
 
 
-@mq.task(unique=lambda call: call.headers["tenant"])
+@mq.task(unique=True, unique_headers=["tenant"])
 def rebuild_index() -> None:
     words = {path.stem: sorted(set(path.read_text().split())) for path in folder().glob("*.txt")}
     (folder() / "index.json").write_text(json.dumps(words))

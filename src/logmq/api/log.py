@@ -229,7 +229,9 @@ class Log(ABC):
         - `expires` drops a job that has not started so many seconds after it was due.
         - `unique` keeps at most one job waiting and one running for each key; further calls are merged into the waiting
           one. `True` makes the arguments the key. It can also be a string, or a function that takes the `TaskCall`.
-        - `exclusive` takes the same values, and runs the jobs of each key one at a time without merging them.
+        - `unique_headers` are the headers that also belong to that key, such as `["tenant"]`. Without this option, a
+          unique or debounced call with headers of your own is refused, unless `unique` is a function.
+        - `exclusive` takes the values of `unique`, and runs the jobs of each key one at a time without merging them.
         - `max_per_key` lets so many jobs with the same `exclusive` key run at once; 1 by default.
         - `rate_per_key` starts at most so many jobs a second for each `exclusive` key, evenly and across all workers.
         - `debounce` merges calls with equal arguments, and runs them once, so many seconds after the last call.
@@ -237,8 +239,9 @@ class Log(ABC):
         - `priority` is from -100 to 100, as in `Topic.send`.
         - `cron` with `timezone`, or `every`, runs it regularly, without arguments, as in `Topic.schedule`.
         - `keep_result=False` does not store the return value.
-        - `strict=True` refuses a value that JSON would change, and leaves a job to other workers if its arguments have
-          fields that this worker's classes lack. By default, both are logged once.
+        - `dropped_fields` names the fields that you have removed from the classes of its arguments. A job with any
+          other field that this worker's classes lack waits for a worker that has the field.
+        - `strict=False` drops all such fields, and accepts arguments and results that JSON changes.
 
         Raises `TypeError` or `ValueError` for a wrong option, and `ValueError` if another task has this name.
         """

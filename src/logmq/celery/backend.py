@@ -125,7 +125,7 @@ class Backend(KeyValueStoreBackend):
         return store_to_fit(partial(store, None), state, result, traceback)
 
     def encode(self, data: Any) -> Any:
-        """Serialize a result. A LogMQ job in it becomes None if the serializer refuses it."""
+        """Serialize a result. A LogMQ job in it becomes its uuid if the serializer refuses it."""
         try:
             return super().encode(data)
         except EncodeError:

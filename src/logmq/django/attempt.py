@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import inspect
 import threading
 import traceback
 from collections.abc import Callable
@@ -31,7 +32,7 @@ from logmq.api.jobs.bookmarks import is_stop_at_bookmark
 from logmq.api.jobs.reasons import printable, reason_text
 from logmq.api.task_queue import current
 from logmq.api.task_queue.current_job import CurrentJob
-from logmq.api.task_queue.returned_jobs import encode_returned
+from logmq.api.task_queue.returned_jobs import encode_returned, is_job
 from logmq.api.worker.databases.django.connections import ending_its_transactions
 from logmq.api.worker.runner import host_of, reporting
 from logmq.api.worker.shared_loop.call import SharedLoopCall
@@ -139,6 +140,11 @@ def _make_current(job: logmq.Job[bytes], *, is_async: bool) -> None:
     current.foreign_job.set(_AsyncView._of(job) if is_async else job)
 
 
+def _returns_none(function: Callable[..., object]) -> bool:
+    """Whether a function is declared to return None. Its annotations may be strings."""
+    return inspect.signature(function).return_annotation in (None, "None")
+
+
 def _failure_of(error: BaseException) -> Failure:
     module = type(error).__module__
     name = type(error).__qualname__
@@ -195,6 +201,8 @@ class _Adapter:
             value = call.invoke(partial(function, *context, *task_result.args, **task_result.kwargs), is_async=is_async)
             if (swallowed := self._job._attempt.stop_at_bookmark) is not None:
                 raise swallowed
+            if is_job(value) and _returns_none(self._task.func):
+                return None
             return encode_returned(normalize_json, value)
 
     def on_returned(self, value: Any) -> None:

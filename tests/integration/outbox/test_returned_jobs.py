@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from typing import Any, NamedTuple
+from uuid import UUID
 
 import msgspec
 import pydantic
@@ -40,8 +41,8 @@ OBJECTS = {
     Model: lambda job: Model(job=job, extra=job),
     Struct: Struct,
     Named: Named,
-    set[None]: lambda job: {job},
-    frozenset[None]: lambda job: frozenset({job}),
+    set[str]: lambda job: {job},
+    frozenset[str]: lambda job: frozenset({job}),
 }
 
 
@@ -51,31 +52,48 @@ def database_url(new_database):
 
 
 @pytest.mark.parametrize("shape", SHAPES)
-def test_a_returned_job_is_stored_as_none(shop, shape):
+def test_a_returned_job_is_stored_as_its_uuid(shop, shape):
+    shipments = []
+
     @shop.log.task
     def order():
         with shop.engine.begin() as connection:
-            return SHAPES[shape](shop.outbox.enqueue(connection, shop.ship, 1))
+            shipments.append(shop.outbox.enqueue(connection, shop.ship, 1))
+        return SHAPES[shape](shipments[0])
 
     job = order.enqueue()
     assert shop.work() == [1]
-    assert job.result() == SHAPES[shape](None)
+    assert job.result() == SHAPES[shape](shipments[0].uuid)
 
 
 @pytest.mark.parametrize("kind", OBJECTS)
-def test_a_job_in_a_returned_object_is_stored_as_none(shop, kind):
+def test_a_job_in_a_returned_object_is_stored_as_its_uuid(shop, kind):
+    shipments = []
+
     def order():
         with shop.engine.begin() as connection:
-            return OBJECTS[kind](shop.outbox.enqueue(connection, shop.ship, 1))
+            shipments.append(shop.outbox.enqueue(connection, shop.ship, 1))
+        return OBJECTS[kind](shipments[0])
 
     order.__annotations__["return"] = kind
     job = shop.log.task(order).enqueue()
     assert shop.work() == [1]
-    assert job.result() == OBJECTS[kind](None)
+    assert job.result() == OBJECTS[kind](shipments[0].uuid)
+
+
+@pytest.mark.parametrize(("kind", "expected"), [(None, type(None)), (str | None, str), (UUID | None, UUID)])
+def test_a_returned_job_gets_the_return_type(shop, kind, expected):
+    def order():
+        return shop.ship.enqueue(1)
+
+    order.__annotations__["return"] = kind
+    job = shop.log.task(order).enqueue()
+    assert shop.work() == [1]
+    assert type(job.result()) is expected
 
 
 def test_any_job_fits_the_return_type_none(shop):
-    @shop.log.task(strict=True)
+    @shop.log.task
     async def order() -> tuple[int, None]:
         return 7, await shop.ship.aenqueue(1)
 

@@ -139,19 +139,21 @@ def test_the_messages_and_tools_of_anthropic(anthropic):
     assert_arrives(list[anthropic.ToolParam], [{"name": "weather", "input_schema": SCHEMA}])
 
 
-def test_the_blocks_of_an_answer_may_be_sent_back(anthropic, caplog):
-    """JSON cannot tell such a block from the dict with the same fields, so the change is logged."""
+def test_the_blocks_of_an_answer_have_to_be_sent_back_as_dicts(anthropic):
+    """JSON cannot tell such a block from the dict with the same fields."""
     block = anthropic.TextBlock(type="text", text="Yes.")
-    [message] = received(signature(list[anthropic.MessageParam]), [{"role": "assistant", "content": [block]}])
+    task = signature(list[anthropic.MessageParam])
+    with pytest.raises(TypeError, match="changes from TextBlock to dict"):
+        received(task, [{"role": "assistant", "content": [block]}])
+
+    [message] = received(task, [{"role": "assistant", "content": [block.to_dict()]}])
     assert message["content"][0]["text"] == "Yes."
-    assert "changes from TextBlock to dict" in caplog.text
 
 
 def test_a_secret_within_a_message_is_masked(anthropic):
     use = {"type": "tool_use", "id": "1", "name": "log_in", "input": {"password": SecretStr("hunter2")}}
-    [messages] = json.loads(shown(signature(list[anthropic.MessageParam]), [{"role": "assistant", "content": [use]}]))[
-        "args"
-    ]
+    task = signature(list[anthropic.MessageParam], strict=False)  # the secret arrives as a string
+    [messages] = json.loads(shown(task, [{"role": "assistant", "content": [use]}]))["args"]
     assert messages == [{"role": "assistant", "content": [use | {"input": {"password": "**********"}}]}]
 
 

@@ -77,12 +77,14 @@ def line(*arguments, **options):
 
 
 def headers_of(kind, value, default=NOTHING, **options):
+    """The task is not strict, since keys must also agree for the values that JSON changes."""
+
     def function(value): ...
 
     function.__annotations__ = {"value": kind}
     function.__defaults__ = None if default is NOTHING else (default,)
     with logmq.Client("127.0.0.1:1") as mq:  # which is never asked
-        task = mq.task(function, **(options or {"unique": True}))._definition
+        task = mq.task(function, strict=False, **(options or {"unique": True}))._definition
         call = pending_call(task, [] if value is NOTHING else [value], {})
         with enqueueing(task.client, [call]) as (message,):
             return dict(message.headers)

@@ -7,10 +7,10 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from copy import deepcopy
 from datetime import datetime, timedelta, timezone
+from decimal import Decimal
 from fractions import Fraction
 from ipaddress import IPv4Address, IPv6Network
 from typing import Annotated, Any, Generic, NewType, TypeVar
-from zoneinfo import ZoneInfo
 
 import msgspec
 import pydantic
@@ -327,9 +327,9 @@ CET = timezone(timedelta(hours=1), "CET")
 @pytest.mark.parametrize(
     ("kind", "value", "problem"),
     [
-        (Details, {"ids": (1,), "anything": (1,)}, r"value\['anything'\] of task shop.task changes from tuple"),
-        (Open, Open(pair=(1, 2)), "value.pair of task shop.task changes from tuple"),
-        (frozenset[datetime], frozenset([datetime(2030, 1, 1, tzinfo=ZoneInfo("Europe/Paris"))]), "time zone"),
+        (Details, {"ids": (1,), "anything": {1}}, r"value\['anything'\] of task shop.task changes from set"),
+        (Open, Open(pair={1, 2}), "value.pair of task shop.task changes from set"),
+        (frozenset[Any], frozenset([Decimal(1)]), "does not keep its value"),
         pytest.param(deque[int], deque([1], maxlen=3), "maxlen", marks=needs_pydantic("2.14")),
     ],
 )
@@ -464,7 +464,7 @@ def test_a_task_never_gets_the_mask_of_a_secret_in_a_default_that_has_changed():
 
 
 def test_the_secrets_of_a_generator_are_masked():
-    assert PASSWORD not in shown(signature(Iterable[Any]), iter([SECRET]))
+    assert PASSWORD not in shown(signature(Iterable[Any], strict=False), iter([SECRET]))
 
 
 @needs_pydantic("2.3")

@@ -1,11 +1,11 @@
-"""Secrets whose own serializer reveals them: arguments mask them, and results refuse them or warn."""
+"""Secrets whose own serializer reveals them: arguments mask them, and results refuse them."""
 
 from collections.abc import Iterable
 from typing import Annotated, Any, Generic, Literal, TypeVar
 
 import pytest
 from pydantic import BaseModel, Field, Json, PlainSerializer, SecretStr
-from tests.unit.api.task_values import needs_pydantic, received, returned, shown, signature
+from tests.unit.api.task_values import needs_pydantic, received, shown, signature
 from typing_extensions import TypedDict
 
 T = TypeVar("T")
@@ -52,46 +52,28 @@ MESSAGES = [{"role": "assistant", "login": LOGIN}]
         (Json[Login], LOGIN),
         (list[Question | Answer], MESSAGES),
         (Annotated[list[Question | Answer], Field(min_length=1)], MESSAGES),
+        (Login, LOGIN),
+        (list[Login], [LOGIN]),
+        (Page[Login], Page[Login](items=[LOGIN])),
+        (Revealed, SecretStr(PASSWORD)),
+        (Any, LOGIN),
     ],
 )
-def test_a_result_is_refused_if_no_release_has_stored_it(kind, value):
+def test_a_result_is_refused(kind, value):
     with pytest.raises(TypeError, match="it has a secret, which a task cannot return") as refusal:
         signature(kind).encode_result(value)
     assert PASSWORD not in str(refusal.value)
 
 
-@needs_pydantic("2.5")
-@pytest.mark.parametrize(
-    ("kind", "value"),
-    [
-        (Login, LOGIN),
-        (list[Login], [LOGIN]),
-        (Page[Login], Page[Login](items=[LOGIN])),
-        (Revealed, SecretStr(PASSWORD)),
-    ],
-)
-def test_a_result_that_earlier_releases_have_stored_is_logged_once(kind, value, caplog):
-    task = signature(kind, strict=True)
-    assert [returned(task, value), returned(task, value)] == [value, value]
-    assert caplog.text.count("the return value of task shop.task has a secret") == 1
-    assert PASSWORD not in caplog.text
-
-
-def test_a_result_without_an_annotation_is_logged_too(caplog):
-    assert returned(signature(Any), LOGIN) == {"password": PASSWORD}
-    assert "has a secret" in caplog.text
-
-
-def test_a_masked_default_in_a_result_is_not_logged(caplog):
+def test_a_masked_default_in_a_result_is_not_refused():
     class Settings(BaseModel):
         password: SecretStr = SecretStr(PASSWORD)
 
     assert PASSWORD.encode() not in bytes(signature(Settings).encode_result(Settings()))
-    assert not caplog.text
 
 
 @pytest.mark.parametrize(("kind", "value"), [(list[Question | Answer], MESSAGES), (Open, Open(login=LOGIN))])
 def test_a_secret_under_an_undeclared_key_is_masked(kind, value):
-    task = signature(kind)
+    task = signature(kind, strict=False)  # the secret arrives as a string
     assert PASSWORD not in shown(task, value)
     assert PASSWORD in str(received(task, value))

@@ -68,7 +68,7 @@ def test_threads_may_enqueue_one_model(collect):
 
 @needs_pydantic("2.7")
 @pytest.mark.parametrize("share", [Mailing.model_copy, lambda one: Mailing(recipients=one.recipients)])
-def test_a_shared_generator_that_is_used_up_is_reported(share, caplog):
+def test_a_shared_generator_that_is_used_up_is_reported(share):
     task = signature(Mailing, strict=True)
     original = Mailing(recipients=(number for number in [1, 2]))
     assert received(task, share(original)).recipients == [1, 2]
@@ -77,8 +77,7 @@ def test_a_shared_generator_that_is_used_up_is_reported(share, caplog):
     for _ in range(2):
         with pytest.raises(TypeError, match=r"value.recipients of task shop.task .* already been used"):
             received(task, second)
-    assert received(signature(Mailing), second).recipients == []
-    assert "already been used" in caplog.text
+    assert received(signature(Mailing, strict=False), second).recipients == []
 
 
 @needs_pydantic("2.7")

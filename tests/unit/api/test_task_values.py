@@ -4,10 +4,9 @@ import dataclasses
 import enum
 import inspect
 import json
-import logging
 import sys
 from collections.abc import Iterable, Sequence
-from datetime import UTC, date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path, PurePosixPath
 from types import ModuleType
@@ -300,7 +299,7 @@ class Sparse(pydantic.BaseModel):
 
 @pytest.mark.parametrize("value", [Total(net=5), Sparse(net=5)])
 def test_a_model_that_cannot_be_asked_for_only_its_set_fields_is_stored_whole(value):
-    assert received(signature(type(value)), value) == value
+    assert received(signature(type(value), strict=False), value) == value
 
 
 def test_it_is_reported_if_such_a_model_forgets_which_fields_were_set():
@@ -335,9 +334,8 @@ class Cart(pydantic.BaseModel):
 
 
 @pytest.mark.parametrize(("kind", "value"), [(Cart, Cart(size=1)), (set[tuple[int, int]], [[1, 2]])])
-def test_a_value_that_cannot_be_compared_is_refused_only_by_a_strict_task(kind, value, caplog):
-    assert received(signature(kind), value)
-    assert "cannot be checked for changes" in caplog.text
+def test_a_value_that_cannot_be_compared_is_refused_only_by_a_strict_task(kind, value):
+    assert received(signature(kind, strict=False), value)
     with pytest.raises(TypeError, match="cannot be checked for changes"):
         received(signature(kind, strict=True), value)
 
@@ -429,28 +427,61 @@ CHANGED = [
     (None, AN_ID, str(AN_ID), "value of task shop.task changes from UUID to str"),
     (None, b"abc", "YWJj", "from bytes to str"),
     (None, Decimal("1.5"), "1.5", "from Decimal to str"),
-    (None, (1, 2), [1, 2], "from tuple to list"),
+    (None, Point(1, 2), [1, 2], "from Point to list"),
+    (None, (1, Decimal(19)), [1, "19"], r"value\[1\] of task shop.task changes from Decimal to str"),
+    (None, datetime(2030, 1, 1, tzinfo=UTC), "2030-01-01T00:00:00Z", "from datetime to str"),
     (None, Size.SMALL, "s", "from Size to str"),
     (None, Address(), {"city": "London", "street": None}, "from Address to dict"),
     (dict, {1: 2}, {"1": 2}, r"value.keys\(\) of task shop.task changes from int to str"),
     (dict[str, Any], {"day": [date(2030, 1, 2)]}, {"day": ["2030-01-02"]}, r"value\['day'\]\[0\] of task"),
-    (T, (1, 2), [1, 2], "from tuple to list"),
+    (T, {1}, [1], "from set to list"),
     (Note, Note(details={"ids": {1}}), Note(details={"ids": [1]}), "from set to list"),
-    (list[Entry], [Entry((1, 2))], [Entry([1, 2])], r"value\[0\].detail of task shop.task changes from tuple"),
+    (list[Entry], [Entry({1})], [Entry([1])], r"value\[0\].detail of task shop.task changes from set"),
     (str | Path, Path("a"), "a", "Path to str"),
-    (datetime, datetime(2030, 1, 1, tzinfo=ZoneInfo("Europe/London")), datetime(2030, 1, 1, tzinfo=UTC), "time zone"),
+    (time, time(9, tzinfo=ZoneInfo("Europe/London")), time(9), "loses its time zone"),
 ]
 
 
 @pytest.mark.parametrize(("kind", "value", "arrived", "problem"), CHANGED)
-def test_a_value_that_json_changes_is_logged_once_or_refused(kind, value, arrived, problem, caplog):
-    task = signature(kind)
-    assert [received(task, value), received(task, value)] == [arrived, arrived]
-    [warning] = caplog.records
-    assert (warning.levelno, "annotate it" in warning.message) == (logging.WARNING, True)
+def test_an_argument_that_json_changes_is_refused(kind, value, arrived, problem, caplog):
+    with pytest.raises(TypeError, match=f"{problem}.*annotate it.*strict=False"):
+        received(signature(kind), value)
 
-    with pytest.raises(TypeError, match=problem):
-        received(signature(kind, strict=True), value)
+    assert received(signature(kind, strict=False), value) == arrived
+    assert not caplog.records
+
+
+@pytest.mark.parametrize(("kind", "value", "arrived", "_problem"), CHANGED)
+def test_a_result_that_json_changes_is_stored_but_cannot_be_read(kind, value, arrived, _problem, caplog):
+    lenient = signature(kind, strict=False)
+    assert lenient.decode_result(lenient.encode_result(value)) == arrived
+    assert not caplog.records
+
+    stored = signature(kind).encode_result(value)
+    assert json.loads(bytes(stored))["json"] == json.loads(bytes(lenient.encode_result(value)))
+    with pytest.raises(TypeError, match=r"the return value.* when it is stored as JSON; annotate it"):
+        lenient.decode_result(stored)
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "arrived"),
+    [(None, (1, (2,)), [1, [2]]), (T, (1, 2), [1, 2]), (list[Entry], [Entry((1, 2))], [Entry([1, 2])])],
+)
+def test_a_tuple_without_an_annotation_arrives_as_a_list(kind, value, arrived):
+    task = signature(kind)
+    assert received(task, value) == task.decode_result(task.encode_result(value)) == arrived
+
+
+class Meeting(pydantic.BaseModel):
+    start: datetime
+
+
+@pytest.mark.parametrize(("month", "fold"), [(7, 0), (10, 0), (10, 1)])
+def test_an_annotated_datetime_arrives_with_the_offset_of_its_zone(month, fold):
+    """On 27 October, the clocks show this time twice."""
+    moment = datetime(2030, month, 27, 1, 30, tzinfo=ZoneInfo("Europe/London"), fold=fold)
+    arrived = [received(signature(datetime), moment), received(signature(Meeting), Meeting(start=moment)).start]
+    assert [one.isoformat() for one in arrived] == [moment.isoformat()] * 2
 
 
 @pytest.mark.parametrize(
@@ -469,18 +500,55 @@ def versions_of_refund(library):
 
 
 @pytest.mark.parametrize("library", ["dataclass", "msgspec", "pydantic"])
-def test_a_field_that_the_worker_lacks_is_logged_once_or_refused(library, caplog):
+def test_a_field_that_the_worker_lacks_is_refused_unless_it_is_named_as_dropped(library, caplog):
     old, new = versions_of_refund(library)
     sender = signature(list[new])
-    worker = signature(list[old])
-    for _ in range(2):
-        assert received(sender, [new(order=7, amount=5)], worker) == [old(order=7)]
-    [warning] = caplog.messages
-    assert "value of task shop.task has the field [0].amount" in warning
+    refunds = [new(order=7, amount=5)]
+    for options in ({}, {"dropped_fields": ["note"]}):
+        with pytest.raises(TypeError, match=r"has the field \[0\].amount, .* dropped_fields=\['amount'\]"):
+            received(sender, refunds, signature(list[old], **options))
 
+    for options in ({"dropped_fields": ["amount"]}, {"strict": False}):
+        assert received(sender, refunds, signature(list[old], **options)) == [old(order=7)]
+    assert received(signature(list[old]), [old(order=7)], sender) == [new(order=7)]
+    assert not caplog.records
+
+
+def test_a_dropped_field_does_not_hide_a_new_one():
+    old, _ = versions_of_refund("dataclass")
+    with pytest.raises(TypeError, match="has the field amount"):
+        received(signature(), {"order": 7, "note": "", "amount": 5}, signature(old, dropped_fields=["note"]))
+
+
+def test_a_job_of_release_0_14_loses_a_field_unless_its_task_was_strict_then():
+    old, _ = versions_of_refund("dataclass")
+    call = messages.decode(b'{"task":"shop.task","args":[{"order":7,"amount":5}],"names":["value"]}')
+    assert signature(old).arguments_of(call) == ([old(order=7)], {})
     with pytest.raises(TypeError, match="amount"):
-        received(sender, [new(order=7, amount=5)], signature(list[old], strict=True))
-    assert received(worker, [old(order=7)], signature(list[new], strict=True)) == [new(order=7)]
+        signature(old, strict=True).arguments_of(call)
+
+
+class Inputs(pydantic.BaseModel):
+    hidden: int = pydantic.Field(0, exclude=True)
+    renamed: int = pydantic.Field(0, validation_alias=pydantic.AliasChoices("old", pydantic.AliasPath("outer", 0)))
+
+
+class Terse(msgspec.Struct, omit_defaults=True):
+    count: int = 0
+
+
+@pytest.mark.parametrize(
+    ("kind", "sent"),
+    [
+        (Inputs, {"hidden": 1}),
+        (Inputs, {"old": 1}),
+        (list[Inputs], [{"outer": [1]}]),
+        (Terse, {"count": 0}),
+        (dict[UUID, int], {uuid4().hex: 1}),
+    ],
+)
+def test_a_field_that_the_worker_reads_but_would_not_write_is_not_lost(kind, sent):
+    assert received(signature(), sent, signature(kind))
 
 
 def test_a_field_that_was_never_set_does_not_need_a_newer_worker():

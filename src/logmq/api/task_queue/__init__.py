@@ -19,7 +19,7 @@ attempt_log.py   * logs how each attempt has ended
 abandoned.py       deletes the schedules of queues that no task uses any more
 running.py         one attempt at a task or a handler
 failures.py        tells the middleware that a job has failed for good
-returned_jobs.py * stores a job that a task returns as None
+returned_jobs.py * stores a job that a task returns as its uuid
 deployments.py   * how a task waits for a worker with other code
 
 Enqueueing them, and following their jobs:

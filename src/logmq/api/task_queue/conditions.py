@@ -8,24 +8,23 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from datetime import datetime
-from functools import cache
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeAlias, cast
 from uuid import UUID
 
 from logmq.api.arguments.values import Duration, duration_ms, milliseconds
 from logmq.api.task_queue.keys import Key, key_of
 from logmq.api.task_queue.signature import TaskSignature
-from logmq.diagnostics.log_relay import logger
 from logmq.limits import JOB_DELAY_MAX_MS, JOB_PARENTS_MAX, JOBS_PER_KEY_MAX, RATE_PER_KEY_MAX, RATE_PER_KEY_MIN
 from logmq.records import job_headers
-from logmq.values.arguments import check_count, checked
+from logmq.values.arguments import check_count, check_several, checked
 from logmq.wire.job_records import as_uuid
 
 if TYPE_CHECKING:
     from logmq.api.task_queue.messages import Call
     from logmq.api.task_queue.middleware import TaskCall
 
-_log = logger("logmq.jobs")
+_TRACE_HEADERS = frozenset({"traceparent", "tracestate", "baggage"})
+"""They differ from call to call, and say nothing about the work."""
 
 
 class _HasUuid(Protocol):
@@ -53,6 +52,8 @@ class ConditionOptions(NamedTuple):
     debounce_ms: int | None = None
     """With 0, the jobs are unique and are not debounced."""
     max_debounce_ms: int | None = None
+    unique_headers: frozenset[str] | None = None
+    """The headers whose values are part of a unique key."""
 
     def changed(
         self,
@@ -60,6 +61,7 @@ class ConditionOptions(NamedTuple):
         after: Parent | Iterable[Parent] | None = None,
         even_if_failed: bool | None = None,
         unique: KeyRule | None = None,
+        unique_headers: Iterable[str] | None = None,
         exclusive: KeyRule | None = None,
         expires: Duration | datetime | None = None,
         max_per_key: int | None = None,
@@ -82,6 +84,7 @@ class ConditionOptions(NamedTuple):
             self.max_debounce_ms
             if max_debounce is None
             else duration_ms(max_debounce, "max_debounce", 0, JOB_DELAY_MAX_MS),
+            self.unique_headers if unique_headers is None else _checked_header_names(unique_headers),
         )
         for option, given in (("max_per_key", max_per_key), ("rate_per_key", rate_per_key)):
             if given is not None and not changed.exclusive:
@@ -102,7 +105,7 @@ class ConditionOptions(NamedTuple):
     def headers(self, call: TaskCall, stored: Call | None = None) -> _Headers:
         """The job headers for a call, whose arguments are `stored` if it has any.
 
-        Raises: TypeError, and whatever the function for a key raises.
+        Raises: TypeError, ValueError, and whatever the function for a key raises.
         """
         headers: _Headers = []
         if self.after:
@@ -112,9 +115,9 @@ class ConditionOptions(NamedTuple):
         if self.expires is not None:
             headers.append((job_headers.EXPIRES, self.expires))
 
-        if self.unique is True and call.headers:
-            _warn_once_of_headers(call.task, is_debounced=bool(self.debounce_ms))
         unique = _key_of(self.unique, call, stored)
+        if unique is not None and call.headers:
+            unique = self._with_headers(unique, call)
         exclusive = unique if self.exclusive is None else _key_of(self.exclusive, call, stored)
         keys = [(job_headers.UNIQUE, unique), (job_headers.EXCLUSIVE, exclusive)]
         headers += [(name, key.own) for name, key in keys if key is not None]
@@ -129,6 +132,20 @@ class ConditionOptions(NamedTuple):
         if self.debounce_ms and self.max_debounce_ms is not None:
             headers.append((job_headers.MAX_DEBOUNCE, b"%dms" % self.max_debounce_ms))
         return headers
+
+    def _with_headers(self, key: Key, call: TaskCall) -> Key:
+        """Add the headers that count to the unique key of a call. Raises: ValueError, if nobody has said which do."""
+        own = sorted(call.headers.keys() - _TRACE_HEADERS)
+        if own and self.unique_headers is None and not callable(self.unique):  # a function sees the headers itself
+            raise ValueError(
+                f"task {call.task} merges equal calls, but does not say whether the headers {', '.join(own)} make calls"
+                f" differ; give the task unique_headers={own} with those that do, or unique_headers=[] if none does"
+            )
+
+        counted = {name: call.headers[name] for name in self.unique_headers or () if name in call.headers}
+        if not counted:
+            return key
+        return Key(*[key_of([part.decode(), counted]).own for part in key])
 
 
 NO_CONDITIONS = ConditionOptions()
@@ -159,6 +176,14 @@ def _expiry_of(expires: Duration | datetime) -> bytes:
     if isinstance(expires, datetime):
         return b"%d" % milliseconds(expires)
     return b"%dms" % duration_ms(expires, "expires", 1, JOB_DELAY_MAX_MS)
+
+
+def _checked_header_names(given: Iterable[str]) -> frozenset[str]:
+    check_several(given, "unique_headers")
+    names = frozenset(checked(name, str, "each of unique_headers") for name in given)
+    for name in names & _TRACE_HEADERS:
+        raise ValueError(f"unique_headers cannot have {name!r}, which is for tracing; use a header of your own")
+    return names
 
 
 def _checked_max_per_key(given: int) -> int:
@@ -217,22 +242,3 @@ def _key_of(rule: KeyRule | None, call: TaskCall, stored: Call | None) -> Key | 
     except (TypeError, RecursionError) as error:
         remedy = "give unique= or exclusive= a function that returns strings, numbers, or a tuple of them"
         raise TypeError(f"cannot make a key for task {call.task}: {error}; {remedy}") from None
-
-
-@cache
-def _warn_once_of_headers(task: str, *, is_debounced: bool) -> None:
-    if is_debounced:
-        option = "debounce"
-        remedy = "to keep tenants apart, pass the tenant as an argument"
-    else:
-        option = "unique=True"
-        remedy = (
-            "to keep tenants apart, use unique=lambda call: (call.headers['tenant'], call.arguments), and to confirm"
-            " that headers do not matter, unique=lambda call: call.arguments"
-        )
-    _log.warning(
-        "task %s has %s, so calls with the same arguments become one job even if their headers differ; %s",
-        task,
-        option,
-        remedy,
-    )

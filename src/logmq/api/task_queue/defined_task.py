@@ -65,6 +65,7 @@ class DefinedTask(Generic[P, R_co]):
         after: Parent | Iterable[Parent] | None = None,
         even_if_failed: bool | None = None,
         unique: KeyRule | None = None,
+        unique_headers: Iterable[str] | None = None,
         exclusive: KeyRule | None = None,
         max_per_key: int | None = None,
         rate_per_key: float | None = None,
@@ -80,8 +81,9 @@ class DefinedTask(Generic[P, R_co]):
         - `headers` are your own, for `Middleware` and `current_job().headers`. They add to those of an earlier call.
         - `after` is a job or several, or their uuids. The new job waits until all these parents are done. If one fails
           for good, is cancelled or expires, the job ends in the same way, unless it is to run `even_if_failed`.
-        - `unique`, `exclusive`, `max_per_key`, `rate_per_key`, `debounce`, `max_debounce` and `expires` replace the
-          decorator's options. Here `expires` can also be a time. With `debounce=0`, a debounced task runs at once.
+        - `unique`, `unique_headers`, `exclusive`, `max_per_key`, `rate_per_key`, `debounce`, `max_debounce` and
+          `expires` replace the decorator's options. Here `expires` can also be a time. With `debounce=0`, a debounced
+          task runs at once.
         - The other options are those of `Topic.send`.
 
         Raises `TypeError` or `ValueError` for a wrong option.
@@ -97,6 +99,7 @@ class DefinedTask(Generic[P, R_co]):
             after=after,
             even_if_failed=even_if_failed,
             unique=unique,
+            unique_headers=unique_headers,
             exclusive=exclusive,
             max_per_key=max_per_key,
             rate_per_key=rate_per_key,

@@ -20,11 +20,8 @@ from logmq.api.task_queue.options import TaskArguments, TaskOptions, task_option
 from logmq.api.task_queue.registry import Registry
 from logmq.api.task_queue.signature import TaskSignature
 from logmq.api.task_queue.task_client import TaskClient
-from logmq.diagnostics.log_relay import logger
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.wire.job_records import new_uuids
-
-_log = logger("logmq.jobs")
 
 TaskRegistry: TypeAlias = Registry["TaskDefinition"]
 
@@ -54,11 +51,6 @@ class Sending(NamedTuple):
         """The headers that tell the broker of the delay, the due time, the deduplication id and the priority."""
         pairs = with_job_headers(None, self.delay, self.due, self.dedup_id, self.priority)
         return header_bytes(pairs) if pairs else []
-
-
-def _default_ids(function: Callable[..., object]) -> list[int]:
-    """The `id` of each default value of a function, by which even incomparable defaults can be told apart."""
-    return [id(value) for value in (*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values())]
 
 
 class Definition(ABC):
@@ -101,8 +93,8 @@ class TaskDefinition(Definition):
         """The definition from the decorator, also in a copy."""
         self.sending = Sending(priority=options.priority)
         self.conditions = options.conditions
-        self.replacement: Callable[..., object] | None = None
-        """The function that was defined in place of this one, until somebody has been told."""
+        self.is_replaced = False
+        """Whether another definition has taken this task's name."""
         self.has_compared_arguments = False
         """Whether one call has been checked for middleware that changes its arguments."""
 
@@ -141,16 +133,16 @@ class TaskDefinition(Definition):
 
     def encode(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Call:
         """Check the arguments of a call against the function's parameters, and encode them. Raises: TypeError."""
-        if (replacement := self.original.replacement) is not None:
-            self.client.registry.check_replaced(self)
-            self._warn_of_replacement(replacement)
         return self.signature.call_of(args, kwargs)
 
     def messages(self, calls: Sequence[Call], *, for_schedule: bool = False) -> list[TaskMessage]:
         """Return the message of a new job for each encoded call, with a new uuid unless it is for a schedule.
 
-        Every way of enqueueing gets its messages from here.
+        Every way of enqueueing gets its messages from here. Raises: ValueError, if the jobs would run another task.
         """
+        if self.original.is_replaced:
+            self.client.registry.check_replaced(self)
+
         count = len(calls)
         uuids = [""] * count if for_schedule else new_uuids(SYSTEM_CLOCK.now_ms(), count)  # each tick gets its own
         topic = self.topic
@@ -158,20 +150,6 @@ class TaskDefinition(Definition):
         headers = self.sending.headers()
         messages = []
         for call, uuid in zip(calls, uuids, strict=True):
-            value = encode(Call(call.task, call.args, call.kwargs, uuid or None, call.secrets, call.names))
+            value = encode(Call(call.task, call.args, call.kwargs, uuid or None, call.secrets, call.names, call.strict))
             messages.append(TaskMessage(topic, value, key, [*headers], uuid))
         return messages
-
-    def _warn_of_replacement(self, replacement: Callable[..., object]) -> None:
-        """Warn once that the task was defined again, if the new function may behave differently.
-
-        That is assumed if the old function has a closure, or other default values. This is not an error: an
-        application's factory that runs twice cannot be told from a function that makes a task for each table.
-        """
-        self.original.replacement = None
-        if self.function.__closure__ or _default_ids(self.function) != _default_ids(replacement):
-            _log.warning(
-                "task %s was defined again, so its jobs run the newest definition, with the variables of that;"
-                " if they are different tasks, give each a name=",
-                self.name,
-            )

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from copy import deepcopy
+from functools import partial
 from itertools import groupby
 from operator import attrgetter
 from operator import call as call_now
@@ -19,7 +20,7 @@ from logmq.api.task_queue.conditions import NO_CONDITIONS
 from logmq.api.task_queue.current import must_be_awaited
 from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
 from logmq.api.task_queue.messages import Call, TaskMessage, checked_headers
-from logmq.api.task_queue.middleware import TaskCall, warn_of_ignored_change
+from logmq.api.task_queue.middleware import TaskCall, ignored_change
 from logmq.api.task_queue.task_client import PublicClient, TaskClient
 from logmq.client.errors import SendError
 
@@ -135,7 +136,7 @@ def _within_middleware(
                 if (block := middleware.enqueueing(visible_calls)) is not None:
                     stack.enter_context(block)
             for one, call, message in zip(calls, visible_calls, messages, strict=True):
-                _warn_of_changes(one, call)
+                _refuse_changes(one, call)
                 message.headers.extend(header_bytes(checked_headers(call.headers)))
                 message.headers.extend(one.task.conditions.headers(call, one.encoded))
             yield messages
@@ -152,20 +153,29 @@ def _visible_call(call: PendingCall, message: TaskMessage) -> TaskCall:
     return TaskCall(call.task, call.args, call.kwargs, topic=message.topic, uuid=message.uuid or None, headers=headers)
 
 
-def _warn_of_changes(one: PendingCall, call: TaskCall) -> None:
-    """Warn if middleware has changed the arguments of a call. The change is lost, since they are already encoded.
+def _refuse_changes(one: PendingCall, call: TaskCall) -> None:
+    """Raise `TypeError` if middleware has changed a call. The change would be lost, since the call is already encoded.
 
-    Noticing a change within an argument takes a second encoding, so only one call of each task is checked for that.
+    Noticing a change within an argument takes a second encoding, so that is checked only until one call has passed.
     """
-    call._warn_of_changes()
+    call._refuse_changes()
     task = one.task.original
     if call._shown and not task.has_compared_arguments:
+        if _has_other_arguments(one):
+            raise ignored_change(task.name, "arguments")
         task.has_compared_arguments = True
-        with suppress(TypeError):
-            if one.task.signature.call_of(one.args, one.kwargs) == one.encoded:
-                return
-        if not any(isinstance(value, Iterator) for value in (*one.args, *one.kwargs.values())):  # which is used up
-            warn_of_ignored_change(one.task.name, "arguments")
+
+
+def _has_other_arguments(call: PendingCall) -> bool:
+    """Whether the arguments of a call have changed since they were encoded."""
+    if any(isinstance(value, Iterator) for value in (*call.args, *call.kwargs.values())):  # which is used up
+        return False
+    encode = partial(call.task.signature.call_of, call.args, call.kwargs)
+    try:
+        again = encode()
+        return again != call.encoded and again == encode()  # a model's factory may make a new default each time
+    except TypeError:
+        return True
 
 
 # -- many at once ------------------------------------------------------------------------------------------------------

@@ -1,8 +1,8 @@
 """Tells a function that is defined again, as after a reload, from another function that has the same name.
 
 A decorator without `functools.wraps` gives all its functions one name, and so does `lambda`. But a factory that is
-called again with other functions can look just like such a decorator. In that case the new task replaces the old one,
-and enqueueing the old one raises, since its jobs would run another function.
+called again with other values can look just like such a decorator, or like a function that makes a task for each table.
+In that case the new task replaces the old task, and enqueueing the old task raises, since its jobs would do other work.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from enum import Enum
 from functools import partial
 from types import CodeType, FrameType
 from typing import Any
@@ -36,7 +37,7 @@ class Identity:
         """Why this cannot be the earlier function defined again, if it cannot. Call it while the task is defined."""
         if self.path != earlier.path:
             return f"the task {earlier.path}"
-        if not has_own_name and self._cannot_be_from_factory(earlier) and self.wraps_other_functions_than(earlier):
+        if not has_own_name and self._cannot_be_from_factory(earlier) and self._wraps_other_functions_than(earlier):
             wrapped = ", ".join(path for path in earlier._wrapped if path not in self._wrapped) or "another function"
             return _wrapper_around(wrapped)
         if self._decorated and earlier._decorated and self._decorated != earlier._decorated:
@@ -51,7 +52,7 @@ class Identity:
             return "another lambda; give each task a name="
         return None
 
-    def wraps_other_functions_than(self, other: Identity) -> bool:
+    def _wraps_other_functions_than(self, other: Identity) -> bool:
         """Whether the two may be a decorator's functions around different tasks."""
         if self._wrapped == other._wrapped:
             return False
@@ -67,6 +68,45 @@ class Identity:
         is_same_def_within_wrapper = self._decorated == earlier._decorated and self._decorated not in {None, self.path}
         takes_anything = self._code.co_flags & _ANY_ARGUMENTS == _ANY_ARGUMENTS
         return takes_anything and not is_same_def_within_wrapper
+
+
+def have_other_variables(first: Callable[..., Any], second: Callable[..., Any]) -> bool:
+    """Whether two definitions of a function differ in what they keep in their closures or defaults."""
+    return any(True for _ in _differences(first, second, set()))
+
+
+def is_made_for_other_value(first: Callable[..., Any], second: Callable[..., Any]) -> bool:
+    """Whether one `def` has made both functions, and they keep different plain values, such as names of tables."""
+    is_same_def = first.__code__ is second.__code__
+    return is_same_def and any(isinstance(one, str | int | Enum) for one in _differences(first, second, set()))
+
+
+def _differences(first: Any, second: Any, seen: set[int]) -> Iterator[object]:
+    """The values that `first` is or keeps, and that `second` has otherwise."""
+    if first is second or id(first) in seen:
+        return
+    (name, parts), (other_name, other_parts) = _parts_of(first), _parts_of(second)
+    if name is not None and name == other_name and len(parts) == len(other_parts):
+        seen.add(id(first))  # a function may keep itself
+        for part, other_part in zip(parts, other_parts, strict=True):
+            yield from _differences(part, other_part, seen)
+        return
+
+    with suppress(Exception):  # the user's classes may refuse to be compared
+        if type(first) is type(second) and first == second:
+            return
+    yield first
+
+
+def _parts_of(value: Any) -> tuple[object, list[object]]:
+    """What a function or a task is called, and what it keeps. Any other value has no name."""
+    if inspect.isfunction(value):
+        return _path_of(value), _kept_values(value)
+    if type(value) is partial:
+        return list(value.keywords), [value.func, *value.args, *value.keywords.values()]
+    if (wrapped := inspect.getattr_static(value, "__wrapped__", None)) is not None:  # such as another task
+        return type(value), [wrapped]
+    return None, []
 
 
 def _path_of(function: Any) -> str:
@@ -127,13 +167,16 @@ def _captured_functions(function: Callable[..., Any]) -> list[Callable[..., Any]
     return found[1:]
 
 
-def _captured_values(function: Any) -> Iterator[object]:
+def _kept_values(function: Any) -> list[object]:
     values = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
     for cell in function.__closure__ or ():
         with suppress(ValueError):  # the variable has no value yet
             values.append(cell.cell_contents)
+    return values
 
-    for value in values:
+
+def _captured_values(function: Any) -> Iterator[object]:
+    for value in _kept_values(function):
         if type(value) is partial:
             yield value.func
         elif inspect.ismethod(value):

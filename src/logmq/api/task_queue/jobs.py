@@ -85,8 +85,8 @@ class TaskStatus(_RecordSlot, Generic[R_co]):
     has last reported, `result` is the return value of one that is done and keeps its result, and `error` says why the
     last attempt failed, with its traceback.
 
-    `problem` says what is wrong between versions of your code: that workers have put the job off because they lack its
-    task, or that `result` is None because the stored value no longer fits the return type.
+    `problem` says that workers have put the job off because their code cannot run it, or why `result` is None: JSON
+    would have changed the return value, or the stored value no longer fits the return type.
     """
 
     state: TaskState
@@ -257,8 +257,9 @@ class _JobOfTask(Generic[R_co]):
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self._task.name!r}, id={self.id!r})"
 
-    def __json__(self) -> None:
-        """What Celery stores if one of its tasks returns this job. returned_jobs.py has the reason."""
+    def __json__(self) -> str:
+        """What is stored if a task returns this job, also by Celery: its uuid if that is known, and else its id."""
+        return self._uuid or self._id
 
     def _note_ended(self, job: JobInfo[bytes]) -> None:
         """Keep the description of a job if it has ended, so that `status` and `result` need no request."""
@@ -676,7 +677,7 @@ class TaskJob(_JobOfTask[R_co]):
         """Wait until the job has ended, through all its retries, and return what the function has returned.
 
         Raises `TaskFailed` if it has ended in any other way or has no result, and `TimedOut` after `timeout` seconds.
-        Raises `TypeError` if another version of the task has stored a value that does not fit the return type.
+        Raises `TypeError` if JSON would have changed the return value, or the stored value no longer fits its type.
 
         In an async task this holds up all async jobs of the worker, so use the job from `aenqueue` there. In a worker
         for `@mq.task` without child processes, the call raises `RuntimeError` if it has no `timeout` and the job that
@@ -757,7 +758,7 @@ class AsyncTaskJob(_JobOfTask[R_co]):
         """Wait until the job has ended, through all its retries, and return what the function has returned.
 
         Raises `TaskFailed` if it has ended in any other way or has no result, and `TimedOut` after `timeout` seconds.
-        Raises `TypeError` if another version of the task has stored a value that does not fit the return type.
+        Raises `TypeError` if JSON would have changed the return value, or the stored value no longer fits its type.
         """
         wait_s = wait_seconds(timeout)
         return self._result_of(self._ended or await self._wait_in(self._admin(), wait_s, [], is_in_task=_is_in_task()))

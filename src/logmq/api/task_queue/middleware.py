@@ -11,20 +11,15 @@ from __future__ import annotations
 import inspect
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
-from functools import cache
 from typing import TYPE_CHECKING, Any, Protocol
 
 from logmq.api.task_queue.applications import queue_of
 from logmq.api.task_queue.messages import RESERVED_HEADER_PREFIX
-from logmq.diagnostics.log_relay import logger
 from logmq.values.arguments import checked
 from logmq.wire.job_records import identity_in
 
 if TYPE_CHECKING:
     from logmq.api.record import Record
-
-
-_log = logger("logmq.jobs")
 
 _REMEDIES = {
     "queue": "choose the queue with task.using(queue=...)",
@@ -63,7 +58,7 @@ class TaskCall:
     - `task` is the name of the task, and `queue` that of the job's queue.
     - `uuid` is the job's. It is `None` while a schedule is being set, and for a message without an `id`.
     - `headers` are the application's own. What `Middleware.enqueueing` puts there is stored with the job.
-      Changes to anything else have no effect, and are logged once.
+      If middleware changes anything else, the `enqueue` or the attempt raises `TypeError`.
 
     For an event, `task` is the name of its handler, `queue` is its topic, and `uuid` is `None`. A batch of events
     has no `headers`.
@@ -112,24 +107,23 @@ class TaskCall:
         return f"TaskCall({self.task!r}, uuid={self.uuid!r})"
 
     def _run(self) -> Any:
-        self._warn_of_changes()
+        self._refuse_changes()
         return self._task.call(self._args, dict(**self._kwargs, **self._provided))
 
-    def _warn_of_changes(self) -> None:
-        """Call this after the middleware."""
+    def _refuse_changes(self) -> None:
+        """Call this after the middleware. Raises: TypeError."""
         for name, value in zip(("task", "queue", "uuid"), self._facts, strict=True):
             if getattr(self, name) != value:
-                warn_of_ignored_change(self._task.name, name)
+                raise ignored_change(self._task.name, name)
         for shown, copy in self._shown:
             if shown.keys() != copy.keys() or any(shown[name] is not value for name, value in copy.items()):
-                warn_of_ignored_change(self._task.name, "arguments")
+                raise ignored_change(self._task.name, "arguments")
 
 
-@cache
-def warn_of_ignored_change(task: str, attribute: str) -> None:
-    """Log once that middleware has changed what it can only read."""
-    problem = f"middleware has changed call.{attribute} of task {task}, which has no effect"
-    _log.warning("%s; %s", problem, _REMEDIES.get(attribute, "only call.headers can be changed"))
+def ignored_change(task: str, attribute: str) -> TypeError:
+    """The error for middleware that has changed what it can only read."""
+    problem = f"middleware has changed call.{attribute} of task {task}, which would have no effect"
+    return TypeError(f"{problem}; {_REMEDIES.get(attribute, 'only call.headers can be changed')}")
 
 
 class Middleware:

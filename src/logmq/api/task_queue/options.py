@@ -76,7 +76,9 @@ class TaskArguments(TypedDict, total=False):
     timezone: str | tzinfo | None
     keep_result: bool
     strict: bool
+    dropped_fields: Sequence[str]
     unique: KeyRule
+    unique_headers: Sequence[str]
     exclusive: KeyRule
     max_per_key: int
     rate_per_key: float | None
@@ -113,7 +115,9 @@ class TaskOptions(NamedTuple):
     priority: int
     timing: Timing | None
     keeps_result: bool
-    is_strict: bool
+    strict: bool | None
+    """None if it is not given. The task is then strict, except with the fields of a job that does not ask for that."""
+    dropped_fields: frozenset[str]
     has_own_name: bool
     topics: frozenset[str]
     """The topics of `queue` and of `other_queues`."""
@@ -153,6 +157,8 @@ def task_options(function: Callable[..., Any], given: TaskArguments, group: str 
     topic = queue_topic(given.get("queue", "default"), group)
     other_queues = given.get("other_queues", ())
     check_several(other_queues, "other_queues")
+    dropped_fields = given.get("dropped_fields", ())
+    check_several(dropped_fields, "dropped_fields")
     return TaskOptions(
         name,
         topic,
@@ -160,7 +166,8 @@ def task_options(function: Callable[..., Any], given: TaskArguments, group: str 
         priority,
         _timing(function, name, given),
         checked(given.get("keep_result", True), bool, "keep_result"),
-        checked(given.get("strict", False), bool, "strict"),
+        checked(given["strict"], bool, "strict") if "strict" in given else None,
+        frozenset(checked(field, str, "each of dropped_fields") for field in dropped_fields),
         "name" in given,
         frozenset([topic, *(queue_topic(queue, group) for queue in other_queues)]),
         _exception_types(given.get("retry_on", Exception)),
@@ -174,6 +181,7 @@ def _conditions(given: TaskArguments) -> ConditionOptions:
         raise TypeError("expires must be a duration here; give a single job its time with using(expires=...)")
     return NO_CONDITIONS.changed(
         unique=given.get("unique"),
+        unique_headers=given.get("unique_headers"),
         exclusive=given.get("exclusive"),
         max_per_key=given.get("max_per_key"),
         rate_per_key=given.get("rate_per_key"),

@@ -13,6 +13,7 @@ from logmq.api.admin.restoring import KeptTopic
 from logmq.api.admin.set_up import QUEUE_TOPIC_SETTINGS, MissingSettings, as_it_is, describe_or_create
 from logmq.api.outbox.testing import test_brokers
 from logmq.api.task_queue.applications import group_of, group_of_application, queue_of
+from logmq.api.task_queue.identity import Identity, have_other_variables, is_made_for_other_value
 from logmq.api.task_queue.options import checked_defaults
 from logmq.api.task_queue.schedules import DeclaredTask, QueueSchedules
 from logmq.api.worker.databases import django
@@ -25,13 +26,12 @@ if TYPE_CHECKING:
     from logmq.api.outbox.relay import Relay
     from logmq.api.session.session import ClientSession
     from logmq.api.task_queue.clients import SessionClient, WorkerClient
-    from logmq.api.task_queue.identity import Identity
     from logmq.api.task_queue.messages import TaskMessage
     from logmq.api.task_queue.middleware import Middleware
 
 _log = logger("logmq.jobs")
 
-_NAME_REMEDY = "if you need both, give each a name=, or use functools.wraps in their decorator"
+_NAME_REMEDY = "if they are different tasks, give each a name= of its own"
 
 
 class RegisteredTask(DeclaredTask, Protocol):
@@ -39,7 +39,7 @@ class RegisteredTask(DeclaredTask, Protocol):
 
     function: Callable[..., Any]
     identity: Identity
-    replacement: Callable[..., object] | None
+    is_replaced: bool
 
 
 class DefaultOutbox(Protocol):
@@ -88,16 +88,16 @@ class Registry(Generic[T]):
             other = task.identity.conflict_with(earlier.identity, has_own_name=task.options.has_own_name)
             if other is not None:
                 raise ValueError(f"the name {task.name!r} already belongs to {other}")
-            if task.identity.wraps_other_functions_than(earlier.identity):
-                remedy = "if you need both, give them different names" if task.options.has_own_name else _NAME_REMEDY
-                _log.warning("task %s replaces one that calls other functions; %s", task.name, remedy)
-            earlier.replacement = task.function
+            if earlier.options.timing is not None and is_made_for_other_value(task.function, earlier.function):
+                raise ValueError(f"the periodic task {task.name} is defined again with other values; {_NAME_REMEDY}")
+            earlier.is_replaced = True
         self.by_name[task.name] = task
 
     def check_replaced(self, task: T) -> None:
         """Refuse to enqueue a task whose jobs would run a different one. Raises: ValueError."""
-        if _are_different(task, self.by_name[task.name]):
-            raise ValueError(f"task {task.name} was replaced by one that calls other functions; {_NAME_REMEDY}")
+        if have_other_variables(task.function, self.by_name[task.name].function):
+            problem = f"task {task.name} was defined again with other variables, and its job would run with those"
+            raise ValueError(f"{problem}; {_NAME_REMEDY}, and otherwise enqueue the newest definition")
 
     def tasks(self) -> list[T]:
         """The tasks so far, in a new list, since another thread may define more."""
@@ -174,11 +174,6 @@ class Registry(Generic[T]):
         finally:
             del self._preparing[session, topic]
             ended.set_result(failure)
-
-
-def _are_different(earlier: RegisteredTask, later: RegisteredTask) -> bool:
-    """Whether two tasks may have the same name only by accident."""
-    return not later.options.has_own_name and later.identity.wraps_other_functions_than(earlier.identity)
 
 
 async def _warn_if_unserved(session: ClientSession, topic: str) -> None:

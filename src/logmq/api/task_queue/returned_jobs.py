@@ -1,7 +1,6 @@
-"""A job in the return value of a task is stored as None.
+"""A job in the return value of a task is stored as its uuid, or as None where the return type allows only that.
 
-A task that ends with `return outbox.enqueue(...)` has committed its work, so it must not fail. That call returned None
-in earlier releases, and such a task may still have this return type.
+A task that ends with `return outbox.enqueue(...)` has committed its work, so it must not fail.
 """
 
 from __future__ import annotations
@@ -10,12 +9,14 @@ from collections.abc import Callable
 from contextlib import suppress
 from copy import copy
 from typing import Any, TypeVar
+from uuid import UUID
 
-from msgspec import Struct
+from msgspec import Raw, Struct
 from msgspec.structs import force_setattr
 
 from logmq.api.arguments.json_losses import fields_of
 from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
+from logmq.wire.changed_results import problem_of_result
 
 T = TypeVar("T")
 
@@ -29,8 +30,33 @@ def encode_returned(encode: Callable[[object], T], value: object, refusal: type[
     except refusal:
         with suppress(RecursionError):  # it contains itself
             if _has_job(value):
-                return encode(_without_jobs(value))
+                return _encode_with_jobs(encode, value, refusal)
         raise
+
+
+def _encode_with_jobs(encode: Callable[[object], T], value: object, refusal: type[Exception]) -> T:
+    """Encode a value with the first replacement for its jobs that fits the return type."""
+    try:
+        stored = encode(_without_jobs(value, lambda job: job.__json__()))
+    except refusal:
+        with suppress(refusal, ValueError):
+            return encode(_without_jobs(value, _as_uuid))
+        return encode(_without_jobs(value, lambda _: None))
+
+    if isinstance(stored, Raw) and problem_of_result(bytes(stored)) is not None:  # the return type may be `UUID`
+        with suppress(refusal, ValueError):
+            return encode(_without_jobs(value, _as_uuid))
+    return stored
+
+
+def _as_uuid(job: Any) -> UUID:
+    """Raises: ValueError, for a job that was given by its id."""
+    return UUID(job.uuid)
+
+
+def is_job(value: object) -> bool:
+    """Whether a value is what `enqueue` returns."""
+    return isinstance(value, TaskJob | AsyncTaskJob)
 
 
 def _has_job(value: object) -> bool:
@@ -40,21 +66,21 @@ def _has_job(value: object) -> bool:
         return any(map(_has_job, value))
     if (fields := fields_of(value)) is not None:
         return _has_job(fields)
-    return isinstance(value, TaskJob | AsyncTaskJob)
+    return is_job(value)
 
 
-def _without_jobs(value: Any) -> object:
+def _without_jobs(value: Any, replace: Callable[[Any], object]) -> object:
     if not _has_job(value):
         return value
     if isinstance(value, dict):
-        return {key: _without_jobs(item) for key, item in value.items()}
+        return {key: _without_jobs(item, replace) for key, item in value.items()}
     for kind in _COLLECTIONS:
         if isinstance(value, kind):
             make = getattr(value, "_make", kind)  # a named tuple keeps its class
-            return make(map(_without_jobs, value))
+            return make(_without_jobs(item, replace) for item in value)
     if (fields := fields_of(value)) is not None:
-        return _changed(value, {name: _without_jobs(part) for name, part in fields.items() if _has_job(part)})
-    return None
+        return _changed(value, {name: _without_jobs(part, replace) for name, part in fields.items() if _has_job(part)})
+    return replace(value)
 
 
 def _changed(value: Any, fields: dict[str, object]) -> object:

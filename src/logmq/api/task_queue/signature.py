@@ -9,8 +9,10 @@ from typing import Any, NoReturn, Protocol, TypeVar
 
 from msgspec import Raw
 
+from logmq.api.arguments.plans import SCALARS
 from logmq.api.task_queue.celery_habits import advice_on_options
 from logmq.api.task_queue.conversion.annotations import resolved, signature_of
+from logmq.api.task_queue.conversion.changes import Change
 from logmq.api.task_queue.conversion.refusals import (
     advice_on_rows,
     fault_in_type,
@@ -25,6 +27,7 @@ from logmq.api.task_queue.keys import argument_input
 from logmq.api.task_queue.keywords import unpacked_keywords
 from logmq.api.task_queue.messages import Call
 from logmq.diagnostics.log_relay import logger
+from logmq.wire.changed_results import changed_result, problem_of_result
 from logmq.wire.masking import JsonPath
 
 T = TypeVar("T")
@@ -46,8 +49,12 @@ class SignatureOptions(Protocol):
         """The task's name, for errors."""
 
     @property
-    def is_strict(self) -> bool:
-        """Whether a value that JSON would change is an error."""
+    def strict(self) -> bool | None:
+        """The task's option; None if it is not given."""
+
+    @property
+    def dropped_fields(self) -> frozenset[str]:
+        """The fields that the arguments of a job may have, although their classes lack them."""
 
     @property
     def is_remote(self) -> bool:
@@ -72,17 +79,17 @@ class TaskSignature:
         """
         self._function = function
         self._name = options.name
-        self._is_strict = options.is_strict
+        self._strict = options.strict
+        self._refuses_changes = options.strict is not False and not options.is_remote  # only its worker knows the types
+        self._dropped_fields = options.dropped_fields
         self.is_remote = options.is_remote
         self.provided = options.provided
         whole = signature_of(function)
         parameters = [one for one in whole.parameters.values() if one.name not in options.provided]
         self._signature = whole.replace(parameters=parameters)
         self._parameters_for = lru_cache(_SHAPES_MAX)(self._match)
-        self._reported_changes: set[str] = set()
-        self._reported_drops: set[str] = set()
-        """The dropped parameters that have been warned of."""
-        self._has_reported_secret = False
+        self._reported: set[str] = set()
+        """The parameters that have been warned of."""
 
         self._other_named = next((one.name for one in parameters if one.kind is one.VAR_KEYWORD), "")
         kinds = {one.name: self._resolved(one.name) for one in parameters}
@@ -146,6 +153,8 @@ class TaskSignature:
             args, kwargs = self._convert(self._listed, args, kwargs)
         call = Call(self._name, *self._convert(self._encode, args, kwargs))
         call.names = self._positional[: len(args)] or None
+        if _may_have_fields(args, kwargs):
+            call.strict = True
         if self._may_have_secrets:
             call.secrets = self._secrets_of(args, kwargs, call) or None
         return call
@@ -173,8 +182,7 @@ class TaskSignature:
 
     def arguments_of(self, call: Call) -> tuple[list[Any], dict[str, Any]]:
         """Check and decode the arguments of a call. Raises: TypeError."""
-        decode = partial(self._decode_argument, hides_secrets=True) if call.secrets else self._decode_argument
-        return self._convert(decode, call.args, call.kwargs)
+        return self._convert(partial(self._decode_argument, call), call.args, call.kwargs)
 
     def takes_shape_of(self, call: Call) -> bool:
         """Whether the number and the names of a call's arguments fit, whatever their values."""
@@ -206,17 +214,21 @@ class TaskSignature:
         return argument_input(self._types[parameter].as_received(sent, stored), stored, default)
 
     def encode_result(self, value: object) -> Raw:
-        """Check and encode a return value. Raises: TypeError."""
-        stored = self._encode(_RETURN, value)
-        if not self._has_reported_secret and self._return_type.reveals_secret(value, bytes(stored)):
-            self._has_reported_secret = True
-            problem = f"{self._describe(_RETURN)} has a secret, which your serializer reveals"
-            _log.warning("%s; results are stored and shown without a mask, so leave the secret out", problem)
-        return stored
+        """Check and encode a return value. If JSON would change the value, the result says so. Raises: TypeError."""
+        stored, change = self._encoding(_RETURN, value)
+        if change is None or not self._refuses_changes:
+            return Raw(stored)
 
-    def decode_result(self, stored: Raw) -> Any:
+        problem = self._problem(_RETURN, change)
+        self._warn_once(_RETURN, f"its jobs are done, but their result() raises: {problem}")
+        return Raw(changed_result(problem, stored))
+
+    def decode_result(self, result: Raw) -> Any:
         """Check and decode a return value. Raises: TypeError."""
-        return self._decode(_RETURN, bytes(stored))
+        stored = bytes(result)
+        if (problem := problem_of_result(stored)) is not None:
+            raise TypeError(problem)
+        return self._decode(_RETURN, stored)
 
     def _convert(
         self, convert: Callable[[str, Any], T], args: Sequence[object], kwargs: Mapping[str, object]
@@ -248,24 +260,28 @@ class TaskSignature:
         return self._return_type if parameter == _RETURN else self._types[parameter]
 
     def _encode(self, parameter: str, value: object) -> Raw:
-        """The JSON of one argument, or of the return value. Raises: TypeError.
+        """The JSON of one argument. Raises: TypeError, also if a strict task would get another value."""
+        stored, change = self._encoding(parameter, value)
+        if change is not None and self._refuses_changes:
+            raise TypeError(self._problem(parameter, change))
+        return Raw(stored)
 
-        If the value would change in JSON, a strict task refuses it, and any other task logs one warning.
-        """
+    def _encoding(self, parameter: str, value: object) -> tuple[bytes, Change | None]:
+        """The JSON of an argument or of the return value, and what that changes. Raises: TypeError."""
         kind = self._type(parameter)
         try:
-            stored, change = kind.encode(value)
+            return kind.encode(value)
         except Exception as error:  # the user's serializers and validators may raise anything
             self._refuse(parameter, value, error)
 
-        # Only the worker of a remote task knows the types that it will make of the JSON.
-        if change is not None and not self.is_remote and parameter not in self._reported_changes:
-            problem = f"{self._describe(parameter, change.path)} {change.what} when it is stored as JSON"
-            if self._is_strict:
-                raise TypeError(f"{problem}; {change.remedy}")
-            self._reported_changes.add(parameter)
-            _log.warning("%s; %s. A task with strict=True refuses such a value", problem, change.remedy)
-        return Raw(stored)
+    def _problem(self, parameter: str, change: Change) -> str:
+        problem = f"{self._describe(parameter, change.path)} {change.what} when it is stored as JSON"
+        return f"{problem}; {change.remedy}. To accept such changes, give the task strict=False"
+
+    def _warn_once(self, parameter: str, message: str) -> None:
+        if parameter not in self._reported:
+            self._reported.add(parameter)
+            _log.warning("task %s: %s", self._name, message)
 
     def _refuse(self, parameter: str, value: object, error: Exception) -> NoReturn:
         """Raise the TypeError for a value that cannot be stored as JSON, without revealing any secret in it."""
@@ -284,25 +300,27 @@ class TaskSignature:
             problem = f"what was stored does not fit {kind.name}: {why}"
             raise TypeError(f"{self._describe(parameter)} has the wrong type: {problem}") from None
 
-    def _decode_argument(self, parameter: str, raw: Raw, *, hides_secrets: bool = False) -> Any:
-        """Decode one argument. Raises: TypeError.
-
-        If the argument has a field that this worker's code lacks, a strict task refuses it, and any other task logs one
-        warning.
-        """
+    def _decode_argument(self, call: Call, parameter: str, raw: Raw) -> Any:
+        """Decode one argument of a call. Raises: TypeError, also if a strict task would lose one of its fields."""
         stored = bytes(raw)
-        value = self._decode(parameter, stored, hides_secrets=hides_secrets)
-        if parameter in self._reported_drops:
+        value = self._decode(parameter, stored, hides_secrets=bool(call.secrets))
+        if self._strict is False:
+            return value
+        if (path := self._types[parameter].dropped_field(stored, value, self._dropped_fields)) is None:
             return value
 
-        if (path := self._types[parameter].dropped_field(stored, value)) is not None:
-            problem = f"{self._describe(parameter)} has the field {path.lstrip('.')}, which this worker's code lacks"
-            if self._is_strict:
-                raise TypeError(problem)
-            self._reported_drops.add(parameter)
-            remedy = "deploy workers before the code that enqueues, or give the task strict=True to have such jobs wait"
-            _log.warning("%s, so the task runs without it; %s", problem, remedy)
+        problem = f"{self._describe(parameter)} has the field {path.lstrip('.')}, which this worker's code lacks"
+        remedy = f"if you have removed that field, give the task dropped_fields=[{path.rpartition('.')[2]!r}]"
+        if self._strict or call.strict:
+            raise TypeError(f"{problem}; {remedy}")
+        # Release 0.14 has stored the job, and its application may have removed the field long ago.
+        self._warn_once(parameter, f'a job without "strict" runs although {problem}')
         return value
+
+
+def _may_have_fields(args: Sequence[object], kwargs: Mapping[str, object]) -> bool:
+    """Whether any argument is more than a scalar."""
+    return not (SCALARS.issuperset(map(type, args)) and SCALARS.issuperset(map(type, kwargs.values())))
 
 
 def _with_json(

@@ -11,6 +11,7 @@ from math import inf
 from typing import Any, get_args
 
 import click
+import msgspec
 from msgspec import Raw
 from msgspec.structs import asdict, replace
 
@@ -40,6 +41,7 @@ from logmq.remote.calls import call
 from logmq.remote.known_names import corrections
 from logmq.values.escaping import visible_line
 from logmq.wire.celery_messages import CELERY_HEADER, arguments_in
+from logmq.wire.changed_results import problem_of_result
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, GroupSettingsChange
 from logmq.wire.http.queues import (
@@ -328,6 +330,9 @@ def print_end(
         raise SystemExit(_UNFINISHED_CODE)
 
     found = decode_answer(answer, JobAnswer)
+    if found.outcome == "done" and (problem := problem_of_result(msgspec.json.encode(found.result))) is not None:
+        click.echo(visible_text(f"job {found.id} is done, but {problem}"), err=True)
+        raise SystemExit(_FAILED_CODE)
     if found.outcome == "done" and output is not OutputFormat.JSON:
         _print_result(found.result)
     if found.outcome != "done":

@@ -8,6 +8,8 @@ from django.test import TransactionTestCase
 
 import logmq
 
+SHIPMENT = "01a2c019-c21a-786c-8000-000000000007"
+
 
 @task
 def stumble(count):
@@ -18,10 +20,29 @@ def stumble(count):
 
 
 @task
-async def save_in_transaction():
+async def save_in_transaction(is_unrelated):
     job = logmq.current_job()
-    await sync_to_async(transaction.atomic(job.save_bookmark))(7)
+    await sync_to_async(transaction.atomic(job.save_bookmark))(7, unrelated_transaction=is_unrelated)
     return job.bookmark(int)
+
+
+def enqueue_elsewhere():
+    return logmq.Client().remote_task("ship").job(SHIPMENT)
+
+
+@task
+def order():
+    return enqueue_elsewhere()
+
+
+@task
+def order_quietly() -> None:
+    return enqueue_elsewhere()
+
+
+class ReturnedJobs(WithBroker, TransactionTestCase):
+    def test_a_returned_job_is_stored_as_its_uuid_unless_the_task_returns_none(self):
+        self.assertEqual([finished(one.enqueue()).return_value for one in (order, order_quietly)], [SHIPMENT, None])
 
 
 class Saves(WithBroker, TransactionTestCase):
@@ -30,7 +51,6 @@ class Saves(WithBroker, TransactionTestCase):
         self.queue.configure(backoff=0)
         self.assertEqual(finished(stumble.enqueue(12)).status, "SUCCESSFUL")
 
-    def test_a_save_within_atomic_is_logged(self):
-        with self.assertLogs("logmq.jobs", "WARNING") as logs:
-            self.assertEqual(finished(save_in_transaction.enqueue()).return_value, 7)
-        self.assertIn("inside a database transaction", logs.output[0])
+    def test_a_save_within_atomic_raises_unless_the_transaction_is_unrelated(self):
+        self.assertIn("inside a database transaction", finished(save_in_transaction.enqueue(False)).errors[0].traceback)
+        self.assertEqual(finished(save_in_transaction.enqueue(True)).return_value, 7)

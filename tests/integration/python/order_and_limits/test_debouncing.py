@@ -1,7 +1,6 @@
 """A debounced task runs once, some time after the last of a burst of equal calls."""
 
 import json
-import logging
 from datetime import UTC, datetime, timedelta
 
 import httpx
@@ -199,11 +198,16 @@ def test_any_producer_can_debounce_with_headers(broker, index, after, send):
     assert after(100) == ["a"]
 
 
-def test_headers_that_do_not_keep_calls_apart_are_reported_with_a_remedy_that_debounce_allows(broker, caplog):
-    task = broker.task(name="reported", debounce=3)(lambda: None)
-    with caplog.at_level(logging.WARNING):
-        task.using(headers={"tenant": "acme"}).enqueue()
-    assert "has debounce" in caplog.text and "pass the tenant as an argument" in caplog.text
+def test_the_calls_of_each_tenant_are_debounced_apart(broker):
+    tenants = []
+    task = broker.task(name="index", debounce=3, unique_headers=["tenant"])(
+        lambda: tenants.append(logmq.current_job().headers["tenant"])
+    )
+    for tenant in ("acme", "initech", "acme"):
+        task.using(headers={"tenant": tenant}).enqueue()
+    broker.move_time(4)
+    broker.work(timeout=0)
+    assert sorted(tenants) == ["acme", "initech"]
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,5 @@
 """Unique and exclusive jobs, and jobs that expire. The broker decides on all three."""
 
-import logging
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -168,7 +167,7 @@ def test_a_retried_dead_job_waits_for_its_key(broker, define):
     assert dead.status().waits_for == f"job {holder.uuid}, which has the same key"
 
 
-def test_a_key_can_come_from_a_header_and_true_warns_that_it_ignores_them(broker, define, ran, caplog):
+def test_a_key_can_come_from_a_header(broker, define, ran):
     index = define(unique=lambda call: call.headers["tenant"])
     for tenant in ("acme", "acme", "initech"):
         index.using(headers={"tenant": tenant}).enqueue(tenant)
@@ -176,9 +175,36 @@ def test_a_key_can_come_from_a_header_and_true_warns_that_it_ignores_them(broker
     broker.work(timeout=0)
     assert ran == ["acme", "initech"]
 
-    with caplog.at_level(logging.WARNING, "logmq.jobs"):
-        define("careless", unique=True).using(headers={"tenant": "acme"}).enqueue("a")
-    assert "become one job even if their headers differ" in caplog.text
+
+@pytest.mark.parametrize("options", [{"unique": True}, {"unique": "all"}, {"debounce": 5}])
+def test_a_call_with_headers_is_refused_until_the_task_says_which_count(define, options):
+    index = define(**options)
+    with pytest.raises(ValueError, match=r"give the task unique_headers=\['tenant'\]"):
+        index.using(headers={"tenant": "acme"}).enqueue("a")
+    assert index.using(headers={"traceparent": "00-1-1-01"}).enqueue("a").status().state in {"ready", "delayed"}
+
+
+@pytest.mark.parametrize(("names", "results"), [(["tenant"], ["acme", "acme", "initech", None]), ([], ["acme"] * 4)])
+def test_only_the_named_headers_keep_calls_apart(broker, names, results):
+    runs = []
+
+    @broker.task(unique=True, unique_headers=names)
+    def report() -> str | None:
+        runs.append(logmq.current_job().headers.get("tenant"))
+        return runs[-1]
+
+    tenants = ("acme", "acme", "initech")
+    jobs = [report.using(headers={"tenant": one, "request": str(at)}).enqueue() for at, one in enumerate(tenants)]
+    jobs.append(report.enqueue())
+    broker.work(timeout=0)
+    assert [job.result() for job in jobs] == results
+    assert len(runs) == len(set(results))
+
+
+@pytest.mark.parametrize("names", ["tenant", ["traceparent"], [7]])
+def test_unique_headers_are_checked(define, names):
+    with pytest.raises((TypeError, ValueError), match="unique_headers"):
+        define(unique=True, unique_headers=names)
 
 
 def test_the_ticks_of_a_unique_task_do_not_pile_up(broker, ran):

@@ -179,6 +179,13 @@ def test_waiting_for_a_new_job_has_the_exit_codes_of_wait(mq, run, logmq_own_bro
             assert code == expected_code and text in printed
 
 
+def test_waiting_fails_for_a_result_that_json_has_changed(mq, run):
+    job = mq.task(name="digest")(lambda: b"abc").enqueue()
+    mq.work(timeout=0)
+    code, printed = run("task", "wait", job.uuid)
+    assert (code, "is done, but the return value of task digest changes from bytes to str" in printed) == (4, True)
+
+
 @pytest.mark.parametrize(
     "wrong",
     [

@@ -6,6 +6,7 @@ import importlib
 import inspect
 import sys
 import warnings
+from decimal import Decimal
 from unittest import mock
 
 import pydantic
@@ -100,7 +101,7 @@ def test_two_lambdas_need_names():
         log.task(lambda: 2)
 
 
-def test_a_factory_can_be_called_again_with_other_functions(own, caplog):
+def test_a_factory_can_be_called_again_with_other_functions(own):
     def create_app(answer):
         @own.task
         def ask() -> int:
@@ -114,12 +115,10 @@ def test_a_factory_can_be_called_again_with_other_functions(own, caplog):
     first = create_app(one)
     second = create_app(lambda: 2)
     job = second.enqueue()
-    assert not caplog.records
-
-    first.enqueue()
-    first.enqueue()
+    with pytest.raises(ValueError, match="ask was defined again"):
+        first.enqueue()
     own.work(timeout=0)
-    assert (job.result(), caplog.text.count("ask was defined again")) == (2, 1)
+    assert job.result() == 2
 
 
 def with_wraps(function):
@@ -147,7 +146,7 @@ def test_a_decorator_with_wraps_does_not_hide_one_without():
         log.task(with_wraps(passing_on(delete_account)))
 
 
-def test_tasks_that_a_loop_makes_under_one_name_are_reported(own, caplog):
+def test_tasks_that_a_loop_makes_under_one_name_are_refused(own):
     tasks = []
     for table in ["users", "orders"]:
 
@@ -156,8 +155,8 @@ def test_tasks_that_a_loop_makes_under_one_name_are_reported(own, caplog):
 
         tasks.append(sync)
 
-    tasks[0].enqueue()
-    assert "sync was defined again" in caplog.text
+    with pytest.raises(ValueError, match="sync was defined again"):
+        tasks[0].enqueue()
 
 
 def test_a_module_can_be_reloaded_and_a_cell_run_again(tmp_path, monkeypatch):
@@ -351,7 +350,7 @@ def test_the_status_says_why_workers_put_a_job_off(own, logmq_own_broker):
     def old(patch: old_patch): ...
     def new(patch: Patch): ...
 
-    own.task(name="update", strict=True)(old)
+    own.task(name="update")(old)
     jobs = [
         logmq_own_broker.task(name="update")(new).enqueue(Patch(name="Ada", email="ada@example.com")),
         logmq_own_broker.task(double).enqueue(1),
@@ -365,6 +364,18 @@ def test_the_status_says_why_workers_put_a_job_off(own, logmq_own_broker):
     logmq_own_broker.move_time(10)
     logmq_own_broker.work(timeout=0)
     assert [(job.status().state, job.status().problem) for job in jobs] == [("done", None)] * 2
+
+
+def test_a_job_whose_result_would_change_is_done_but_its_result_raises(own, caplog):
+    total = own.task(name="total")(lambda: Decimal("19.90"))
+    jobs = [total.enqueue(), total.enqueue()]
+    own.work(timeout=0)
+    for job in jobs:
+        status = job.status()
+        assert (status.state, status.result, "from Decimal to str" in status.problem) == ("done", None, True)
+        with pytest.raises(TypeError, match="is done, but the return value of task total changes from Decimal"):
+            job.result()
+    assert caplog.text.count("result() raises") == 1
 
 
 def test_a_result_that_no_longer_fits_leaves_the_status_readable(own, logmq_own_broker):

@@ -65,28 +65,59 @@ def test_the_newest_definition_runs(logmq_own_broker, factory):
     assert job.result() == "text to 7"
 
 
-def test_a_named_task_can_be_replaced_anywhere_and_still_be_enqueued(logmq_own_broker):
-    first = logmq_own_broker.task(make(by_mail), name="notify")
-    logmq_own_broker.task(make(by_text), name="notify")
-    job = first.enqueue(7)
+@pytest.mark.parametrize("factory", [named, named_wrapper, *UNNAMED])
+def test_a_replaced_task_can_be_enqueued_only_while_the_newest_does_the_same(logmq_own_broker, factory):
+    first, _ = [factory(logmq_own_broker, by_mail) for _ in range(2)]
+    bound = first.bind(user=7)
+    job = first.enqueue(user=7)
     logmq_own_broker.work(timeout=0)
-    assert job.result() == "text to 7"
+    assert job.result() == "mail to 7"
 
-
-@pytest.mark.parametrize("factory", UNNAMED)
-def test_a_task_that_was_replaced_by_accident_cannot_be_enqueued(logmq_own_broker, factory, caplog):
-    first, *_ = [factory(logmq_own_broker, send) for send in (by_mail, by_mail, by_text)]
-    assert caplog.text.count("replaces one that calls other functions") == 1
+    factory(logmq_own_broker, by_text)
     for task in (first, first.using(delay=1)):
         with pytest.raises(ValueError, match="give each a name="):
             task.enqueue(user=7)
+    with pytest.raises(ValueError, match="give each a name="):
+        logmq_own_broker.enqueue_many([bound])
 
 
-@pytest.mark.parametrize("factory", [named, named_wrapper])
-def test_replacing_a_named_task_warns_if_it_calls_other_functions(logmq_own_broker, factory, caplog):
-    factory(logmq_own_broker, by_mail)
-    factory(logmq_own_broker, by_mail)
-    assert "replaces" not in caplog.text
+def emptying(mq, table, **options):
+    def run(statement):
+        return f"{statement} {table}"
 
-    factory(logmq_own_broker, by_text)
-    assert "task notify replaces one that calls other functions" in caplog.text
+    @mq.task(**options)
+    def empty():
+        return run("TRUNCATE")
+
+    return empty
+
+
+def test_a_task_for_one_table_never_runs_for_another(logmq_own_broker):
+    sessions, orders, _ = [emptying(logmq_own_broker, table) for table in ("sessions", "orders", "orders")]
+    with pytest.raises(ValueError, match="empty was defined again with other variables"):
+        sessions.enqueue()
+
+    job = orders.enqueue()
+    logmq_own_broker.work(timeout=0)
+    assert job.result() == "TRUNCATE orders"
+
+
+def test_a_periodic_task_for_one_table_cannot_replace_that_for_another(logmq_own_broker):
+    """Nobody would enqueue the first task, which would just never run."""
+    emptying(logmq_own_broker, "sessions", every=60)
+    emptying(logmq_own_broker, "sessions", every=60)
+    with pytest.raises(ValueError, match="give each a name="):
+        emptying(logmq_own_broker, "orders", every=60)
+
+
+def test_a_factory_can_run_again_if_its_tasks_enqueue_each_other(logmq_own_broker):
+    def create_app():
+        @logmq_own_broker.task
+        def ping(count: int) -> None:
+            if count:
+                ping.enqueue(count - 1)
+
+        return ping
+
+    first, _ = create_app(), create_app()
+    assert first.enqueue(0).status().state == "ready"

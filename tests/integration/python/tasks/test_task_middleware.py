@@ -177,19 +177,31 @@ def test_a_decorator_can_provide_an_argument(log, provides):
         ("enqueueing", lambda calls: setattr(calls[0], "queue", "urgent"), "queue"),
         ("enqueueing", lambda calls: calls[0].arguments.update(rows=[]), "arguments"),
         ("enqueueing", lambda calls: calls[0].arguments["rows"].append(2), "arguments"),
-        ("enqueueing", lambda calls: calls[0].headers.update(count=str(len(calls[0].arguments["rows"]))), None),
         ("running", lambda call: call.arguments.update(rows=[]), "arguments"),
     ],
 )
-def test_a_change_without_effect_is_logged_once(log, caplog, request, method, change, attribute):
+def test_a_change_without_effect_is_refused(log, request, method, change, attribute):
     log.middleware = [type("Changes", (logmq.Middleware,), {method: staticmethod(change)})()]
-    task = log.task(name=request.node.name)(lambda rows: rows)
-    jobs = [task.enqueue([1]) for _ in range(2)]
-    log.work(timeout=0, raise_errors=True)
+    task = log.task(name=request.node.name, max_attempts=1)(lambda rows: rows)
 
-    assert [job.result() for job in jobs] == [[1], [1]]
-    warnings = [message.partition(" of task")[0] for message in caplog.messages if "has no effect" in message]
-    assert warnings == ([] if attribute is None else [f"middleware has changed call.{attribute}"])
+    def run():
+        task.enqueue([1])
+        log.work(timeout=0, raise_errors=True)
+
+    for _ in range(2):
+        with pytest.raises(TypeError, match=f"middleware has changed call.{attribute}"):
+            run()
+
+
+def test_middleware_may_read_the_arguments(log):
+    class Counts(logmq.Middleware):
+        def enqueueing(self, calls):
+            calls[0].headers["count"] = str(len(calls[0].arguments["rows"]))
+
+    log.middleware = [Counts()]
+    job = log.task(name="count")(lambda rows: logmq.current_job().headers["count"]).enqueue([1])
+    log.work(timeout=0, raise_errors=True)
+    assert job.result() == "1"
 
 
 def test_middleware_can_await_around_async_tasks(log):

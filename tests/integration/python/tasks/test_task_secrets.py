@@ -178,7 +178,7 @@ def test_a_program_reads_the_message_as_it_was_sent(broker):
 
 
 def test_a_plain_string_is_masked_if_its_parameter_is_a_secret(broker):
-    task, received = task_of(broker, SecretStr)
+    task, received = task_of(broker, SecretStr, strict=False)
     job = task.enqueue(PASSWORD)
     broker.work(timeout=0)
 

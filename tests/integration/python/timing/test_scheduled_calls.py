@@ -36,7 +36,7 @@ def test_the_jobs_have_the_options_of_their_task(mq, logmq_own_broker):
     calls = []
     mq.middleware = [Tenants()]
 
-    @mq.task(unique=True, queue="sync")
+    @mq.task(unique=True, unique_headers=["tenant"], queue="sync")
     def sync(user: int, token: SecretStr) -> None:
         calls.append((user, token.get_secret_value(), logmq.current_job().headers["tenant"]))
 

@@ -49,7 +49,8 @@ class _Pair(NamedTuple):
 def find_change(sent: Any, arrived: Any, plan: TypePlan = UNCONSTRAINED, *, is_private: bool = False) -> Change | None:
     """The first part of `sent` that `arrived` has in another form.
 
-    Where the annotation asks for that form, a subclass of `str` may become a `str`, and a tuple a list.
+    Where the annotation asks for that form, a subclass of `str` may become a `str`. As in other queues, a tuple may
+    always become a list, and the time zone of a `datetime` its offset.
     """
     if is_intact(sent, arrived):
         return None
@@ -106,8 +107,8 @@ def _time_change(sent: datetime | time, arrived: Any) -> str | None:
     """What `==` overlooks. The class of a zone does not count, since each library reads offsets into its own."""
     if not isinstance(arrived, datetime | time):
         return None
-    if has_zone_rules(sent):
-        return "keeps only the current offset of its time zone"
+    if isinstance(sent, time) and has_zone_rules(sent):
+        return "loses its time zone"
     is_second_hour = isinstance(sent, datetime) and sent.tzinfo is None and sent.fold
     if is_second_hour and sent.timestamp() != arrived.timestamp():  # type: ignore[union-attr]
         return "moves to the first of the two hours that its local time can mean"
@@ -121,7 +122,7 @@ def has_zone_rules(moment: datetime | time) -> bool:
 
 def _is_harmless(sent: object, arrived: object, plan: TypePlan) -> bool:
     """Whether a task cannot mind that a value has arrived with another type."""
-    if type(sent) is int and type(arrived) is float:
+    if (type(sent), type(arrived)) in ((int, float), (tuple, list)):
         return True
     if fields_of(sent) is not None:
         return type(sent) is generic_origin(type(arrived))  # `Page(...)` for `Page[Item]`
@@ -147,6 +148,8 @@ def _is_same_scalar(sent: Any, arrived: Any) -> bool:
         sent, arrived = sent.tolist(), arrived.tolist()
     elif type(arrived) is list and is_only_iterable(sent):
         sent = list(sent)
+    elif isinstance(sent, datetime) and isinstance(arrived, datetime) and sent.tzinfo and arrived.tzinfo:
+        return not sent - arrived  # in the hour that is repeated in autumn, times of different zones are never equal
     is_nan = not is_equal(sent, sent)
     return is_nan or is_equal(sent, arrived)
 
@@ -224,7 +227,8 @@ def _are_intact(sent: Iterable[Any], arrived: Iterable[Any]) -> bool:
         elif kind is list or kind is tuple:
             is_same = len(before) == len(after) and (not before or _are_intact(before, after))
         elif kind is datetime or kind is time:
-            is_same = before == after and before.utcoffset() == after.utcoffset() and not _time_change(before, after)
+            has_same_zone = before.utcoffset() == after.utcoffset() and not has_zone_rules(before)
+            is_same = before == after and has_same_zone and not _time_change(before, after)
         elif kind is Decimal:
             is_same = before == after and str(before) == str(after)
         elif kind is dict:

@@ -41,6 +41,15 @@ def reads_key(name: str, validation_alias: object, key: str) -> bool:
     return key in (name, validation_alias, *getattr(validation_alias, "choices", ()))
 
 
+def is_input_alias(value: object, key: str) -> bool:
+    """Whether a value is a pydantic model or dataclass that reads one of its fields from this key."""
+    kind = type(value)
+    fields = getattr(kind, "__pydantic_fields__", None) or getattr(kind, "model_fields", {})
+    aliases = [field.validation_alias for field in fields.values()]
+    choices = [choice for alias in aliases for choice in getattr(alias, "choices", [alias])]
+    return any(key == getattr(choice, "path", [choice])[0] for choice in choices)
+
+
 class Part(NamedTuple):
     """A part of a value, with its key or index in the value's JSON."""
 

@@ -50,8 +50,6 @@ class Format(NamedTuple):
     whole: Encoder
     only_set: Encoder
     """Leaves out the unset fields of models."""
-    is_new: bool = False
-    """Whether release 0.11 lacks it."""
 
 
 def libraries_for(kind: Any, name: str, *, stores_secrets: bool) -> list[Library]:
@@ -116,7 +114,7 @@ def _with_short_texts(formats: list[Format]) -> list[Format]:
             _with_texts_of(decode_exactly(one.whole(value)), decode_exactly(one.only_set(value)))
         )
 
-    return [Format(partial(dump, one), one.only_set, is_new=True) for one in formats]
+    return [Format(partial(dump, one), one.only_set) for one in formats]
 
 
 def _with_texts_of(whole: Any, only_set: Any) -> Any:
@@ -161,7 +159,7 @@ class Msgspec:
         formats = _formats(encoder, schemas)
         if _has_json_fields(schemas):  # only with this option is a field of the type `Json` written as text
             with_texts = _formats(partial(encoder, round_trip=True), schemas)
-            formats += [one._replace(is_new=True) for one in with_texts] + _with_short_texts(with_texts)
+            formats += with_texts + _with_short_texts(with_texts)
         return formats
 
     def refuse_loss(self, value: object, valid: object, stored: bytes, decode: Decoder) -> None:

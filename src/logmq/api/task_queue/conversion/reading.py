@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Set
 from contextlib import suppress
 from functools import cached_property
 from typing import Any
@@ -9,6 +10,7 @@ from typing import Any
 import msgspec
 
 from logmq.api.arguments.json_values import Decoder, Encoder
+from logmq.api.task_queue.conversion.fields import is_input_alias, parts_of
 from logmq.api.task_queue.conversion.libraries import Library, Msgspec
 from logmq.api.task_queue.conversion.plans import TypePlan
 from logmq.api.task_queue.conversion.secrets import refuse_masks
@@ -83,8 +85,11 @@ class Reader:
             return self._libraries[0].formats[0].whole(value)
         return self._libraries[-1].formats[0].whole(value)
 
-    def dropped_field(self, stored: bytes, value: object) -> str | None:
-        """The path of a field that the sender has set in `stored`, and that the decoded `value` lacks."""
+    def dropped_field(self, stored: bytes, value: object, ignored: Set[str] = frozenset()) -> str | None:
+        """The path of a field that the sender has set in `stored`, and that the decoded `value` lacks.
+
+        Fields with the `ignored` names do not count.
+        """
         if self._kind is Any or b"{" not in stored:
             return None
 
@@ -96,21 +101,26 @@ class Reader:
                     if encoded == stored or encoded == without_marks(stored):
                         return None
                     kept.append(msgspec.json.decode(encoded))
-        return _find_dropped_field(set_part(stored), kept)
+        return _find_dropped_field(set_part(stored), value, kept, ignored)
 
 
-def _find_dropped_field(stored: Any, kept: list[Any]) -> str | None:
-    """The path of the first field in the plain JSON `stored` that is in none of the JSON values `kept`."""
-    parts: list[tuple[str, Any, list[Any]]] = []
+def _find_dropped_field(stored: Any, value: object, kept: list[Any], ignored: Set[str]) -> str | None:
+    """The path of the first field in the plain JSON `stored` that is in none of the JSON values `kept`.
+
+    A field that `value` has read does not count, even if its class does not write that field.
+    """
+    parts: list[tuple[Any, Any, list[Any]]] = []
     alike = [one for one in kept if type(one) is type(stored)]
     if isinstance(stored, dict) and alike:
-        parts = [(f".{name}", part, [one[name] for one in alike if name in one]) for name, part in stored.items()]
+        parts = [(name, part, [one[name] for one in alike if name in one]) for name, part in stored.items()]
     elif isinstance(stored, list) and (lists := [one for one in alike if len(one) == len(stored)]):
-        parts = [(f"[{index}]", part, [one[index] for one in lists]) for index, part in enumerate(stored)]
+        parts = [(index, part, [one[index] for one in lists]) for index, part in enumerate(stored)]
 
-    for step, part, kept_parts in parts:
-        if not kept_parts:
+    values = {part.key: part.value for part in parts_of(value, stored)} if parts else {}
+    for key, part, kept_parts in parts:
+        step = f".{key}" if isinstance(stored, dict) else f"[{key}]"
+        if not (kept_parts or key in values or key in ignored or is_input_alias(value, key)):
             return step
-        if (path := _find_dropped_field(part, kept_parts)) is not None:
+        if (path := _find_dropped_field(part, values.get(key), kept_parts, ignored)) is not None:
             return step + path
     return None

@@ -10,19 +10,18 @@ from typing import Any
 import msgspec
 
 from logmq.api.arguments.json_losses import is_equal
-from logmq.api.arguments.json_values import is_model
 from logmq.api.task_queue.conversion.annotations import declares_secrets, may_have_secrets, with_lists, without_aliases
 from logmq.api.task_queue.conversion.changes import Change
 from logmq.api.task_queue.conversion.exact_types import exact_marks
 from logmq.api.task_queue.conversion.fields import has_set
 from logmq.api.task_queue.conversion.iterators import listed, replace_iterators
-from logmq.api.task_queue.conversion.libraries import Pydantic, libraries_for
+from logmq.api.task_queue.conversion.libraries import libraries_for
 from logmq.api.task_queue.conversion.plans import TypePlan
 from logmq.api.task_queue.conversion.reading import Reader
 from logmq.api.task_queue.conversion.refusals import name_of
 from logmq.api.task_queue.conversion.secrets import SECRET_IN_RESULT, reveals_secret, secret_paths
 from logmq.api.task_queue.conversion.unset.marked_json import with_marks
-from logmq.api.task_queue.conversion.writing import Encoding, NewEncoding, Writer
+from logmq.api.task_queue.conversion.writing import Writer
 from logmq.wire.masking import JsonPath
 
 _SAFE_INTEGERS = range(-(2**63), 2**63)
@@ -86,28 +85,9 @@ class ValueType:
             value = replace_iterators(value, self._plan)
         encoding = self._writer.encode(value)
         _refuse_constants(encoding.stored)
-        if not self._stores_secrets and self._is_newly_revealed(value, encoding):
+        if not self._stores_secrets and self._has_place_for_secrets and reveals_secret(value, encoding.stored):
             raise ValueError(SECRET_IN_RESULT)
         return encoding.stored, encoding.change
-
-    def reveals_secret(self, value: object, stored: bytes) -> bool:
-        """Whether a serializer of the user has written a secret of the value into its JSON."""
-        return self._has_place_for_secrets and reveals_secret(value, stored)
-
-    def _is_newly_revealed(self, value: object, encoding: Encoding) -> bool:
-        """Whether a result reveals a secret, and release 0.11 has refused it. Whatever that accepted stays accepted.
-
-        So even with a serializer that reveals it, a secret fails a result that has a `Json[...]` field, that is a
-        `Page(...)` returned for `Page[Item]`, or whose type is left to pydantic.
-        """
-        is_bare_generic = is_model(self._kind) and not isinstance(value, self._kind)  # `Page(...)` for `Page[Item]`
-        if isinstance(encoding, NewEncoding) or is_bare_generic:
-            return self.reveals_secret(value, encoding.stored)
-
-        library = self._libraries[0]
-        if isinstance(library, Pydantic) and self.reveals_secret(value, encoding.stored):
-            return not is_equal(library.accepted(value), self.decode(encoding.stored))
-        return False
 
     def _encode_if_exact(self, value: object) -> bytes | None:
         """The JSON of a value that has exactly the classes of its lossless plan; None for any other value."""

@@ -29,10 +29,6 @@ class Encoding(NamedTuple):
     change: Change | None
 
 
-class NewEncoding(Encoding):
-    """The encoding of a value that release 0.11 had no way to write."""
-
-
 class _ReadBack:
     """Decodes JSON texts. All attempts at one value share it, so that validators see each text once."""
 
@@ -104,8 +100,6 @@ class Writer:
             except Exception as error:
                 errors.setdefault(library, error)
                 continue
-            if one.is_new:
-                encoding = NewEncoding(*encoding)
             if encoding.change is None:
                 return encoding
             inexact.append(encoding)
@@ -150,7 +144,7 @@ class Writer:
             stored = _marked_by_trial(one, value, one.whole(value), decode)
             if type(value) is type(decode(stored)) and find_change(value, decode(stored), ANYTHING) is None:
                 library.refuse_loss(value, value, stored, decode)
-                return NewEncoding(stored, None)
+                return Encoding(stored, None)
         raise TypeError("the value does not come back as it is")
 
     def _change(self, value: object, arrived: object) -> Change | None:

@@ -202,7 +202,7 @@ class BrokerProcess:
         while any(_state(task) in "RS" for task in Path(f"/proc/{self.pid}/task").iterdir()):
             sleep(0.001)
 
-    def stop(self) -> None:
+    def stop(self, expected_code: int = 0) -> None:
         """Stop it as its operator would, and expect that to be clean. Raises: AssertionError."""
         if self.is_running():
             self.signal(signal.SIGTERM)
@@ -210,7 +210,7 @@ class BrokerProcess:
             code = self.wait()
         except TimeoutError:
             code = self.abort()
-        assert code == 0, f"the broker ended with exit code {code}:\n{self.output.text}"
+        assert code == expected_code, f"the broker ended with exit code {code}:\n{self.output.text}"
         assert "Traceback" not in self.output.text, f"the broker had an accident:\n{self.output.text}"
 
     def __enter__(self) -> Self:

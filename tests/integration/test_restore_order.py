@@ -7,6 +7,7 @@ from contextlib import closing
 
 import pytest
 from confluent_kafka import Producer
+from tests.integration import users_stage
 from tests.integration.broker import BrokerProcess
 from tests.integration.broker import logmq as run_command
 from tests.integration.python.sending_and_reading.test_key_order import produce
@@ -14,9 +15,14 @@ from tests.integration.python.sending_and_reading.test_key_order import produce
 import logmq
 from logmq.cli.copying.rescue import send_topics
 from logmq.cli.options.broker import ServerAddress
+from logmq.client.address import parse_address
+from logmq.storage.local.backup.format import BackupError
 from logmq.storage.local.files import Directory
 
 KEYS = [f"key-{number}" for number in range(16)]
+directory_with_root = users_stage.directory_with_root
+stage = users_stage.stage
+
 CHANGES = [
     {"partitions": 2},
     {"partitions": 3},
@@ -53,6 +59,19 @@ def test_growths_and_changes_of_hash_are_repeated(changes, tmp_path, capsys):
             assert [one.value for one in history] == list(range(len(changes) + 1))
             topic.send(9, key=key, if_last=history[-1])
             assert [one.value for one in topic.read(key=key, after=history[-1])] == [9]
+
+
+def test_a_user_who_may_not_add_partitions_is_refused_before_anything_is_created(stage, tmp_path):
+    with logmq.Broker(tmp_path / "old", port=0) as old:
+        old.create_topic("grown", 2)
+        produce(old, "grown", KEYS, 0)
+        old.alter_topic("grown", 4)
+    stage.allow("create topic:grown", "write topic:grown", "alter_configs topic:grown")
+
+    server = parse_address(f"logmq://ada:correct%20horse@{stage.broker.address}")
+    with closing(Directory(tmp_path / "old", 100)) as directory, pytest.raises(BackupError, match="keep their order"):
+        asyncio.run(send_topics(directory, ["grown"], server, {}, with_schedules=False))
+    assert "grown" not in str(stage.log.topics())
 
 
 def test_the_hash_of_a_foreign_producer_is_restored(tmp_path):

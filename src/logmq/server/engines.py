@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from logmq.config import Config
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind
-from logmq.errors import InvalidConfig
+from logmq.errors import InvalidConfig, Unavailable
 from logmq.runtime.clock import SYSTEM_CLOCK, Clock
 from logmq.runtime.pacing import Backoff
 from logmq.server.descriptors import descriptors_for_files
@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 
 _log = logger("logmq.server")
 
+EXIT_BACKUP_BEHIND = 1
+"""The broker has stopped cleanly, but only its data directory has the latest changes."""
 EXIT_SYNC_FAILED = 74
 """EX_IOERR of sysexits.h: the disk failed. A restart alone will not help, so a supervisor should not retry."""
 EXIT_TAKEN_OVER = 75
@@ -111,7 +113,7 @@ async def open_engine(
     if config.backup is not None:
         if directory is None:
             raise InvalidConfig("--backup is for a single broker: back up a cluster with logmq cluster backup")
-        return await _open_with_backup(directory, config, address, stack, stopping, on_failure, clock)
+        return await _open_with_backup(directory, config, address, stack, stopping, on_failure, fail, clock)
     if directory is not None:
         return await local.LocalEngine.open(directory, config, address, stack, on_failure, clock)
     from logmq.storage.cluster.engine import ClusterEngine  # noqa: PLC0415
@@ -139,6 +141,7 @@ async def _open_with_backup(
     stack: AsyncExitStack,
     stopping: asyncio.Event,
     on_failure: Callable[[BaseException], None],
+    fail: Fail,
     clock: Clock,
 ) -> Engine | None:
     from logmq.storage.local.backup.continuous import ContinuousBackup  # noqa: PLC0415 - only a backup loads it
@@ -150,7 +153,12 @@ async def _open_with_backup(
     if config.backup_fence:
         backup.refuse_writes = engine.refuse_writes
         stack.callback(engine.refuse_writes, None)  # the clients are gone by then, and a clean stop is recorded
-    stack.push_async_callback(backup.close)
+
+    async def close_backup() -> None:
+        if not await backup.close():
+            fail(Unavailable("the latest changes are not in the backup"), EXIT_BACKUP_BEHIND)
+
+    stack.push_async_callback(close_backup)
     await backup.start(engine.store.backup_source())
     engine.store.backup_statistics = backup.statistics
     engine.facts = (*engine.facts, *backup.facts())

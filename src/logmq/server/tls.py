@@ -132,8 +132,6 @@ class TlsContext:
         self.certificate = files.certificate_der()
         """The certificate presented to clients, in DER."""
         self._note_expiry()
-        if files.client_ca is not None and not required:
-            _log.warning("clients without TLS bypass tls_client_ca; set tls=require to require a certificate from all")
 
     @property
     def expires(self) -> datetime:
@@ -201,6 +199,11 @@ def open_tls(config: Config) -> TlsContext | None:
             if is_set:
                 raise InvalidConfig(f"{name} needs a certificate: give its file as tls_cert, or set tls=off")
         return None
+    if config.tls_client_ca is not None and config.tls == "auto" and config.authentication != "required":
+        raise InvalidConfig(
+            "clients without TLS would bypass tls_client_ca; choose one: tls=require to require a certificate from all,"
+            " or tls=on to let them in"
+        )
     files = TlsFiles(config.tls_cert, config.tls_key or config.tls_cert, config.tls_client_ca)
     return TlsContext(files, required=config.tls == "require")
 

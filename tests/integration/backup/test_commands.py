@@ -145,6 +145,7 @@ def test_without_the_fence_a_broker_whose_backup_is_taken_over_reports_it_and_ke
             assert "another broker has taken over" in wait_until(old, "refused")["error"]
             assert logmq("backup", "status", f"--server={old.port}")[0] == 1
             assert old.ask(b"PRODUCE t older") == [b"OK 15"]
+        old.stop(expected_code=1)  # since its backup lacks these messages
     assert logmq("restore", "--from", backup, "--data-dir", str(tmp_path / "third"))[0] == 0
     assert values(tmp_path / "third", "t") == ["both", "new"]
 

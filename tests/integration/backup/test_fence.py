@@ -49,6 +49,7 @@ def test_a_replaced_broker_refuses_writes_in_every_protocol_and_is_not_ready(tmp
         producer.produce("t", b"kafka", on_delivery=lambda error, _: errors.append(error))
         producer.flush(60)
         assert [error.name() for error in errors] == ["KAFKA_STORAGE_ERROR"]
+        old.stop(expected_code=1)
     assert values(tmp_path / "old", "t") == ["both"]
 
 
@@ -74,6 +75,7 @@ def test_a_replaced_broker_says_that_nothing_was_stored_and_closes_connections(t
         error = refusal(result.code, "t", result.reason, result.cause)
         assert "backup_fence" in str(error)
         assert (is_transient(error), is_in_doubt(error)) == (True, False)
+        old.stop(expected_code=1)
 
 
 @pytest.mark.slow

@@ -41,14 +41,14 @@ async def test_after_an_hour_of_retention_and_compaction_the_backup_catches_up(s
     assert await restored.state() == await host.state()
 
 
-async def test_stopping_during_an_outage_warns_that_the_backup_is_behind(site, caplog, monkeypatch):
+async def test_stopping_during_an_outage_reports_that_the_backup_is_behind(site, caplog, monkeypatch):
     backup = ContinuousBackup(site.bucket, Note(site.host.disk), replace(CONFIG, drain_timeout_ms=0), site.clock)
     await backup.start(site.host.source)
     monkeypatch.setattr("logmq.storage.objects.retrying.RETRY_S", 0.1)
     site.bucket.away = True
     await site.host.put("t", b"only here")
     site.clock.ms += 1
-    await backup.close()
+    assert not await backup.close()
     assert "the latest changes are not in the backup" in caplog.text
 
 

@@ -37,7 +37,7 @@ def test_the_broker_decodes(topic: str, capsysbinary: Output) -> None:
     capsysbinary.readouterr()
     assert logmq("consume", topic) == 0
     assert capsysbinary.readouterr() == (STORED, b"")
-    assert logmq("consume", topic, "--decode") == 0
+    assert logmq("consume", topic, "--decode") == 1
     printed = capsysbinary.readouterr()
     assert printed.out == DECODED
     assert printed.err.startswith(b"offset 1 is printed as it is stored: it is not MessagePack")
@@ -58,7 +58,7 @@ def test_values_are_decoded_by_default_on_a_terminal(
 def test_grep_matches_decoded_values(topic: str, capsysbinary: Output) -> None:
     """For example, it finds a number, which MessagePack does not store as text."""
     capsysbinary.readouterr()
-    assert logmq("consume", topic, "--grep", "12.5", "--decode", "--format", "%o %v\\n") == 0
+    assert logmq("consume", topic, "--grep", "12.5", "--decode", "--format", "%o %v\\n") == 1
     assert capsysbinary.readouterr().out == b'0 {"total":12.5}\n'
 
 
@@ -85,7 +85,7 @@ def test_decodes_with_a_schema_registry(topic: str, logmq_broker: Broker, capsys
         unused.bind(("127.0.0.1", 0))
         address = f"http://127.0.0.1:{unused.getsockname()[1]}"
         capsysbinary.readouterr()
-        assert logmq("consume", topic, "--registry", address, "--from", "3") == 0
+        assert logmq("consume", topic, "--registry", address, "--from", "3") == 1
     printed = capsysbinary.readouterr()
     assert printed.out == b"\0\0\0\0\7\x0a\n" * 2
     assert printed.err.count(f"{address} cannot be reached".encode()) == 1
@@ -113,7 +113,7 @@ def test_a_json_schema_checks_values(
     (tmp_path / "order.json").write_text('{"type": "object", "required": ["total"]}')
     logmq_broker.append_many(logmq_topic, [b'{"total": 1}', b"{}"])
     schema = str(tmp_path / "order.json")
-    assert logmq("consume", logmq_topic, "--server", logmq_broker.address, "--schema", schema) == 0
+    assert logmq("consume", logmq_topic, "--server", logmq_broker.address, "--schema", schema) == 1
     printed = capsysbinary.readouterr()
     assert printed.out == b'{"total": 1}\n{}\n'
     assert printed.err.count(b"\n") == 1 and b"total" in printed.err

@@ -8,6 +8,7 @@ import ssl
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from tests.support.certificates import DAY, Authority, Pair
 
@@ -207,10 +208,11 @@ def test_files_that_cannot_be_used(authority: Authority, tmp_path: Path) -> None
             files.load()
 
 
-def test_authorities_that_bind_nobody(authority: Authority, caplog: pytest.LogCaptureFixture) -> None:
-    """Clients without TLS show no certificate, which whoever names tls_client_ca should know."""
+def test_authorities_that_bind_nobody_need_a_choice(authority: Authority) -> None:
+    """Clients without TLS show no certificate."""
     pair = authority.sign("first")
-    TlsContext(TlsFiles(pair.certificate, pair.key, authority.file), required=True)
-    assert not caplog.records
-    TlsContext(TlsFiles(pair.certificate, pair.key, authority.file))
-    assert "set tls=require" in caplog.text
+    config = Config(tls_cert=pair.certificate, tls_key=pair.key, tls_client_ca=authority.file)
+    with pytest.raises(InvalidConfig, match=r"tls=require .* tls=on"):
+        open_tls(config)
+    for choice in ({"tls": "on"}, {"tls": "require"}, {"authentication": "required"}):
+        assert open_tls(msgspec.structs.replace(config, **choice)) is not None

@@ -14,6 +14,7 @@ import click
 from logmq.cli.consuming.decoding import Decoding, decoding_of
 from logmq.cli.consuming.formats import Rendering, rendering_of
 from logmq.cli.consuming.messages import grep
+from logmq.cli.exits import ExitCode
 from logmq.cli.options.broker import Target, server_option, target_argument
 from logmq.cli.options.parameters import CountParameter, Position, Quantity, Separator, parse_seconds
 from logmq.cli.options.typed_names import NameOf, suggest_before_creating
@@ -118,6 +119,7 @@ def consume(
         if (group, count, end, pattern) != (None,) * 4 or start != "earliest":
             raise click.UsageError("--key cannot be used with --group, --count, --from, --until or --grep")
         run(_print_key(server, target, key, Printer(rendering, decoding), is_history=history))
+        _exit_if_undecoded(decoding)
         return
     elif history:
         raise click.UsageError("--history needs --key")
@@ -150,6 +152,12 @@ def consume(
     else:
         batches = key_reading.follow(server, target.topic, os.fsencode(key), start, retry_s, decodes=printer.decodes)
         run_until_terminated(printer.print(batches))
+    _exit_if_undecoded(decoding)
+
+
+def _exit_if_undecoded(decoding: Decoding | None) -> None:
+    if decoding is not None and decoding.has_failed:
+        raise SystemExit(ExitCode.REFUSED)
 
 
 def _check_range(source: MessageSource, start: str, end: str | None) -> None:

@@ -13,6 +13,7 @@ import click
 import msgspec
 
 from logmq.cli.app import CommandGroup
+from logmq.cli.exits import ExitCode
 from logmq.cli.jobs import busy_keys, group_positions, group_queues
 from logmq.cli.jobs.group_queues import group_argument
 from logmq.cli.options.broker import Target, TopicName, server_option, target_argument
@@ -98,6 +99,7 @@ def describe(name: str, server: Address, output: OutputFormat) -> None:
         _print_description(document)
     if damage is not None:
         click.echo(f"committed offsets may be lost or outdated, because {damage}", err=True)
+        raise SystemExit(ExitCode.REFUSED)
 
 
 def _print_queues(document: dict[str, Any]) -> None:

@@ -158,6 +158,7 @@ def failures(
     if found.unreadable_queues:
         names = visible_line(", ".join(found.unreadable_queues))
         click.echo(f"you may not read these queues, so their failed jobs are missing: {names}", err=True)
+        raise SystemExit(ExitCode.REFUSED)
 
 
 def _print_failures(server: Address, query: calls.FailuresQuery, limit: int) -> calls.FailureList:

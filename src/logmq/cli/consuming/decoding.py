@@ -33,6 +33,11 @@ class Decoding:
         self._encoding = encoding
         self._reported: set[str] = set()
 
+    @property
+    def has_failed(self) -> bool:
+        """Whether a message could not be decoded."""
+        return bool(self._reported)
+
     async def decode(self, messages: Messages) -> Messages:
         """The messages with decoded keys and values."""
         found = [each.decoded if isinstance(each, HttpRecord) else None for each in messages]

@@ -66,13 +66,16 @@ async def send_topics(
         if missing := {*names} - {topic.name for topic in topics}:
             raise BackupError(f"topic {min(missing)!r} was being deleted at that time; choose an earlier one")
         schedules = await _load_schedules(engine)
+        doubts = []
         for topic in topics:
             await _send_topic(engine.store, topic, server, changes)
             entries = [one for one in schedules if one.definition.topic_id == topic.id]
             if with_schedules:
-                await with_link(server, partial(_send_schedules, schedules, entries))
+                doubts += await with_link(server, partial(_send_schedules, schedules, entries))
             elif entries:
                 click.echo(f"topic {topic.name} had {len(entries)} schedules; --schedules restores them", err=True)
+        if doubts:
+            raise BackupError(f"everything else was restored, but not {'; '.join(doubts)}")
 
 
 async def _load_schedules(engine: LocalEngine) -> ScheduleTable:
@@ -82,14 +85,17 @@ async def _load_schedules(engine: LocalEngine) -> ScheduleTable:
     return table
 
 
-async def _send_schedules(table: ScheduleTable, entries: Iterable[Entry], link: HttpLink) -> None:
+async def _send_schedules(table: ScheduleTable, entries: Iterable[Entry], link: HttpLink) -> list[str]:
+    """Set the schedules that are not in doubt, and describe the others."""
+    doubts = []
     for entry in entries:
         one = entry.definition
         if doubt := table.doubt_about(entry):
-            click.echo(f"left out schedule {one.name} of topic {one.topic}: {doubt}", err=True)
+            doubts.append(f"schedule {one.name} of topic {one.topic}: {doubt}")
             continue
         await link.call(_request_for(one))
         click.echo(f"set schedule {one.name} of topic {one.topic}", err=True)
+    return doubts
 
 
 def _request_for(one: Definition) -> HttpRequest[ScheduleAnswer]:
@@ -112,8 +118,9 @@ async def _send_topic(store: LogStore, topic: TopicMetadata, server: Address, ch
     generations = Generations(topic, store.epochs)
     counts = generations.partition_counts
     has_moved_keys = topic.format is Format.BATCH and generations.have_keys_moved
-    repeats_moves = has_moved_keys and await _can_move_keys(server, topic.name)
-    first_count = counts[0] if repeats_moves else topic.partition_count
+    if has_moved_keys:
+        await _check_may_move_keys(server, topic.name)
+    first_count = counts[0] if has_moved_keys else topic.partition_count
     request = CREATE_TOPIC(NewTopic(topic.name, first_count, topic.format, {**settings}))
     await with_link(server, lambda link: link.call(request))  # the client's `create_topic` takes no format
     try:
@@ -123,7 +130,7 @@ async def _send_topic(store: LogStore, topic: TopicMetadata, server: Address, ch
 
             await client.alter_topic(topic.name, settings=dict.fromkeys(settings) | _ACCEPTING)
             replay = _Replay(store, topic, client, server)
-            if repeats_moves:
+            if has_moved_keys:
                 await replay.send_generations(counts)
             else:
                 await replay.send_up_to(replay.ends)
@@ -134,20 +141,15 @@ async def _send_topic(store: LogStore, topic: TopicMetadata, server: Address, ch
     click.echo(f"created topic {topic.name} with {replay.count:,} messages", err=True)
 
 
-async def _can_move_keys(server: Address, name: str) -> bool:
-    """Whether this user may add partitions to a topic that is yet to be created. Warns if not."""
+async def _check_may_move_keys(server: Address, name: str) -> None:
+    """Check that this user may add partitions to a topic that is yet to be created. Raises: BackupError."""
     try:
         async with AsyncClient(server) as client:
             with suppress(UnknownTopic, InvalidPartitionCount):
                 await client.alter_topic(name, partitions=1)  # this never changes a topic
     except NotAuthorized as error:
-        _warn_of_order(name, str(error))
-        return False
-    return True
-
-
-def _warn_of_order(name: str, reason: str) -> None:
-    click.echo(f"warning: keys that moved between partitions of topic {name} may lose their order: {reason}", err=True)
+        need = f"the keys of topic {name} keep their order only if its partitions are added again"
+        raise BackupError(f"{need}, but {error}") from error
 
 
 class _Replay:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from logmq.cli.exits import ExitCode
 from logmq.cli.jobs.busy_keys import KeyOfQueue, keys_of, limit_option, print_keys
 from logmq.cli.jobs.group_queues import topic_of
 from logmq.cli.jobs.task_applications import suggest_or_name_others
@@ -28,20 +29,23 @@ def keys(limit: int, group: str, queue: str | None, server: Address, output: Out
     now.
     """
     if queue is not None:
-        found = keys_of(server, group, topic_of(server, group, queue), limit)
+        found, unreadable = keys_of(server, group, topic_of(server, group, queue), limit), ""
     else:
-        found = _keys_of_all_queues(server, group, limit)
+        found, unreadable = _keys_of_all_queues(server, group, limit)
     print_keys(found, output)
+    if unreadable:
+        click.echo(visible_line(f"you may not read these queues, so their keys are missing: {unreadable}"), err=True)
+        raise SystemExit(ExitCode.REFUSED)
     if not found and output is not OutputFormat.JSON:
         suggest_or_name_others(server, group)
 
 
-def _keys_of_all_queues(server: Address, group: str, limit: int) -> list[KeyOfQueue]:
-    found = []
+def _keys_of_all_queues(server: Address, group: str, limit: int) -> tuple[list[KeyOfQueue], str]:
+    """The busiest keys, and the names of the queues that the user may not read."""
+    found, unreadable = [], []
     for queue in call(server, LIST_QUEUES_OF_GROUP(group=group)).queues:
         try:
             found += keys_of(server, group, queue.topic, limit) if queue.waiting or queue.oldest_key_wait_ms else []
         except NotAuthorized:
-            name = queue_name(group, queue.topic)
-            click.echo(visible_line(f"you may not read the queue {name}, so its keys are missing"), err=True)
-    return sorted(found, key=lambda one: -one.key.backlog)[:limit]
+            unreadable.append(queue_name(group, queue.topic))
+    return sorted(found, key=lambda one: -one.key.backlog)[:limit], ", ".join(unreadable)

@@ -72,15 +72,14 @@ class _Started(NamedTuple):
     uuid: str | None
 
 
-def _last_value(_context: click.Context, option: click.Parameter, values: Sequence[Any]) -> Any:
-    """The last value of a repeated option, with a warning that the others are dropped."""
+def _only_value(_context: click.Context, _option: click.Parameter, values: Sequence[Any]) -> Any:
+    """The value of an option, if it is given. Raises: BadParameter: it is repeated."""
     if len(values) > 1:
-        dropped = "the first is" if len(values) == 2 else "the earlier ones are"
-        click.echo(f"logmq: {option.opts[0]} is repeated, so {dropped} dropped; put all arguments into one", err=True)
-    return values[-1] if values else None
+        raise click.BadParameter("it is repeated; put all arguments into one")
+    return values[0] if values else None
 
 
-_arguments_option = partial(click.option, multiple=True, callback=_last_value)
+_arguments_option = partial(click.option, multiple=True, callback=_only_value)
 _name_argument = argument("name", type=NameOf("task"), help="The task's full name.")
 _start_options = stacked(
     click.option("--wait", is_flag=True, help="Wait for the job, and print its result as `logmq task wait` does."),
@@ -148,14 +147,12 @@ def enqueue(
 
 
 def _choose_queue(server: Address, group: str, task: str) -> str:
-    """The queue for a job if the user has named none. If the task has several, name them."""
+    """The queue for a job if the user has named none. Raises: UsageError: the task has several."""
     queues = queues_of_task(server, group, task)
-    if len(queues) == 1:
-        return queues[0]
-    if queues:
+    if len(queues) > 1:
         known = f"the broker knows {task} in the queues {', '.join(queues)}"
-        click.echo(visible_line(f"logmq: {known}; using the queue default, so pass --queue for another"), err=True)
-    return "default"
+        raise click.UsageError(visible_line(f"{known}; choose one with --queue"))
+    return queues[0] if queues else "default"
 
 
 @click.command()

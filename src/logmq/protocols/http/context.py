@@ -41,8 +41,6 @@ class HttpContext:
     """Limits concurrent searches."""
     copies: set[asyncio.Task[None]] = field(default_factory=set)
     """Copies of topics that are going on."""
-    plain_webhook_topics: set[int] = field(default_factory=set)
-    """The ids of the topics for which it has been logged that their webhooks lose their headers."""
     _gaps: GapCache = field(default_factory=GapCache, init=False)
     _decoder: Decoder | None = field(default=None, init=False)
 

@@ -19,8 +19,8 @@ def broker(logmq_own_broker):
 def run(broker, capsys):
     """Runs a command that succeeds, and returns its standard output and its standard error."""
 
-    def run(*words):
-        assert command(*words, "--server", broker.address) == 0
+    def run(*words, code=0):
+        assert command(*words, "--server", broker.address) == code
         return capsys.readouterr()
 
     return run
@@ -46,9 +46,8 @@ def test_enqueue_uses_the_only_queue_of_a_task_and_else_names_the_candidates(bro
     assert queue_of_new_job(run)[0] == "crm"
 
     sync.using(queue="bulk").enqueue()
-    queue, err = queue_of_new_job(run)
-    assert queue == "default"
-    assert "the broker knows sync in the queues bulk, crm; using the queue default" in err
+    refusal = run("task", "enqueue", "sync", code=2).err
+    assert "the broker knows sync in the queues bulk, crm; choose one with --queue" in refusal
 
     queue, err = queue_of_new_job(run, "--queue=default")
     assert (queue, "the broker knows" in err) == ("default", False)
@@ -59,12 +58,8 @@ def test_enqueue_sends_an_unknown_task_to_the_default_queue(run):
 
 
 @pytest.mark.parametrize(("option", "values"), [("--args", ["[1]", "[2]"]), ("--kwargs", ['{"n": 1}', '{"n": 2}'])])
-def test_repeated_arguments_warn_that_the_first_are_dropped(broker, run, option, values):
-    broker.task(name="echo")(lambda n: n)
-    out, err = run("task", "enqueue", "echo", option, values[0], option, values[1])
-    assert f"{option} is repeated, so the first is dropped" in err
-    broker.work(timeout=0)
-    assert broker.job(out.strip()).result() == 2
+def test_repeated_arguments_are_refused(run, option, values):
+    assert "it is repeated" in run("task", "enqueue", "echo", option, values[0], option, values[1], code=2).err
     assert "repeated" not in run("task", "enqueue", "echo", option, values[0]).err
 
 

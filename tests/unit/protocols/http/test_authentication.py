@@ -23,7 +23,7 @@ OPEN = {"GET /healthz", "GET /readyz", "POST /login", "POST /logout"}
 
 @pytest.fixture
 async def http(tmp_path: Path) -> AsyncIterator[HttpStage]:
-    async with http_stage(tmp_path, authentication="required", superusers=("alice",)) as made:
+    async with http_stage(tmp_path, authentication="required", superusers=("alice", "CN=admin")) as made:
         await made.context.security.users.add(*ALICE)
         yield made
 

@@ -29,7 +29,7 @@ OWN = {"origin": "http://localhost"}
 
 @pytest.fixture
 async def http(tmp_path: Path) -> AsyncIterator[HttpStage]:
-    settings: dict[str, Any] = {"login_lifetime_ms": LIFETIME_MS, "superusers": ("alice",)}
+    settings: dict[str, Any] = {"login_lifetime_ms": LIFETIME_MS, "superusers": ("alice", "CN=admin")}
     async with http_stage(tmp_path, authentication="required", **settings) as made:
         await made.context.security.users.add("alice", PASSWORD)
         basic: Any = {"auth": ("alice", PASSWORD)}

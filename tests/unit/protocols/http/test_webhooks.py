@@ -53,18 +53,14 @@ async def test_parameters_of_the_sender_are_stored_without_secrets(http: HttpSta
     assert await stored_headers(http) == [[("x-event", "push"), ("logmq-query", "id=1&id=%FF&flag&%74oken2=a+b")]]
 
 
-async def test_a_plain_topic_stores_only_the_body(http: HttpStage) -> None:
+async def test_a_plain_topic_refuses_a_webhook_that_is_more_than_its_body(http: HttpStage) -> None:
     await http.client.post("/topics", json={"name": "hooks", "format": "plain"})
-    assert (await http.client.post(f"{URL}?id=1", content=b"x", headers={"content-encoding": "br"})).status_code == 200
+    for query, headers in [("?id=1", {}), ("", {"content-encoding": "br"})]:
+        refusal = await http.client.post(URL + query, content=b"x", headers=headers)
+        assert (refusal.is_client_error, "logmq topic convert hooks" in refusal.text) == (True, True)
+
+    assert (await http.client.post(URL, json={})).status_code == 200
     assert await stored_headers(http) == [[]]
-
-
-async def test_a_plain_topic_says_what_it_does_not_store(http: HttpStage, caplog: pytest.LogCaptureFixture) -> None:
-    await http.client.post("/topics", json={"name": "hooks", "format": "plain"})
-    assert "logmq-warning" not in (await http.client.post(URL, content=b"x")).headers
-    for _ in range(2):
-        assert "logmq topic convert hooks" in (await http.client.post(URL, json={})).headers["logmq-warning"]
-    assert caplog.text.count("logmq topic convert hooks") == 1
 
 
 async def test_a_webhook_makes_an_unused_topic_a_batch_topic(http: HttpStage) -> None:

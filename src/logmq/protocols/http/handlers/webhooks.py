@@ -11,11 +11,10 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 
 from logmq.broker.producing.contents import Content, Headers
-from logmq.diagnostics.log_relay import logger
 from logmq.limits import JOB_DEDUP_ID_SIZE_MAX, KIB
-from logmq.model import Format, TopicMetadata
+from logmq.model import Format
 from logmq.protocols.http.access.sessions import secret_in, session_of
-from logmq.protocols.http.context import HttpContext, context_of
+from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import InvalidInput
 from logmq.protocols.http.records.new_records import only_record
 from logmq.protocols.http.records.producing import produce_contents, topic_for
@@ -23,10 +22,7 @@ from logmq.protocols.http.requests.bodies import body_of, decoded_query
 from logmq.records.job_headers import DEDUP_ID
 from logmq.wire.http.producing import WebhookQuery
 
-_log = logger(__name__)
-
 _CREDENTIALS = frozenset({"authorization", "proxy-authorization", "cookie"})
-_ALWAYS_STORED = ("content-type", "content-encoding")
 _QUERY_HEADER = "logmq-query"
 _OWN_PARAMETERS = frozenset(name.encode() for name in WebhookQuery.__struct_encode_fields__)
 _HEADER_NAME = re.compile(r"[a-z0-9_.-]+")
@@ -52,35 +48,17 @@ async def store_webhook(request: Request) -> Response:
 
     topic = await topic_for(context, session, request.path_params["topic"])
     topic = await context.broker.choose_format(topic, lambda _: True)
-    headers = _headers(request, [*_ALWAYS_STORED, *names])
+    is_plain = topic.format is Format.PLAIN  # it refuses all headers, and the body can do without its type
+    headers = _headers(request, [*(() if is_plain else ("content-type",)), "content-encoding", *names])
     if senders_query:
         headers += ((_QUERY_HEADER, senders_query),)
-
-    warning = {}
-    if topic.format is Format.PLAIN:  # it refuses the headers that were chosen, but must not fail for the others
-        chosen = _headers(request, names)
-        if headers != chosen:
-            warning = {"LogMQ-Warning": _warn_of_lost_headers(context, topic)}
-        headers = chosen
     if dedup_name is not None:
         headers += _dedup_header(request, dedup_name)
     (placed,) = await produce_contents(context, session, topic.name, [Content(body, None, headers)], names=only_record)
 
     # Some senders show the body of the answer to their users, and some accept no status but 200.
     place = {"LogMQ-Partition": str(placed.partition), "LogMQ-Offset": str(placed.offset)}
-    return PlainTextResponse(_slack_challenge(request, body), headers=place | warning)
-
-
-def _warn_of_lost_headers(context: HttpContext, topic: TopicMetadata) -> str:
-    """Return the warning, and log it once, since the sender of a webhook does not read its answer."""
-    warning = (
-        f"topic {topic.name} is plain, so it stores webhooks without their Content-Type, Content-Encoding and query;"
-        f" to keep them, run: logmq topic convert {topic.name}"
-    )
-    if topic.id not in context.plain_webhook_topics:
-        context.plain_webhook_topics.add(topic.id)
-        _log.warning("%s", warning, extra={"topic": topic.name})
-    return warning
+    return PlainTextResponse(_slack_challenge(request, body), headers=place)
 
 
 def _split_query(query: bytes) -> tuple[WebhookQuery, bytes]:

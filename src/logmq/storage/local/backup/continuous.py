@@ -129,17 +129,18 @@ class ContinuousBackup:
             if self._state == "refused":
                 raise Refused(f"{self._url}: {self._error}")
 
-    async def close(self) -> None:
-        """Ship what is left, for up to `drain_timeout_ms`."""
+    async def close(self) -> bool:
+        """Ship what is left, for up to `drain_timeout_ms`. Returns whether the backup has all that was stored."""
         if self._task is None:
-            return
+            return True
         self._stopping.set()
         await asyncio.wait([self._task], timeout=max(1.0, self._config.drain_timeout_ms / 1000))
         is_complete = not self.statistics().lag_s
         self._task.cancel()
         await asyncio.wait([self._task])
         if not is_complete:
-            _log.warning("the latest changes are not in the backup; the next start uploads them", extra=self._facts())
+            _log.error("the latest changes are not in the backup; keep the data directory", extra=self._facts())
+        return is_complete
 
     def facts(self) -> Iterable[tuple[str, str]]:
         """What the banner says."""

@@ -150,6 +150,6 @@ class TaskDefinition(Definition):
         headers = self.sending.headers()
         messages = []
         for call, uuid in zip(calls, uuids, strict=True):
-            value = encode(Call(call.task, call.args, call.kwargs, uuid or None, call.secrets, call.names, call.strict))
+            value = encode(Call(call.task, call.args, call.kwargs, uuid or None, call.secrets, call.strict, call.names))
             messages.append(TaskMessage(topic, value, key, [*headers], uuid))
         return messages

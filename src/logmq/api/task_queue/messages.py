@@ -31,8 +31,8 @@ class Call(Struct, omit_defaults=True, gc=False):
     kwargs: dict[str, Raw] = {}
     id: Any = None
     secrets: Any = None
-    names: Any = None
     strict: Any = None
+    names: Any = None
 
 
 class TaskMessage(Struct, frozen=True, gc=False):

@@ -12,7 +12,6 @@ from msgspec import Raw
 from logmq.api.arguments.plans import SCALARS
 from logmq.api.task_queue.celery_habits import advice_on_options
 from logmq.api.task_queue.conversion.annotations import resolved, signature_of
-from logmq.api.task_queue.conversion.changes import Change
 from logmq.api.task_queue.conversion.refusals import (
     advice_on_rows,
     fault_in_type,
@@ -153,7 +152,7 @@ class TaskSignature:
             args, kwargs = self._convert(self._listed, args, kwargs)
         call = Call(self._name, *self._convert(self._encode, args, kwargs))
         call.names = self._positional[: len(args)] or None
-        if _may_have_fields(args, kwargs):
+        if not SCALARS.issuperset(map(type, [*args, *kwargs.values()] if kwargs else args)):
             call.strict = True
         if self._may_have_secrets:
             call.secrets = self._secrets_of(args, kwargs, call) or None
@@ -215,13 +214,7 @@ class TaskSignature:
 
     def encode_result(self, value: object) -> Raw:
         """Check and encode a return value. If JSON would change the value, the result says so. Raises: TypeError."""
-        stored, change = self._encoding(_RETURN, value)
-        if change is None or not self._refuses_changes:
-            return Raw(stored)
-
-        problem = self._problem(_RETURN, change)
-        self._warn_once(_RETURN, f"its jobs are done, but their result() raises: {problem}")
-        return Raw(changed_result(problem, stored))
+        return self._encode(_RETURN, value)
 
     def decode_result(self, result: Raw) -> Any:
         """Check and decode a return value. Raises: TypeError."""
@@ -260,23 +253,21 @@ class TaskSignature:
         return self._return_type if parameter == _RETURN else self._types[parameter]
 
     def _encode(self, parameter: str, value: object) -> Raw:
-        """The JSON of one argument. Raises: TypeError, also if a strict task would get another value."""
-        stored, change = self._encoding(parameter, value)
-        if change is not None and self._refuses_changes:
-            raise TypeError(self._problem(parameter, change))
-        return Raw(stored)
-
-    def _encoding(self, parameter: str, value: object) -> tuple[bytes, Change | None]:
-        """The JSON of an argument or of the return value, and what that changes. Raises: TypeError."""
+        """The JSON of one argument, or of the return value. Raises: TypeError, also if an argument would change."""
         kind = self._type(parameter)
         try:
-            return kind.encode(value)
+            stored, change = kind.encode(value)
         except Exception as error:  # the user's serializers and validators may raise anything
             self._refuse(parameter, value, error)
+        if change is None or not self._refuses_changes:
+            return Raw(stored)
 
-    def _problem(self, parameter: str, change: Change) -> str:
-        problem = f"{self._describe(parameter, change.path)} {change.what} when it is stored as JSON"
-        return f"{problem}; {change.remedy}. To accept such changes, give the task strict=False"
+        what = f"{self._describe(parameter, change.path)} {change.what} when it is stored as JSON"
+        problem = f"{what}; {change.remedy}. To accept such changes, give the task strict=False"
+        if parameter != _RETURN:
+            raise TypeError(problem)
+        self._warn_once(_RETURN, f"its jobs are done, but their result() raises: {problem}")
+        return Raw(changed_result(problem, stored))
 
     def _warn_once(self, parameter: str, message: str) -> None:
         if parameter not in self._reported:
@@ -316,11 +307,6 @@ class TaskSignature:
         # Release 0.14 has stored the job, and its application may have removed the field long ago.
         self._warn_once(parameter, f'a job without "strict" runs although {problem}')
         return value
-
-
-def _may_have_fields(args: Sequence[object], kwargs: Mapping[str, object]) -> bool:
-    """Whether any argument is more than a scalar."""
-    return not (SCALARS.issuperset(map(type, args)) and SCALARS.issuperset(map(type, kwargs.values())))
 
 
 def _with_json(

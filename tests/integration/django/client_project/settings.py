@@ -11,7 +11,7 @@ DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 LOGMQ = {
     "APPLICATION": "library",
     "OUTBOX": os.environ.get("OUTBOX", "default") or None,
-    "TASK_DEFAULTS": {"max_attempts": 1},
+    "TASK_DEFAULTS": {"max_attempts": 1, "unique_headers": []},
     "MIDDLEWARE": ["library.middleware.Stamps"],
 }
 

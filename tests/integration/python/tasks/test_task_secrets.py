@@ -186,6 +186,13 @@ def test_a_plain_string_is_masked_if_its_parameter_is_a_secret(broker):
     assert PASSWORD not in get(broker, f"/groups/tasks/jobs/{job.uuid}").text
 
 
+def test_the_notes_in_a_call_match_no_search(broker):
+    task, _ = task_of(broker, list[int])
+    task.enqueue([7])
+    for text in ("strict", "names"):
+        assert found_by(broker, text, "tasks", "tasks.queue.default", "ready") == [0, 0]
+
+
 def test_a_remote_task_can_be_given_a_secret(broker):
     _, received = task_of(broker, Login)
     job = broker.remote_task("log_in").enqueue({"user": "ada", "passWord": SECRET})

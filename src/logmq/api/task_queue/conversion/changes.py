@@ -5,7 +5,7 @@ from __future__ import annotations
 import marshal
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping, Set
-from datetime import datetime, time
+from datetime import datetime, time, timezone
 from decimal import Decimal
 from enum import Enum
 from itertools import count
@@ -46,16 +46,21 @@ class _Pair(NamedTuple):
     plan: TypePlan
 
 
-def find_change(sent: Any, arrived: Any, plan: TypePlan = UNCONSTRAINED, *, is_private: bool = False) -> Change | None:
+def find_change(
+    sent: Any, arrived: Any, plan: TypePlan = UNCONSTRAINED, *, is_private: bool = False, allows_usual: bool = False
+) -> Change | None:
     """The first part of `sent` that `arrived` has in another form.
 
-    Where the annotation asks for that form, a subclass of `str` may become a `str`. As in other queues, a tuple may
-    always become a list, and the time zone of a `datetime` its offset.
+    Where the annotation asks for that form, a subclass of `str` may become a `str`, and a tuple a list. With
+    `allows_usual`, the two changes that other queues make too do not count: any tuple may become a list, and the time
+    zone of a `datetime` its offset.
     """
     if is_intact(sent, arrived):
         return None
 
     sent = native(sent)
+    if allows_usual:
+        sent = _with_usual_change(sent, arrived)
     if (change := _own_change(sent, arrived, plan)) is not None:
         return change
 
@@ -68,10 +73,21 @@ def find_change(sent: Any, arrived: Any, plan: TypePlan = UNCONSTRAINED, *, is_p
 
     for pair in pairs:
         is_part_private = pair.step.startswith("._")
-        change = find_change(pair.sent, pair.arrived, pair.plan, is_private=is_private or is_part_private)
+        is_within_private = is_private or is_part_private
+        change = find_change(
+            pair.sent, pair.arrived, pair.plan, is_private=is_within_private, allows_usual=allows_usual
+        )
         if change is not None:
             return change._replace(path=pair.step + change.path, is_hidden=change.is_hidden or is_part_private)
     return None
+
+
+def _with_usual_change(sent: Any, arrived: Any) -> Any:
+    if type(sent) is tuple and type(arrived) is list:
+        return list(sent)
+    if isinstance(sent, datetime) and has_zone_rules(sent) and (offset := sent.utcoffset()) is not None:
+        return sent.replace(tzinfo=timezone(offset))
+    return sent
 
 
 def _own_change(sent: Any, arrived: Any, plan: TypePlan) -> Change | None:
@@ -107,7 +123,7 @@ def _time_change(sent: datetime | time, arrived: Any) -> str | None:
     """What `==` overlooks. The class of a zone does not count, since each library reads offsets into its own."""
     if not isinstance(arrived, datetime | time):
         return None
-    if isinstance(sent, time) and has_zone_rules(sent):
+    if has_zone_rules(sent):
         return "loses its time zone"
     is_second_hour = isinstance(sent, datetime) and sent.tzinfo is None and sent.fold
     if is_second_hour and sent.timestamp() != arrived.timestamp():  # type: ignore[union-attr]
@@ -122,7 +138,7 @@ def has_zone_rules(moment: datetime | time) -> bool:
 
 def _is_harmless(sent: object, arrived: object, plan: TypePlan) -> bool:
     """Whether a task cannot mind that a value has arrived with another type."""
-    if (type(sent), type(arrived)) in ((int, float), (tuple, list)):
+    if type(sent) is int and type(arrived) is float:
         return True
     if fields_of(sent) is not None:
         return type(sent) is generic_origin(type(arrived))  # `Page(...)` for `Page[Item]`
@@ -148,8 +164,6 @@ def _is_same_scalar(sent: Any, arrived: Any) -> bool:
         sent, arrived = sent.tolist(), arrived.tolist()
     elif type(arrived) is list and is_only_iterable(sent):
         sent = list(sent)
-    elif isinstance(sent, datetime) and isinstance(arrived, datetime) and sent.tzinfo and arrived.tzinfo:
-        return not sent - arrived  # in the hour that is repeated in autumn, times of different zones are never equal
     is_nan = not is_equal(sent, sent)
     return is_nan or is_equal(sent, arrived)
 
@@ -227,8 +241,7 @@ def _are_intact(sent: Iterable[Any], arrived: Iterable[Any]) -> bool:
         elif kind is list or kind is tuple:
             is_same = len(before) == len(after) and (not before or _are_intact(before, after))
         elif kind is datetime or kind is time:
-            has_same_zone = before.utcoffset() == after.utcoffset() and not has_zone_rules(before)
-            is_same = before == after and has_same_zone and not _time_change(before, after)
+            is_same = before == after and before.utcoffset() == after.utcoffset() and not _time_change(before, after)
         elif kind is Decimal:
             is_same = before == after and str(before) == str(after)
         elif kind is dict:

@@ -65,6 +65,13 @@ class Writer:
     def encode(self, value: object) -> Encoding:
         """The best encoding of a value. Raises: whatever a validator raises."""
         decode = _ReadBack(self._reader)
+        encoding = self._choose(value, decode)
+        if encoding.change is None:
+            return encoding
+        # Only now, since another format might have avoided even the changes that are allowed.
+        return encoding._replace(change=self._change(value, decode(encoding.stored), allows_usual=True))
+
+    def _choose(self, value: object, decode: _ReadBack) -> Encoding:
         try:
             encoding = self._best(self._encode, value, decode)
         except Exception as error:
@@ -147,9 +154,9 @@ class Writer:
                 return Encoding(stored, None)
         raise TypeError("the value does not come back as it is")
 
-    def _change(self, value: object, arrived: object) -> Change | None:
+    def _change(self, value: object, arrived: object, *, allows_usual: bool = False) -> Change | None:
         try:
-            return find_change(value, arrived, self._plan)
+            return find_change(value, arrived, self._plan, allows_usual=allows_usual)
         except Exception:  # as for a private attribute that refers back to its model; the JSON itself is valid
             return Change("", "cannot be checked for changes")
 

@@ -320,6 +320,7 @@ class BrokerCore(TopicLogs):
             clock=self._clock,
             lock_clock=self.serving_clock,
             report_group=self.group_admin.report,
+            has_readers=self.group_admin.has_readers,
             new_producer_id=self.producer_ids.next,
             users=self._users,
             drop_topic=self._drop_with_offsets,

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from operator import itemgetter
 
 from logmq.broker.groups.groups import Groups
-from logmq.broker.groups.reports import GroupOverview, GroupReport, OffsetList, Offsets
+from logmq.broker.groups.reports import SHARE, GroupOverview, GroupReport, OffsetList, Offsets
 from logmq.broker.tables.routing import routed, served
 from logmq.errors import CoordinatorLoading, Damaged, GroupHasMembers, TableIncomplete
 from logmq.limits import ROUTE_TIME_MAX_S
@@ -77,6 +77,19 @@ class GroupAdmin:
     @routed("groups.offsets", key=itemgetter(0))
     async def _offsets_in_one_partition(self, names: list[str]) -> dict[str, OffsetList]:
         return {name: self._groups.of(name).positions(name) for name in names}
+
+    async def has_readers(self, topic: str) -> bool:
+        """Whether a group has offsets in a topic, or a member that reads it. Raises: TableIncomplete, UnknownGroup."""
+        groups = [one for one in await self.overviews() if one.type != SHARE]
+        committed = await self.offsets([one.name for one in groups])
+        if any(partition.topic == topic for offsets in committed.values() for partition in offsets):
+            return True
+
+        for group in groups:
+            members = (await self.report(group.name)).readers if group.member_count else ()
+            if any(partition.topic == topic for member in members for partition in member.partitions):
+                return True
+        return False
 
     async def damage(self, name: str) -> Damaged | None:
         """The damage in the log of a group's offsets, if there is any: an offset that it lacks may then be lost."""

@@ -447,6 +447,7 @@ class QueueCoordinator:
                     await served.dead_letters.choose_name()
                     await served.dead_letters.forget_deleted()
                     served.dead_letters.lookup.report()
+                    served.letter_erasure.tidy()
                     await self._update_entry(served)
                     await served.results.adopt_retention()
                     await served.results.tidy_summary()

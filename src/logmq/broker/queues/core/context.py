@@ -33,6 +33,8 @@ class QueueServices(Struct, frozen=True):
     """It stops while the broker is stalled."""
     report_group: Callable[[str], Awaitable[GroupReport]]
     """Describes a group of any type. Raises: UnknownGroup."""
+    has_readers: Callable[[str], Awaitable[bool]]
+    """Whether any consumer group reads a topic."""
     new_producer_id: Callable[[], Awaitable[int]]
     users: Callable[[], QueueUsers | None]
     """Returns None until the users have been loaded."""

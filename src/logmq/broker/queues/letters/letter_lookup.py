@@ -39,6 +39,25 @@ def job_headers(state: QueueState, id: JobId) -> tuple[tuple[str, bytes], ...]:
     return tuple([header(name, fact) for name, fact in facts.items()])
 
 
+def job_of(letter: BatchRecord, state: QueueState) -> JobId | None:
+    """The job that a message names in its headers; None if the message is not a dead letter of this queue."""
+    facts = dict(letter.headers)
+    try:
+        id = JobId(*[int(facts.get(HEADER_PREFIX + name) or b"") for name in ("partition", "offset")])
+    except ValueError:
+        return None
+    return id if set(letter.headers).issuperset(job_headers(state, id)) else None
+
+
+def place_of(id: JobId, state: QueueState) -> tuple[Destination, int] | None:
+    """The partition and the offset of the letter of a job that is dead or was sent back."""
+    jobs = state.partitions.get(id.partition)
+    for destination, letters in () if jobs is None else letter_lists(jobs):
+        if (entry := letters.get(id.offset)) is not None:
+            return destination, entry[1]
+    return None
+
+
 class LetterLookup:
     """Reads the dead letters of one queue. Not thread-safe. Its coroutines raise Unavailable."""
 
@@ -57,11 +76,10 @@ class LetterLookup:
 
     async def letter_of(self, id: JobId) -> BatchRecord | None:
         """The dead letter of a job that is dead or was sent back; None if it has none, or that is deleted or lost."""
-        for destination, letters in letter_lists(self._state.partitions[id.partition]):
-            if (entry := letters.get(id.offset)) is not None:
-                _, letter_offset, _ = entry
-                return (await self.read(id.partition, destination, {id.offset: letter_offset})).get(id.offset)
-        return None
+        if (place := place_of(id, self._state)) is None:
+            return None
+        destination, letter_offset = place
+        return (await self.read(id.partition, destination, {id.offset: letter_offset})).get(id.offset)
 
     async def letters_of_dead(self, index: int, offsets: list[int]) -> dict[int, BatchRecord]:
         """The letters of those of these jobs that are dead, and whose letters can be read. The offsets must ascend."""
@@ -117,10 +135,13 @@ class LetterLookup:
             damaged += [range(*one) for one in selection.damaged]
         found = {}
         lost = []
+        copied = {}
         for offset, at in places.items():
             letter = records[at]
             if letter is not None and set(letter.headers).issuperset(job_headers(self._state, JobId(index, offset))):
                 found[offset] = letter
+            elif (place := place_of(JobId(index, offset), self._state)) and place[0] == destination and place[1] != at:
+                copied[offset] = place[1]  # by erasure.py, during the read
             elif letter is not None or any(at in one for one in damaged):
                 lost.append(offset)
         jobs = self._state.partitions[index]
@@ -128,7 +149,7 @@ class LetterLookup:
             jobs.relocate_letters(list(found), destination, destination._replace(topic_id=topic.id))
         else:
             jobs.relocate_letters(lost, destination, destination.lost())
-        return found
+        return found | await self.read(index, destination, copied) if copied else found
 
     def report(self) -> None:
         """Show a problem for as long as any job's letter is lost."""

@@ -85,11 +85,12 @@ async def automatic_topics_of(context: QueueContext, topic: str) -> list[str]:
     for name in [name for name in context.logs.topics.names() if name.startswith(stems)]:
         with suppress(UnknownTopic):
             letters = context.logs.topics.get(name)
-            group, source = await _owner_of(context.logs, letters) or ("", "")
+            if_erased = topic.partition(".queue.")[0], topic  # the topic of a task's queue names its group
+            group, source = await _owner_of(context.logs, letters) or if_erased
             names = [automatic_letter_topic(group, topic, is_unique=is_unique) for is_unique in (False, True)]
             if source != topic or name not in names:
                 continue
-            if not _is_named_by_a_group(context.group_settings, name) and await _has_only_letters_of(
+            if not is_named_by_a_group(context.group_settings, name) and await _has_only_letters_of(
                 context.logs, letters, topic
             ):
                 found.append(name)
@@ -100,7 +101,8 @@ async def automatic_topics_of(context: QueueContext, topic: str) -> list[str]:
     return found
 
 
-def _is_named_by_a_group(settings: GroupSettings, name: str) -> bool:
+def is_named_by_a_group(settings: GroupSettings, name: str) -> bool:
+    """Whether the settings of any group name this topic as the place for dead letters."""
     return any(settings.own(group).get(DEAD_LETTER_TOPIC) == name for group in settings.names())
 
 

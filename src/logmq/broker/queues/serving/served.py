@@ -20,6 +20,7 @@ from logmq.broker.queues.intake.damage import Damage
 from logmq.broker.queues.intake.intake import READ_FAILURES, Intake
 from logmq.broker.queues.intake.key_reader import KeyReader
 from logmq.broker.queues.letters.dead_letters import DeadLetters
+from logmq.broker.queues.letters.erasure import LetterErasure
 from logmq.broker.queues.messages.reading import Selection
 from logmq.broker.queues.messages.split import reason_for
 from logmq.broker.queues.records.results import Results
@@ -149,6 +150,7 @@ class ServedQueue:
         self.damage = Damage(queue)
         self.intake = Intake(queue, self.damage, self._hand_out)
         self.dead_letters = DeadLetters(queue, self.damage)
+        self.letter_erasure = LetterErasure(queue, self.dead_letters.lock)
         self._keys = KeyReader(queue, self.intake, self.dead_letters.keys)
         self.prefetch_rules = PrefetchRules(queue)
         self.results = Results(queue, self.dead_letters)

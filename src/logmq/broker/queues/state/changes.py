@@ -198,6 +198,13 @@ class FactsSet(PartitionNote, frozen=True):
     """By the name of each fact, what its `update_packed` takes."""
 
 
+class LettersCopied(PartitionNote, frozen=True):
+    """The dead letters of some jobs have been copied to the end of their partition, and their originals may go."""
+
+    letters: tuple[Destination, dict[int, int]]
+    """The offset of each copy, by the offset of its job."""
+
+
 class Paused(QueueNote, frozen=True):
     """The queue was paused or resumed."""
 

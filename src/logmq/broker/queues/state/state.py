@@ -22,6 +22,7 @@ from logmq.broker.queues.state.changes import (
     Failed,
     Finished,
     Indexed,
+    LettersCopied,
     Locked,
     MessagesRead,
     Moving,
@@ -41,7 +42,17 @@ from logmq.broker.queues.state.dedup_ids import DedupIds
 from logmq.broker.queues.state.job_list import NEVER, Columns
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.summary import Summary, SummaryUpdate
-from logmq.broker.queues.state.values import Block, Ending, JobResult, Lock, Move, Place, Range, SettingsCopy
+from logmq.broker.queues.state.values import (
+    Block,
+    Destination,
+    Ending,
+    JobResult,
+    Lock,
+    Move,
+    Place,
+    Range,
+    SettingsCopy,
+)
 from logmq.limits import JOB_ENDINGS_KEPT_MAX, JOB_ERRORS_KEPT_MAX, JOB_SNOOZE_REASONS_KEPT_MAX
 from logmq.wire.jobs import JobId
 
@@ -177,7 +188,7 @@ class QueueState:
                 self._note(change)
 
     def _note_in_partition(self, jobs: PartitionState, change: PartitionNote) -> None:
-        """Apply a change that moves no job: failed attempts, facts about jobs, or a search for priorities."""
+        """Apply a change that moves no job: failed attempts, facts, a search for priorities, or copied letters."""
         match change:
             case AttemptsEnded():
                 self._add_endings(change.endings)
@@ -185,6 +196,15 @@ class QueueState:
                 self._set_facts(jobs, change)
             case Searched():
                 jobs.update_zones(change.zones)
+            case LettersCopied():
+                self._refer_to_copies(jobs, *change.letters)
+
+    def _refer_to_copies(self, jobs: PartitionState, destination: Destination, copies: dict[int, int]) -> None:
+        """Give the letters of dead and of revived jobs their new offsets."""
+        for lists in (jobs.dead, jobs.revived):
+            if (letters := lists.get(destination)) is not None:
+                known = letters.get_many(sorted(copies)).entries()
+                letters.update(Columns.of((offset, copies[offset], attempts) for offset, _, attempts in known))
 
     def _note(self, change: QueueNote) -> None:
         """Apply a change that concerns the queue as a whole, such as a pause or a move of results."""

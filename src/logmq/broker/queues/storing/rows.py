@@ -19,6 +19,7 @@ from logmq.broker.queues.state.changes import (
     ErrorsKept,
     FactsSet,
     Indexed,
+    LettersCopied,
     MessagesRead,
     PartitionNote,
     Paused,
@@ -32,7 +33,7 @@ from logmq.broker.queues.state.changes import (
 from logmq.broker.queues.state.facts import ROW_FACTS
 from logmq.broker.queues.state.runs import Bookmark
 from logmq.broker.queues.state.summary import SummaryUpdate
-from logmq.broker.queues.state.values import Anchor, Block, Ending, Failure, Range, SettingsCopy
+from logmq.broker.queues.state.values import Anchor, Block, Destination, Ending, Failure, Range, SettingsCopy
 from logmq.broker.queues.state.zones import Zone
 from logmq.wire.jobs import JobId
 
@@ -80,11 +81,13 @@ class Scanned(Struct, frozen=True, array_like=True, gc=False, tag=4):
     setbacks: bytes = b""
     start_intervals: bytes = b""
     early_retries: bytes = b""
+    copied_letters: tuple[Destination, dict[int, int]] | None = None
 
 
 _NOTE_FIELDS: dict[type[Untagged], tuple[str, ...]] = {
     AttemptsEnded: ("endings",),
     Searched: ("zones",),
+    LettersCopied: ("copied_letters",),
     Paused: ("is_paused",),
     SettingsCopied: ("settings",),
     RequestsAnswered: ("results",),

@@ -1,0 +1,197 @@
+"""Erases the automatic dead letters of tasks' jobs that have been cancelled or are done.
+
+A log can lose only its beginning. So the letters that have to stay, up to the last one that can go, are copied to the
+end of the log, a batch at a time:
+
+    1. append the copies
+    2. store `LettersCopied`    the new offsets of the letters that jobs refer to
+    3. trim the log             once that, and the ends of the other jobs, are durable
+
+A crash in between leaves a job with two letters, which both go when the job has ended. Nothing else is stored: whether
+a letter can go follows from its headers and the queue's state.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from logmq.broker.consuming.reading import find_records
+from logmq.broker.consuming.records import RecordPage, size_of
+from logmq.broker.queue_topics import automatic_letter_topic
+from logmq.broker.queues.core.holds import may_delete
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.letters.letter_lookup import job_of, letter_lists, place_of
+from logmq.broker.queues.letters.letter_topics import is_named_by_a_group
+from logmq.broker.queues.state.changes import Buried, LettersCopied
+from logmq.broker.queues.state.job_list import packed_count
+from logmq.broker.queues.state.values import Destination
+from logmq.config.groups import is_task_queue
+from logmq.errors import LogMQError, Unavailable
+from logmq.limits import DEAD_LETTERS_AT_ONCE, READ_SIZE
+from logmq.model import TopicPartition
+from logmq.records.records import BatchRecord, encode
+from logmq.storage.calls import all_stored
+from logmq.storage.engine import Append
+from logmq.wire import protocol_3
+
+_PAUSE_S = 60.0
+_READ_RATE = 100_000
+"""After a round, the pause grows by a second for so many bytes read, which limits the cost of many failed jobs."""
+_READERS_PAUSE_S = 3600.0
+"""How long it takes to notice that the topic has lost its last reader."""
+_DOUBTS = frozenset({"state", "topic", "replaced"})
+"""With these problems, the queue may have forgotten jobs that have not ended."""
+
+
+class LetterErasure:
+    """Erases the letters of one queue's ended jobs. Not thread-safe."""
+
+    def __init__(self, queue: Queue, lock: asyncio.Lock) -> None:
+        """`lock` is held by whoever changes failed jobs."""
+        self._queue = queue
+        self._state = queue.state
+        self._context = queue.context
+        self._logs = queue.context.logs
+        self._lock = lock
+        self._erasing = queue.chore("erasing dead letters", self._run)
+        self._buried_count = 0
+        self._settled_count: int | None = None
+        """The `_released_count` that the last complete round began with."""
+        self._due_s = 0.0
+        queue.owner.after(Buried, self._count_buried)
+
+    def tidy(self) -> None:
+        """Start a round if a job may have given up its letter since the last round. To be called every few seconds."""
+        is_due = self._context.clock.monotonic() >= self._due_s
+        if is_due and self._destination() is not None and self._released_count() != self._settled_count:
+            self._erasing.start()
+
+    def _count_buried(self, change: Buried) -> None:
+        if not change.is_revived:
+            self._buried_count += packed_count(change.jobs)
+
+    def _released_count(self) -> int:
+        """A number that grows whenever a job gives up a letter. Counting like this costs ordinary jobs nothing."""
+        lists = [pair for jobs in self._state.partitions.values() for pair in letter_lists(jobs)]
+        return self._buried_count - sum([letters.count for _, letters in lists])
+
+    def _destination(self) -> Destination | None:
+        """The queue's automatic topic, if its letters are for the queue alone, as far as this broker can tell."""
+        group, source = self._state.group, self._state.topic
+        registry = self._context.registry
+        if not is_task_queue(group, source) or (entry := registry.of_group(group).get(source)) is None:
+            return None
+
+        name = automatic_letter_topic(group, source, is_unique=entry.has_unique_name)
+        topic = self._logs.topics.by_name.get(name)
+        if topic is None or may_delete(topic) or registry.of_topic(name) or registry.owners_of(name) != [group]:
+            return None
+        if self._logs.cluster.membership.protocol <= protocol_3.NUMBER:  # its brokers would ignore `LettersCopied`
+            return None
+        return Destination(name, topic.id, 0)
+
+    async def _run(self) -> None:
+        """One round. After an error, a later round goes on."""
+        self._due_s = self._context.clock.monotonic() + _PAUSE_S
+        released_count = self._released_count()
+        if (first := self._destination()) is None:
+            return
+
+        with suppress(LogMQError):
+            for index in range(self._logs.topics.get(first.topic).partition_count):
+                if not await self._erase_in(first._replace(partition=index)):
+                    return
+            self._settled_count = released_count
+
+    async def _erase_in(self, destination: Destination) -> bool:
+        """Erase what can go from one partition. Returns False if a later round has to go on. Raises: LogMQError."""
+        partition = TopicPartition(destination.topic, destination.partition)
+        await self._logs.refresh_bounds([partition])
+        offset = self._logs.records.bounds(partition).log_start_offset
+        end = await self._end_of_erasable(destination, offset)
+        if offset >= end:
+            return True
+
+        is_named = is_named_by_a_group(self._context.group_settings, destination.topic)
+        if is_named or await self._context.has_readers(destination.topic):
+            self._due_s += _READERS_PAUSE_S
+            return False
+
+        while offset < end:
+            async with self._lock:
+                if not self._may_trim(destination):
+                    return False
+                page = await self._read(partition, offset, end)
+                await self._copy([letter for letter in page.records if not self._can_go(letter)], destination)
+                if not self._may_trim(destination):
+                    return False
+                await self._queue.log.flush()
+                offset = await self._logs.records.trim(partition, page.next_offset)
+        return True
+
+    async def _end_of_erasable(self, destination: Destination, start: int) -> int:
+        """The offset after the last letter that can go; `start` if there is none."""
+        partition = TopicPartition(destination.topic, destination.partition)
+        log_end = self._logs.records.bounds(partition).high_watermark
+        lists = [pair for jobs in self._state.partitions.values() for pair in letter_lists(jobs)]
+        candidate_count = log_end - start - sum([letters.count for place, letters in lists if place == destination])
+
+        end = offset = start
+        while candidate_count > 0 and offset < log_end:
+            page = await self._read(partition, offset, log_end)
+            if erasable := [letter.offset for letter in page.records if self._can_go(letter)]:
+                end = erasable[-1] + 1
+            candidate_count -= len(erasable)
+            offset = page.next_offset
+            await asyncio.sleep(0)
+        return end
+
+    async def _read(self, partition: TopicPartition, offset: int, end: int) -> RecordPage:
+        page = await find_records(self._logs, partition, offset, min(DEAD_LETTERS_AT_ONCE, end - offset), READ_SIZE)
+        if page.next_offset <= offset:
+            raise Unavailable(f"{partition} ends before offset {end}")
+        self._due_s += sum(map(size_of, page.records)) / _READ_RATE
+        return page
+
+    def _can_go(self, letter: BatchRecord) -> bool:
+        """Whether a message is the letter of a job that has ended.
+
+        If the queue was created again or its offsets were moved, it cannot tell what has become of the earlier jobs.
+        """
+        id = job_of(letter, self._state)
+        if id is None or letter.timestamp_ms < self._state.version:
+            return False
+        jobs = self._state.partitions.get(id.partition)
+        return jobs is not None and jobs.has_read(id.offset) and jobs.state_of(id.offset) is None
+
+    def _may_trim(self, destination: Destination) -> bool:
+        """Whether the queue knows the place of each letter that it needs, and no job's record still needs a letter."""
+        state = self._state
+        if self._destination() != destination._replace(partition=0) or state.move is not None:
+            return False
+        if any(place.is_lost for jobs in state.partitions.values() for place, _ in letter_lists(jobs)):
+            return False
+        has_unmoved = any(one.end and one.end.letters for one in state.unmoved_results.values())
+        return not has_unmoved and _DOUBTS.isdisjoint(self._queue.problems)
+
+    async def _copy(self, letters: list[BatchRecord], destination: Destination) -> None:
+        """Append copies of these messages (step 1), and let their jobs refer to the copies (step 2)."""
+        if not letters:
+            return
+        data = encode([replace(letter, offset=number) for number, letter in enumerate(letters)])
+        latest_ms = max(letter.timestamp_ms for letter in letters)
+        partition = TopicPartition(destination.topic, destination.partition)
+        append = Append(partition, data, (0,), (0,), len(letters), latest_ms)
+        (copies,) = all_stored(await self._logs.records.append([append]))
+
+        moved = defaultdict[int, dict[int, int]](dict)
+        for offset, letter in enumerate(letters, copies.first_offset):
+            id = job_of(letter, self._state)
+            if id is not None and place_of(id, self._state) == (destination, letter.offset):
+                moved[id.partition][id.offset] = offset
+        for index, offsets in moved.items():
+            self._queue.apply(LettersCopied(self._state.number, index, (destination, offsets)))

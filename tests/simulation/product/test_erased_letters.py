@@ -1,0 +1,174 @@
+"""The automatic dead letter of a task's job is erased once the job has ended, and never before."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from random import Random
+
+import pytest
+from tests.simulation.product.simulation import Simulation, on_a_cluster, on_both_engines, on_one_broker
+from tests.simulation.product.test_erased_copies import SETTINGS, pass_minutes, stored, succeed
+
+from logmq.broker.queues.letters import erasure
+
+TOPIC = "shop.queue.default"
+LETTERS = f"dlq.{TOPIC}.shop"
+QUEUE = f"/groups/shop/queues/{TOPIC}"
+
+
+async def fail(simulation: Simulation, names: list[str], topic: str = TOPIC) -> None:
+    """Make a failed job for each name, whose letter is the only copy of its message."""
+    async with simulation.client() as mq:
+        await mq.queue("shop", topic).create()
+        await mq.topic(topic).send_many([json.dumps({"task": "t", "args": [name]}) for name in names], key="k")
+    await end_all(simulation, "reject", topic)
+    await asyncio.sleep(2)
+    await succeed(simulation, "DELETE", f"/topics/{topic}/records")
+
+
+async def end_all(simulation: Simulation, outcome: str, topic: str = TOPIC) -> list[str]:
+    """Give all ready jobs this outcome, and return their names."""
+    queue = f"/groups/shop/queues/{topic}"
+    names = []
+    while jobs := (await succeed(simulation, "POST", f"{queue}/take"))["jobs"]:
+        await succeed(simulation, "POST", f"{queue}/{outcome}", {"receipt": jobs[0]["receipt"]})
+        names += json.loads(jobs[0]["record"]["value"])["args"]
+    return names
+
+
+async def change(simulation: Simulation, action: str, *offsets: int, topic: str = TOPIC) -> None:
+    async with simulation.client() as mq:
+        await getattr(mq.queue("shop", topic), action)(*[f"0-{offset}" for offset in offsets])
+
+
+async def letters(simulation: Simulation, topic: str = LETTERS) -> list[str]:
+    async with simulation.client() as mq:
+        return sorted([json.loads(one.value)["args"][0] async for one in mq.topic(topic).read()])
+
+
+@pytest.mark.slow
+@on_both_engines(**SETTINGS)
+async def test_a_letter_goes_when_its_job_is_cancelled_or_done_even_behind_that_of_a_failed_job(simulation):
+    await fail(simulation, ["secret-failed", "secret-cancelled", "secret-done", "secret-retried"])
+    before = await succeed(simulation, "GET", f"{QUEUE}/jobs/0-0")
+    await change(simulation, "cancel", 1)
+    await change(simulation, "retry", 2)
+    assert await end_all(simulation, "done") == ["secret-done"]
+    await change(simulation, "retry", 3)
+
+    await pass_minutes(simulation, 2)
+    assert await letters(simulation) == ["secret-failed", "secret-retried"]
+    assert await succeed(simulation, "GET", f"{QUEUE}/jobs/0-0") == before
+    await pass_minutes(simulation, 130, step_s=120)
+    assert not [data for data in stored(simulation) if b"secret-cancelled" in data or b"secret-done" in data]
+
+    await simulation.stop_all_brokers(1, "kill")
+    await change(simulation, "retry", 0)
+    assert sorted(await end_all(simulation, "done")) == ["secret-failed", "secret-retried"]
+    await pass_minutes(simulation, 2)
+    assert await letters(simulation) == []
+
+    await succeed(simulation, "DELETE", f"/topics/{TOPIC}")
+    assert (await simulation.http("GET", f"/topics/{LETTERS}")).status == 404
+
+
+async def set_retention(simulation: Simulation) -> None:
+    async with simulation.client() as mq:
+        await mq.alter_topic(LETTERS, settings={"retention.ms": "30d"})
+
+
+async def add_subscriber(simulation: Simulation) -> None:
+    offset = {"topic": LETTERS, "partition": 0, "offset": 0}
+    await succeed(simulation, "PUT", "/groups/audit/offsets", {"offsets": [offset]})
+
+
+async def add_queue(simulation: Simulation) -> None:
+    await succeed(simulation, "PUT", f"/groups/audit/queues/{LETTERS}")
+
+
+@pytest.mark.parametrize("claim", [set_retention, add_subscriber, add_queue])
+@on_both_engines(**SETTINGS)
+async def test_a_topic_with_a_retention_or_readers_is_left_alone(simulation, claim):
+    await fail(simulation, ["a"])
+    await claim(simulation)
+    await change(simulation, "cancel", 0)
+    await pass_minutes(simulation, 2)
+    assert await letters(simulation) == ["a"]
+
+
+@on_one_broker(**SETTINGS)
+async def test_only_the_letters_of_a_task_queue_s_own_jobs_go(simulation):
+    await fail(simulation, ["event"], topic="orders")
+    await change(simulation, "cancel", 0, topic="orders")
+    await fail(simulation, ["of a deleted queue"])
+    await succeed(simulation, "DELETE", "/groups/shop/queues/" + TOPIC)
+    await succeed(simulation, "POST", f"/topics/{LETTERS}/records", {"value": '{"args": ["foreign"]}'})
+    await fail(simulation, ["cancelled"])
+    await change(simulation, "cancel", 1)
+
+    await pass_minutes(simulation, 2)
+    assert await letters(simulation) == ["foreign", "of a deleted queue"]
+    assert await letters(simulation, "dlq.orders.shop") == ["event"]
+
+
+@on_one_broker(**SETTINGS)
+async def test_a_letter_is_found_although_it_is_copied_during_the_read(simulation):
+    await fail(simulation, ["failed", "cancelled"])
+    served = simulation.hosts[0].broker.queues.coordinators.of("shop").find("shop", TOPIC)
+    [destination] = served.queue.state.partitions[0].dead
+    await change(simulation, "cancel", 1)
+    await pass_minutes(simulation, 2)
+
+    found = await simulation.hosts[0].party.start(served.dead_letters.lookup.read(0, destination, {0: 0}))
+    assert (found[0].offset, b"failed" in found[0].value) == (2, True)
+
+
+async def crash_while_erasing(simulation: Simulation, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    """Jobs are cancelled, done and failed again, and brokers crash at random moments of the erasure."""
+    random = Random(seed)
+    copying = asyncio.Event()
+    copy = erasure.LetterErasure._copy
+
+    async def announced_copy(*arguments):
+        copying.set()
+        await copy(*arguments)
+
+    monkeypatch.setattr(erasure.LetterErasure, "_copy", announced_copy)
+    monkeypatch.setattr(erasure, "DEAD_LETTERS_AT_ONCE", 2)
+    failed = set(range(12))
+    await fail(simulation, [str(number) for number in sorted(failed)])
+    for _ in range(4):
+        cancelled, done, again = random.sample(sorted(failed), 3)
+        failed -= {cancelled, done}
+        await change(simulation, "retry", again)
+        assert await end_all(simulation, "reject") == [str(again)], seed
+        await change(simulation, "retry", done)
+        assert await end_all(simulation, "done") == [str(done)], seed
+        copying.clear()
+        await change(simulation, "cancel", cancelled)
+
+        await copying.wait()
+        await asyncio.sleep(random.uniform(0, 0.03 if len(simulation.hosts) == 1 else 0.5))
+        await simulation.stop_all_brokers(1, random.choice(["kill", "cut_power"]))
+        assert set(await letters(simulation)) >= set(map(str, failed)), seed
+
+    await asyncio.sleep(90)
+    assert set(await letters(simulation)) == set(map(str, failed)), seed
+    await change(simulation, "retry", *failed)
+    assert sorted(map(int, await end_all(simulation, "done"))) == sorted(failed), seed
+    await asyncio.sleep(90)
+    assert await letters(simulation) == [], seed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(4))
+@on_one_broker()
+async def test_no_crash_loses_the_letter_of_a_failed_job(simulation, monkeypatch, seed):
+    await crash_while_erasing(simulation, monkeypatch, seed)
+
+
+@pytest.mark.slow
+@on_a_cluster()
+async def test_no_crash_of_a_cluster_loses_the_letter_of_a_failed_job(simulation, monkeypatch):
+    await crash_while_erasing(simulation, monkeypatch, 0)

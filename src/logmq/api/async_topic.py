@@ -655,6 +655,7 @@ class AsyncSubscription(FeedReader[T]):
     async def _take(self, filling: Filling = NO_FILLING) -> bool:
         """Wait for more records; returns False at the end."""
         await asyncio.sleep(0)  # heartbeats and commits need the loop, and a handler may never wait for anything
+        self._feed.reader_id = id(asyncio.current_task())
         cursor = await self._feed.take(filling)
         self._cursor = cursor or self._cursor
         return cursor is not None
@@ -702,7 +703,7 @@ class AsyncTransaction(TransactionBlock):
         self._session = session
 
     async def __aenter__(self) -> Self:
-        self._begin(self._session())
+        self._begin(self._session(), id(asyncio.current_task()))
         return self
 
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
@@ -710,4 +711,4 @@ class AsyncTransaction(TransactionBlock):
         if error is None:
             await self._session().transactions.commit(draft)
         else:
-            await draft.discard(error)
+            await draft.discard()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, suppress
 from datetime import datetime, tzinfo
@@ -667,6 +668,7 @@ class Subscription(FeedReader[T]):
 
     def _take(self, filling: Filling = NO_FILLING) -> bool:
         """Wait for more records; returns False at the end."""
+        self._feed.reader_id = threading.get_ident()
         cursor = self._runner.call(self._feed.take(filling))
         self._cursor = cursor or self._cursor
         return cursor is not None
@@ -704,7 +706,7 @@ class Transaction(TransactionBlock):
         self._runner = runner
 
     def __enter__(self) -> Self:
-        self._begin(self._runner().session)
+        self._begin(self._runner().session, threading.get_ident())
         return self
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
@@ -714,4 +716,4 @@ class Transaction(TransactionBlock):
             runner.call(runner.session.transactions.commit(draft))
         else:
             with suppress(ClientClosed):
-                self._runner().call(draft.discard(error))
+                self._runner().call(draft.discard())

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 
 import pytest
-from tests.simulation.product.simulation import Simulation, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
 
 import logmq
 from logmq.limits import OFFSETS_EXPIRY_INTERVAL_S
@@ -101,3 +102,29 @@ async def test_the_expiry_of_offsets_is_logged_once(simulation: Simulation, capl
     (line,) = [record for record in caplog.records if "offsets_retention_ms" in record.message]
     assert (line.levelname, line.group, line.topics) == ("WARNING", "monthly", "t")
     assert await simulation.client().groups() == []
+
+
+@pytest.mark.parametrize("fails_before_consumed", [False, True])
+@on_both_engines
+async def test_an_outage_of_the_programs_database_skips_no_payment(simulation: Simulation, fails_before_consumed):
+    """The loop catches every error. The pauses grow, and what it had finished without a transaction stays done."""
+    mq = simulation.client()
+    payments, confirmations = mq.topic("payments", int), mq.topic("confirmations", int)
+    await payments.send_many(range(20))
+    seen = []
+    back_s = simulation.now_s + 60
+    async for message in payments.subscribe("g", timeout=0):
+        seen.append(message.value)
+        if message.value == 0:
+            continue
+        with suppress(LookupError):
+            async with mq.transaction() as transaction:
+                if not fails_before_consumed:
+                    transaction.consumed(message)
+                if simulation.now_s < back_s:
+                    raise LookupError
+                transaction.consumed(message)
+                transaction.send(confirmations, message.value)
+
+    assert [message.value async for message in confirmations.read()] == list(range(1, 20))
+    assert seen.count(0) == 1 and 10 < seen.count(1) < 20

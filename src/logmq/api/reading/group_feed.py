@@ -4,6 +4,9 @@ Heartbeats run in the background, so a slow reader stays a member. When the grou
 gets no further message of it; once it is done with the one that it has, its offset is committed and the partition is
 released. A rebalance therefore delivers nothing twice.
 
+After an aborted transaction, the reader gets no further message of its partition. Until it asks for the next message,
+it can try again or skip the message. Then the partition is read again from the group's offset, after a pause.
+
 After an error, a program may go on reading or subscribe again. In the second case, the traceback of an error that it
 has kept may keep the old feed open. So that feed leaves the group to the new one, until it is read again.
 """
@@ -11,7 +14,8 @@ has kept may keep the old feed open. So that feed leaves the group to the new on
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass
 from itertools import count
 from typing import Any
 
@@ -24,6 +28,7 @@ from logmq.client.errors import PartitionLost, TimedOut
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
 from logmq.runtime.background import Tasks, shielded
+from logmq.runtime.pacing import Backoff
 
 _log = logger("logmq.client")
 
@@ -32,7 +37,21 @@ _LEAVE_S = 3.0
 """How long closing tries to commit and to leave the group. It is short so that Ctrl-C ends a program promptly."""
 _STANDBY_S = 60.0
 """A member without partitions is not idle for this long. By default, those of a dead member are free after 45 s."""
+_REPEAT_PAUSE_S = 0.1
+_REPEAT_PAUSE_MAX_S = 5.0
+"""The pause before the messages of an aborted transaction come again. It doubles until a transaction commits."""
 _CURSOR_IDS = count(1)
+
+
+@dataclass(slots=True)
+class _Aborted:
+    """What aborted transactions have left of a cursor."""
+
+    offsets: set[int]
+    finished: int
+    """The offset up to which the reader was done before. It may be committed automatically."""
+    is_due: bool = False
+    """Whether the reader has asked for the next message."""
 
 
 class GroupFeed(RecordFeed):
@@ -68,11 +87,18 @@ class GroupFeed(RecordFeed):
         self._left_uncommitted: list[int] = []
         self._singly_until: dict[int, int] = {}
         """By partition, for the cursors that read it again."""
+        self._aborted: dict[PartitionCursor, _Aborted] = {}
+        self._pauses: dict[int, Backoff] = {}
+        self._paused_until_s: dict[int, float] = {}
+        """Both are by partition."""
 
     async def take(self, filling: Filling = NO_FILLING) -> PartitionCursor | None:
         """Resume the group's member, and wait for a cursor with records. None at the end. Raises: LogMQError."""
         self._member.resume()
         self._has_raised = False
+        for aborted in self._aborted.values():
+            aborted.is_due = True
+            self._assignment_work.notify()
         try:
             return await super().take(filling)
         except LogMQError:
@@ -114,21 +140,66 @@ class GroupFeed(RecordFeed):
 
         await self._commit(retry, still_owned, **transaction)
 
-    def transaction_ended(
-        self, transaction: object, cursor: PartitionCursor, committed: int | None, *, rewind: bool
+    # -- transactions --------------------------------------------------------------------------------------------------
+
+    def transaction_committed(self, transaction: object, cursor: PartitionCursor, offset: int) -> None:
+        """Note that a transaction has committed an offset."""
+        cursor.committed = max(cursor.committed, offset)
+        cursor.transactions.discard(transaction)
+        self._pauses.pop(cursor.partition, None)
+        self._changes.notify()
+
+    def transaction_aborted(
+        self, transaction: object, cursor: PartitionCursor, offsets: Collection[int], *, is_in_doubt: bool
     ) -> None:
-        """Note a transaction's outcome. With `rewind`, the partition is read again from the group's offset."""
-        cursor.committed = max(cursor.committed, committed or 0)
-        if rewind:
-            self._drop(cursor)
-            self._rearrange()
-            self._assignment_work.notify()
+        """Deliver the messages of a transaction again. With `is_in_doubt`, the broker may have committed it."""
+        self._repeat(cursor, offsets)
+        if is_in_doubt:  # only the group's offset tells
+            self._rewind(cursor)
         cursor.transactions.discard(transaction)
         self._changes.notify()
 
-    def deliver_singly(self, cursor: PartitionCursor) -> None:
-        """When the partition is read again, hand out what the reader has had so far one message at a time."""
+    def repeat_current(self) -> None:
+        """Deliver the message or batch that the reader is at again."""
+        if (cursor := self.current) is None:
+            return
+        first = max(cursor.finished, cursor.committed)
+        if first < cursor.handed:
+            self._repeat(cursor, [first if cursor.batch_end == cursor.handed else cursor.handed - 1])
+
+    def check_none_aborted_before(self, cursor: PartitionCursor, offset: int) -> None:
+        """Check that no message before this offset has to come again. Raises: PartitionLost."""
+        aborted = self._aborted.get(cursor)
+        if aborted is not None and any(cursor.committed <= one < offset for one in aborted.offsets):
+            raise PartitionLost(self.plan.topic, cursor.partition)
+
+    def _repeat(self, cursor: PartitionCursor, offsets: Collection[int]) -> None:
+        """Stop a cursor until it is rewound. Its messages then come singly, so that the reader can skip a bad one."""
+        if self._cursors.get(cursor.partition) is not cursor:
+            return
+        cursor.is_stopped = True
         self._singly_until[cursor.partition] = max(cursor.handed, cursor.singly_until)
+
+        aborted = self._aborted.setdefault(cursor, _Aborted(set(), cursor.finished))
+        aborted.offsets.update(offsets)
+        aborted.finished = min(aborted.finished, *offsets)
+        if self.current is None:  # the reader is waiting already
+            aborted.is_due = True
+            self._assignment_work.notify()
+
+    def _rewindable(self) -> list[PartitionCursor]:
+        return [cursor for cursor, aborted in self._aborted.items() if aborted.is_due]
+
+    def _rewind(self, cursor: PartitionCursor) -> None:
+        """Have a partition read from the group's offset; after a pause, unless the reader has got past the failure."""
+        if (aborted := self._aborted.get(cursor)) is None:
+            return
+        if cursor.committed <= min(aborted.offsets):
+            pauses = self._pauses.setdefault(cursor.partition, Backoff(_REPEAT_PAUSE_S, _REPEAT_PAUSE_MAX_S))
+            self._paused_until_s[cursor.partition] = asyncio.get_running_loop().time() + pauses.next_pause_s()
+        self._drop(cursor)
+        self._rearrange()
+        self._assignment_work.notify()
 
     # -- following the group -------------------------------------------------------------------------------------------
 
@@ -143,12 +214,12 @@ class GroupFeed(RecordFeed):
 
     def _restart(self, cursor: PartitionCursor, offset: int | None) -> None:
         """Read the partition again from the group's offset, which the broker has restored together with the log."""
-        cursor.is_stopped = True
+        self._drop(cursor)
         self._assignment_work.notify()
 
     def _is_caught_up(self) -> bool:
         is_reading = self._member.has_joined and self._member.owned == self._cursors.keys() == self._member.assigned
-        return (is_reading or self._layout is None) and super()._is_caught_up()
+        return (is_reading or self._layout is None) and not self._aborted and super()._is_caught_up()
 
     def _standby_s(self) -> float:
         return 0.0 if self._cursors or self._layout is None else _STANDBY_S
@@ -179,6 +250,7 @@ class GroupFeed(RecordFeed):
 
     def _drop(self, cursor: PartitionCursor) -> None:
         cursor.is_stopped = True
+        self._aborted.pop(cursor, None)
         if self._cursors.get(cursor.partition) is cursor:
             del self._cursors[cursor.partition]
 
@@ -189,17 +261,23 @@ class GroupFeed(RecordFeed):
         due_s = loop.time()
         while True:
             try:
-                if (done := self._releasable()) or loop.time() >= due_s:
+                done = self._releasable()
+                failed = self._rewindable()
+                if done or failed or loop.time() >= due_s:
                     due_s = loop.time() + jittered(_COMMIT_INTERVAL_S)
                     await self._commit_once(self._finished, retry.attempt_s)
                     self._release(done)
+                    for cursor in failed:
+                        self._rewind(cursor)
                 await self._adopt(retry.attempt_s)
             except LogMQError as error:
                 await retry.pause(error)
                 continue
             retry.restart()
-            if not self._releasable() and not self._unadopted():
-                await self._assignment_work.wait(max(0.0, due_s - loop.time()))
+            now_s = loop.time()
+            self._paused_until_s = {index: end_s for index, end_s in self._paused_until_s.items() if end_s > now_s}
+            if not self._releasable() and not self._rewindable() and not self._unadopted():
+                await self._assignment_work.wait(max(0.0, min([due_s, *self._paused_until_s.values()]) - now_s))
 
     def _releasable(self) -> set[int]:
         """The revoked partitions of which the reader is not processing a message."""
@@ -217,10 +295,10 @@ class GroupFeed(RecordFeed):
             self._changes.notify()
 
     def _unadopted(self) -> frozenset[int]:
-        """The assigned partitions that have no cursor yet; none while the topic is missing."""
+        """The assigned partitions that have no cursor yet and are not paused; none while the topic is missing."""
         if self._layout is None:
             return frozenset()
-        return self._member.assigned - self._cursors.keys()
+        return self._member.assigned - self._cursors.keys() - self._paused_until_s.keys()
 
     async def _adopt(self, timeout_s: float) -> None:
         """Add cursors for newly assigned partitions, at the group's offsets or else at the plan's start."""
@@ -246,11 +324,17 @@ class GroupFeed(RecordFeed):
     def _finished(self) -> dict[PartitionCursor, int]:
         """What to commit automatically. That includes a new group's start, so a restart does not skip from "latest"."""
         cursors = [one for one in self._cursors.values() if self._auto_commit and not one.transactions]
-        reached = {one: one.finished for one in cursors if one.finished > one.committed}
-        return {one: offset for one, offset in reached.items() if not one.transactions}  # the reader's thread goes on
+        reached = {one: self._aborted.get(one, one).finished for one in cursors}
+        advanced = {one: offset for one, offset in reached.items() if offset > one.committed}
+        return {one: offset for one, offset in advanced.items() if not one.transactions}  # the reader's thread goes on
 
     def _handed(self) -> dict[PartitionCursor, int]:
-        return {one: one.handed for one in list(self._cursors.values()) if one.handed > one.committed}
+        cursors = [one for one in list(self._cursors.values()) if not self._has_messages_to_repeat(one)]
+        return {one: one.handed for one in cursors if one.handed > one.committed}
+
+    def _has_messages_to_repeat(self, cursor: PartitionCursor) -> bool:
+        aborted = self._aborted.get(cursor)
+        return aborted is not None and cursor.committed <= max(aborted.offsets)
 
     async def _commit(
         self, retry: Retry, choose: Callable[[], Mapping[PartitionCursor, int]], **transaction: Any
@@ -323,4 +407,5 @@ class GroupFeed(RecordFeed):
             self._member.close()
             self._left_uncommitted = [cursor.partition for cursor in self._handed()]
             self._cursors.clear()
+            self._aborted.clear()
             await super()._close()

@@ -15,45 +15,45 @@ from typing import Any
 from logmq.api.arguments.values import Outgoing, ValueCodec
 from logmq.api.kafka.batches import ClientProducer
 from logmq.api.kafka.cluster import TRANSACTION, ClusterClient, CoordinatorClient
-from logmq.api.kafka.requests import END_TXN, INIT_PRODUCER_ID, TXN_OFFSET_COMMIT, PlainTopicRefusal, RequestType
+from logmq.api.kafka.requests import END_TXN, INIT_PRODUCER_ID, TXN_OFFSET_COMMIT, RequestType
 from logmq.api.kafka.retry import Retry, is_transient
 from logmq.api.reading.feed import PartitionCursor
 from logmq.api.reading.group_feed import GroupFeed
 from logmq.api.record import Record
 from logmq.api.sending.sender import Sender
 from logmq.api.waiting import Changes
-from logmq.client.errors import DecodeError, OutcomeUnknown, ServerError, TimedOut
-from logmq.diagnostics.log_relay import logger
+from logmq.client.errors import OutcomeUnknown, ServerError, TimedOut
 from logmq.errors import LogMQError
 from logmq.limits import TRANSACTION_TIMEOUT_MAX_MS
 from logmq.runtime.background import Tasks, shielded
 from logmq.runtime.sources import uuid4
 
-_log = logger("logmq.client")
-
 _ID_PREFIX = "logmq-client-"
 _TIMEOUT_MIN_MS = 10_000
 _ABORT_S = 3.0
 """A transaction that cannot be aborted in this time is aborted by the broker when it times out."""
-_REFUSALS_OF_A_MESSAGE = frozenset({"MESSAGE_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP"})
-_OF_THE_SYSTEM = (LogMQError, ConnectionError, TimeoutError, MemoryError)
 
 
 @dataclass(slots=True)
 class Consumed:
-    """The offsets `[first, end)` of one partition, which a transaction has consumed."""
+    """The offsets of the messages of one partition that a transaction has consumed, and the offset after them."""
 
     feed: GroupFeed
-    first: int
+    offsets: list[int]
     end: int
-    count: int = 0
 
 
 class Draft:
     """The messages and offsets that a transaction's block has collected. Not thread-safe."""
 
-    def __init__(self, find: Callable[[Record[Any]], tuple[GroupFeed, PartitionCursor]]) -> None:
+    def __init__(
+        self,
+        find: Callable[[Record[Any]], tuple[GroupFeed, PartitionCursor]],
+        own_feeds: Callable[[], Iterable[GroupFeed]],
+    ) -> None:
+        """`own_feeds` returns the subscriptions that the block's thread or task reads."""
         self._find = find
+        self._own_feeds = own_feeds
         self.messages: dict[str, list[Outgoing]] = {}
         self.consumed: dict[PartitionCursor, Consumed] = {}
         self.failure: Exception | None = None
@@ -74,10 +74,9 @@ class Draft:
         for record in records:
             feed, cursor = self._find(record)
             cursor.transactions.add(self)
-            span = self.consumed.setdefault(cursor, Consumed(feed, record.offset, record.next_offset))
-            span.first = min(span.first, record.offset)
+            span = self.consumed.setdefault(cursor, Consumed(feed, [], record.next_offset))
+            span.offsets.append(record.offset)
             span.end = max(span.end, record.next_offset)
-            span.count += 1
 
     async def write(self, sender: Sender) -> None:
         """Send the messages, and wait until each has an outcome."""
@@ -99,37 +98,27 @@ class Draft:
         self._unanswered_count -= count
         self._answers.notify()
 
-    async def discard(self, error: BaseException) -> None:
-        """Drop the transaction, whose block has raised `error`."""
-        self.aborted(error)
+    async def discard(self) -> None:
+        """Drop the transaction, whose block has raised an exception."""
+        self.aborted()
+        if not self.consumed:  # the block may have been about to call `consumed`
+            for feed in self._own_feeds():
+                feed.repeat_current()
 
     def committed(self) -> None:
         """Tell the subscriptions that the transaction was committed, on the event loop."""
         for cursor, span in self.consumed.items():
-            span.feed.transaction_ended(self, cursor, span.end, rewind=False)
+            span.feed.transaction_committed(self, cursor, span.end)
 
-    def aborted(self, error: BaseException) -> None:
-        """Let the subscriptions deliver the consumed messages again, on the event loop.
-
-        A message that may have caused `error` would block its loop forever. So if it is the only one that the loop is
-        at, it counts as done when the loop goes on. The messages of a batch come again one by one, which isolates it.
-        """
-        is_suspect = _may_be_caused_by_a_message(error)
+    def aborted(self) -> None:
+        """Let the subscriptions deliver the consumed messages again, on the event loop."""
         for cursor, span in self.consumed.items():
-            is_alone = len(self.consumed) == 1 and span.count == 1 and cursor.finished <= span.first
-            is_alone &= span.end != cursor.batch_end  # the last message of a batch stands for all of it
-            if is_suspect and not is_alone:
-                span.feed.deliver_singly(cursor)
-            elif is_suspect:
-                _log.warning("if its loop goes on, the message at offset %d is skipped after %r", span.first, error)
-            span.feed.transaction_ended(self, cursor, None, rewind=not (is_suspect and is_alone))
+            span.feed.transaction_aborted(self, cursor, span.offsets, is_in_doubt=self.is_deciding)
 
-
-def _may_be_caused_by_a_message(error: BaseException) -> bool:
-    """Whether the same transaction with other messages might succeed, unlike after a missing right or an outage."""
-    if isinstance(error, ServerError):
-        return error.code in _REFUSALS_OF_A_MESSAGE and not isinstance(error, PlainTopicRefusal)
-    return isinstance(error, DecodeError) or (isinstance(error, Exception) and not isinstance(error, _OF_THE_SYSTEM))
+    def check_skips_nothing(self) -> None:
+        """Check that its offsets would not go past a message whose transaction was aborted. Raises: PartitionLost."""
+        for cursor, span in self.consumed.items():
+            span.feed.check_none_aborted_before(cursor, min(span.offsets))
 
 
 class TransactionRunner:
@@ -156,10 +145,11 @@ class TransactionRunner:
     async def _commit(self, draft: Draft) -> Exception | None:
         producer = self._idle.pop() if self._idle else _Producer(self._cluster, self._new_sender)
         try:
+            draft.check_skips_nothing()
             if draft.messages or draft.consumed:
                 await producer.commit(draft)
         except BaseException as error:
-            draft.aborted(error)
+            draft.aborted()
             await producer.sender.close()
             if not isinstance(error, Exception):
                 raise

@@ -410,15 +410,18 @@ class TransactionBlock:
         The messages must come from `subscribe(group=...)` on the same client. With `auto_commit`, call this before the
         loop asks for the next message or batch, because that would commit the earlier ones outside the transaction.
 
+        If the transaction fails, the subscription delivers the messages again, after a pause. To skip a message, pass
+        it to the subscription's `commit` or to another transaction, before the loop asks for the next message.
+
         Raises `PartitionLost` if the group has moved a partition to another member, and `ValueError` for a message that
         was read without a group.
         """
         self._open_draft().consume([messages] if isinstance(messages, Record) else messages)
 
-    def _begin(self, session: ClientSession) -> None:
+    def _begin(self, session: ClientSession, reader_id: int) -> None:
         if self._draft is not None:
             raise RuntimeError("the transaction has already begun")
-        self._draft = Draft(session.source_of)
+        self._draft = Draft(session.source_of, lambda: session.feeds_read_by(reader_id))
 
     def _open_draft(self) -> Draft:
         if self._draft is None:

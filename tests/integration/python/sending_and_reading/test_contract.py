@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import pickle
+import sqlite3
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -460,7 +461,7 @@ def test_a_loop_with_transactions_processes_each_message_once(log, name) -> None
 
 
 @pytest.mark.parametrize("cause", ["the broker", "the block", "a database"])
-def test_a_failure_that_no_message_has_caused_redelivers_the_message(broker, log, name, cause) -> None:
+def test_a_failed_transaction_redelivers_its_message(broker, log, name, cause) -> None:
     """The loop catches the error and goes on, and gets the same message until the cause is fixed."""
     source, target, seen = numbers(log, name, 2), log.topic(f"{name}-plain"), []
     plain_topic(broker, log, target.name, b"old")
@@ -469,10 +470,10 @@ def test_a_failure_that_no_message_has_caused_redelivers_the_message(broker, log
             seen.append(message.value)
             if len(seen) == 3:
                 log.convert_topic(target.name)
-            with suppress(logmq.LogMQError, ConnectionError), log.transaction() as transaction:
+            with suppress(logmq.LogMQError, sqlite3.Error), log.transaction() as transaction:
                 transaction.consumed(message)
                 if cause == "a database" and len(seen) < 3:
-                    raise ConnectionRefusedError
+                    raise sqlite3.OperationalError
                 if cause == "the block" and len(seen) < 3:
                     log.describe_topic(f"{name}-missing")
                 transaction.send(target, b"%d" % message.value)
@@ -480,26 +481,52 @@ def test_a_failure_that_no_message_has_caused_redelivers_the_message(broker, log
 
 
 @pytest.mark.parametrize("cause", ["the broker", "the block"])
-def test_only_the_bad_message_of_a_batch_is_skipped(log, name, cause) -> None:
+def test_a_failed_batch_comes_singly_so_that_the_bad_message_can_be_skipped(log, name, cause) -> None:
     source, target = numbers(log, name, 6), log.topic(f"{name}-copy")
     with source.subscribe(name, timeout=0) as messages:
         for batch in messages.batches(3):
-            with suppress(logmq.MessageTooLarge, AssertionError), log.transaction() as transaction:
-                transaction.consumed(batch)
-                for message in batch:
-                    assert cause == "the broker" or message.value != 1
-                    transaction.send(target, bytes(2_000_000) if message.value == 1 else b"%d" % message.value)
+            try:
+                with log.transaction() as transaction:
+                    transaction.consumed(batch)
+                    for message in batch:
+                        assert cause == "the broker" or message.value != 1
+                        transaction.send(target, bytes(2_000_000) if message.value == 1 else b"%d" % message.value)
+            except (logmq.MessageTooLarge, AssertionError):
+                if len(batch) == 1:
+                    messages.commit(batch[0])
     assert (values(target.read()), log.lag(name, name)) == ([b"0", b"2", b"3", b"4", b"5"], 0)
 
 
-def test_a_batch_with_a_transaction_for_each_message_goes_on_after_a_bad_one(log, name) -> None:
-    source, target = numbers(log, name, 3), log.topic(f"{name}-copy")
-    with source.subscribe(name, timeout=0) as messages:
-        for message in next(messages.batches()):
-            with suppress(logmq.MessageTooLarge), log.transaction() as transaction:
+def test_a_later_transaction_or_a_plain_commit_does_not_pass_a_failed_message(log, name) -> None:
+    source, target = numbers(log, name, 3), log.topic(f"{name}-copy", type=int)
+    errors = []
+    with source.subscribe(name, timeout=0, auto_commit=False) as messages:
+        for batch in messages.batches():
+            for message in batch:
+                try:
+                    with log.transaction() as transaction:
+                        transaction.consumed(message)
+                        transaction.send(target, message.value)
+                        assert errors or message.value != 1
+                except (AssertionError, logmq.PartitionLost) as error:
+                    errors.append(type(error))
+            messages.commit()
+    assert (errors, values(target.read())) == ([AssertionError, logmq.PartitionLost], [0, 1, 2])
+
+
+def test_another_transaction_can_set_a_failed_message_aside(log, name) -> None:
+    source, rejected, seen = numbers(log, name, 3), log.topic(f"{name}-rejected", type=int), []
+    for message in source.subscribe(name, timeout=0):
+        seen.append(message.value)
+        try:
+            with log.transaction() as transaction:
+                assert message.value != 1
                 transaction.consumed(message)
-                transaction.send(target, bytes(2_000_000) if message.value == 1 else b"%d" % message.value)
-    assert values(target.read()) == [b"0", b"2"]
+        except AssertionError:
+            with log.transaction() as transaction:
+                transaction.consumed(message)
+                transaction.send(rejected, message.value)
+    assert (seen, values(rejected.read()), log.lag(name, name)) == ([0, 1, 2], [1], 0)
 
 
 def test_a_transaction_around_a_loop(log, name) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from pathlib import Path
-from typing import Generic, TypeVar
+from typing import Generic, Literal, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -116,6 +116,19 @@ def automatic(kind: SettingKind[int]) -> SettingKind[int | None]:
         return "auto" if value is None else kind.show(value)
 
     return SettingKind(f"{kind.allowed}, or auto", parse, show, kind.unit)
+
+
+def automatic_limit(kind: SettingKind[int]) -> SettingKind[int | Literal["auto"] | None]:
+    """A quantity of some kind, None for no limit, or "auto" to let the broker choose."""
+    explicit = limit(kind)
+
+    def parse(text: str) -> int | Literal["auto"] | None:
+        return "auto" if text.lower() == "auto" else explicit.parse(text)
+
+    def show(value: int | Literal["auto"] | None) -> str:
+        return "auto" if value == "auto" else explicit.show(value)
+
+    return SettingKind(f"{explicit.allowed}, or auto", parse, show, kind.unit)
 
 
 def _difference(minimum_ms: int = 0) -> SettingKind[int]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, Literal, TypeVar
 
 from msgspec import Struct
 
@@ -304,10 +304,11 @@ class Config(Struct, frozen=True):
         kinds.limit(kinds.duration(SECOND)),
         "how long a queue can delay retention and compaction if its users may only read the topic",
     )
-    offsets_retention_ms: int | None = _setting(
-        7 * DAY,
-        kinds.limit(kinds.duration(1)),
-        "how long committed offsets are kept once a group has no members, or no longer reads their topic",
+    offsets_retention_ms: int | Literal["auto"] | None = _setting(
+        "auto",
+        kinds.automatic_limit(kinds.duration(1)),
+        "how long committed offsets are kept once a group has no members, or no longer reads their topic; auto keeps"
+        " them, except those of the longest idle groups near the limit on groups",
     )
     idle_timeout_ms: int = _setting(
         10 * MINUTE,

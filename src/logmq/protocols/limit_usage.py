@@ -87,7 +87,7 @@ def _of_topics(broker: BrokerCore) -> Iterator[Usage]:
 
 
 def _of_groups(broker: BrokerCore) -> Iterator[Usage]:
-    advice = "delete unused groups, or lower offsets_retention_ms"
+    advice = "delete unused groups, or set offsets_retention_ms to a shorter time"
     count_max = limits.GROUP_COUNT_MAX // broker.groups.coordinators.partition_count
     for offsets in broker.groups.all_offsets():
         yield Usage("groups", offsets.group_count, count_max, advice, str(offsets.partition))

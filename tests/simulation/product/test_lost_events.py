@@ -7,6 +7,7 @@ import asyncio
 from tests.simulation.product.simulation import on_both_engines, on_one_broker
 
 from logmq.broker.reporting.loss_watch import CHECK_INTERVAL_S, SHOWN_S
+from logmq.limits import OFFSETS_EXPIRY_INTERVAL_S
 
 DAY_S = 86_400
 RETENTION = {"retention.ms": "1d"}
@@ -116,3 +117,20 @@ async def test_a_restart_that_outlasts_the_retention_is_reported(simulation, cap
     await restart
     await asyncio.sleep(3 * CHECK_INTERVAL_S)
     assert warnings(caplog) == [("billing", 9)] and len(problems(simulation)) == 1
+
+
+@on_both_engines
+async def test_a_group_that_is_idle_for_weeks_keeps_its_offset_and_hears_of_its_loss(simulation):
+    mq = simulation.client()
+    await mq.create_topic("orders", settings={"retention.ms": "10d"})
+    orders = mq.topic("orders")
+    await orders.send_many([b"order"] * 10)
+    await read_one(orders, "billing")
+    simulation.skip(9 * DAY_S)
+    await asyncio.sleep(3 * OFFSETS_EXPIRY_INTERVAL_S)
+    assert await mq.lag("billing", "orders") == 9
+
+    await expire(simulation, mq)
+    await asyncio.sleep(2 * CHECK_INTERVAL_S + 1)
+    [problem] = problems(simulation)
+    assert "group 'billing' had not read (messages: 9)" in problem

@@ -35,7 +35,9 @@ from logmq.broker.queue_registry import QueueRegistry
 from logmq.broker.tables.coordinators import index_of
 from logmq.broker.topics import Topics
 from logmq.config import Config
+from logmq.config.quantities import DAY
 from logmq.diagnostics.log_relay import logger
+from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import GroupHasMembers, GroupInUse, LogMQError, Throttled, UnknownGroup
 from logmq.limits import GROUP_COUNT_MAX, OFFSETS_EXPIRY_INTERVAL_S
 from logmq.model import TopicPartition
@@ -52,6 +54,11 @@ _EXPIRY_TURN_GROUP_COUNT = 500
 _UPTIME_INTERVAL_MIN_MS = 30_000
 _UPTIME_INTERVAL_MAX_MS = 3_600_000
 """How often the uptime is stored while there are unused groups. It is more often at first, so that short runs count."""
+_EVICTION_RATIO = 0.9
+"""Without a retention for offsets, idle groups are deleted only above this share of the limit on groups."""
+_EVICTION_IDLE_MIN_MS = 7 * DAY
+"""So a client that creates very many groups cannot make a group that is in use lose its offsets."""
+_EVICTION_SHOWN_MS = DAY
 
 
 class GroupCoordinator:
@@ -333,8 +340,63 @@ class GroupCoordinator:
             return
         with suppress(LogMQError):  # the next round tries again
             await self._store_uptime()
+            if retention_ms == "auto":
+                await self._evict_idle_groups()
+                return
             async for name in in_turns(self.offsets.groups(), _EXPIRY_TURN_GROUP_COUNT):
                 await self._expire_offsets(name, retention_ms)
+
+    async def _evict_idle_groups(self) -> None:
+        """Near the limit on groups, make room for new groups by deleting those that have been idle the longest."""
+        kept_count = int(self.count_max * _EVICTION_RATIO)
+        if self.offsets.group_count <= kept_count:
+            return
+        idle = [
+            (-self._unused_ms(name), self._last_commit_ms(name), name)
+            async for name in in_turns(self.offsets.groups(), _EXPIRY_TURN_GROUP_COUNT)
+            if self._may_evict(name)
+        ]
+        for *_, name in sorted(idle):
+            if self.offsets.group_count <= kept_count:
+                return
+            if self._may_evict(name):  # it may have been used meanwhile
+                topics = ",".join(sorted({one.topic for one in self.offsets.of_group(name)}))
+                await self.offsets.forget(name, list(self.offsets.of_group(name)))
+                self._report_eviction(name, topics)
+
+    def _may_evict(self, name: str) -> bool:
+        if not self.offsets.of_group(name) or self.offsets.is_writing(name) or self.offsets.pending(name):
+            return False
+        if (kind := self._type_of(name)) is not None and not kind.is_idle(kind.groups[name]):
+            return False
+        commit_age_ms = self._clock.now_ms() - self._last_commit_ms(name)
+        return min(self._unused_ms(name), commit_age_ms) >= _EVICTION_IDLE_MIN_MS
+
+    def _last_commit_ms(self, name: str) -> int:
+        return max(one.committed_ms for one in self.offsets.of_group(name).values())
+
+    def _unused_ms(self, name: str) -> int:
+        """For how long a group has had no members.
+
+        This goes by the monotonic clock: a machine that keeps no time while it is off sets the other after the start.
+        """
+        if (kind := self._type_of(name)) is None:
+            return max(self.now_ms() - self.started_ms, self.offsets.unused.duration_ms(name))
+        return self.now_ms() - max(self.started_ms, kind.emptied_ms(name))
+
+    def _report_eviction(self, name: str, topics: str) -> None:
+        _log.warning(
+            "the limit on groups is almost reached, so the group that was idle the longest has lost its offsets",
+            extra={"group": name, "topics": topics},
+        )
+        shown_until_ms = self.now_ms() + _EVICTION_SHOWN_MS
+        self.offsets.problems.report(
+            ProblemKind.LIMIT,
+            f"the limit on groups is almost reached, so idle groups have lost their offsets, most recently {name!r};"
+            " the broker's log names them all. Delete the groups that are no longer used",
+            "idle_groups",
+            lasts=lambda: self.now_ms() < shown_until_ms,
+        )
 
     async def _store_uptime(self) -> None:
         """Let later coordinators know for how long groups have been unused."""
@@ -359,12 +421,7 @@ class GroupCoordinator:
         group = None if kind is None or kind.is_idle(kind.groups[name]) else kind.groups[name]
         if kind is not None and group is not None and not kind.knows_subscriptions(group):
             return
-        # By the monotonic clock: a machine that keeps no time while it is off sets the other one after the start.
-        if kind is None:
-            unused_ms = max(self.now_ms() - self.started_ms, self.offsets.unused.duration_ms(name))
-        else:
-            unused_ms = self.now_ms() - max(self.started_ms, kind.emptied_ms(name))
-        if unused_ms < retention_ms:
+        if self._unused_ms(name) < retention_ms:
             return
         latest_ms = self._clock.now_ms() - retention_ms
         expired = {one for one, offset in self.offsets.of_group(name).items() if offset.committed_ms <= latest_ms}

@@ -84,6 +84,7 @@ class CommittedOffsets(Table[OffsetsRow]):
         """Only groups that have offsets."""
         self._memberships: dict[str, bytes] = {}
         """The stored rows of groups that have members."""
+        self.problems = store.metrics.problems
         self.unused = UnusedGroups()
         self.losses: dict[str, dict[str, TopicLoss]] = {}
         """What groups have recently lost to retention, by group and topic. It is not stored."""

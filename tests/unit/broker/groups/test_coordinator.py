@@ -271,7 +271,7 @@ def test_records_are_json(text: str, epoch: int) -> None:
 
 async def test_a_commit_under_way_is_not_expired(tmp_path: Path) -> None:
     """An offset whose renewal is in progress is not deleted, even if its old value has expired."""
-    bench = Bench()
+    bench = Bench(Config(offsets_retention_ms=1_000))
     async with coordinating(tmp_path, bench) as groups:
         await groups.commit("g", NOBODY, -1, {ORDERS: StoredOffset(1, bench.clock.now_ms())})
         bench.clock.ms += 30 * 24 * 3_600_000
@@ -298,8 +298,11 @@ async def test_offsets_of_topics_that_a_group_no_longer_reads_expire(tmp_path: P
         assert set(groups.offsets.of_group("billing")) == {ORDERS}
 
 
-async def test_expiry_gives_others_their_turn(groups: GroupCoordinator) -> None:
+@pytest.mark.parametrize("retention", ["auto", 1_000])
+async def test_expiry_gives_others_their_turn(groups: GroupCoordinator, monkeypatch, retention) -> None:
     """Looking through the offsets of very many groups does not block all clients."""
+    monkeypatch.setattr("logmq.broker.groups.coordinator.GROUP_COUNT_MAX", 2_000)
+    groups.config = Config(offsets_retention_ms=retention)
     for number in range(2_000):
         groups.offsets._set(OffsetEntry(f"g{number}", ORDERS, StoredOffset(0, 0)))
     expiring, turns = asyncio.ensure_future(groups.expire()), 0
@@ -311,7 +314,7 @@ async def test_expiry_gives_others_their_turn(groups: GroupCoordinator) -> None:
 
 async def test_a_clock_that_is_set_expires_no_offsets(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A group without members keeps its offsets for the whole retention time after a start, whatever the date is."""
-    bench = Bench()
+    bench = Bench(Config(offsets_retention_ms=7 * 24 * 3_600_000))
     async with coordinating(tmp_path, bench) as groups:
         await groups.commit("g", NOBODY, -1, {ORDERS: StoredOffset(1, bench.clock.now_ms())})
         month_ms = 30 * 24 * 3_600_000

@@ -431,7 +431,7 @@ async def test_a_dropped_topic_takes_its_offsets_along(client: AdminSession) -> 
 async def test_offsets_expire(tmp_path: Path) -> None:
     """Offsets of a group without members are deleted for good after their retention, counted from the departure of the
     last member."""
-    async with admin_session(tmp_path) as client:
+    async with admin_session(tmp_path, Config(data_dir=tmp_path, offsets_retention_ms=7 * DAY)) as client:
         await client.make("orders", 1)
         member_id = await member(client)
         await commit(client, member_id=member_id, generation_id_or_member_epoch=1)
@@ -452,8 +452,8 @@ async def test_offsets_expire(tmp_path: Path) -> None:
 
 
 async def test_offsets_may_be_kept_for_ever(tmp_path: Path) -> None:
-    """Without a retention, nothing expires."""
-    async with admin_session(tmp_path, Config(data_dir=tmp_path, offsets_retention_ms=None)) as client:
+    """By default, nothing expires."""
+    async with admin_session(tmp_path) as client:
         await client.make("orders", 1)
         await commit(client)
         client.context.clock.ms += 10_000 * DAY  # type: ignore[attr-defined]

@@ -32,7 +32,7 @@ from logmq.broker.broker import BrokerCore
 from logmq.broker.producing import batches, contents, values
 from logmq.broker.producing.allowance import Allowance
 from logmq.broker.producing.contents import Content
-from logmq.broker.producing.own_times import has_own_times
+from logmq.broker.producing.own_times import check_keeps_times, has_own_times
 from logmq.broker.producing.partitioner import Choice, Partitioner
 from logmq.broker.producing.rules import RecordRefused, check_size
 from logmq.errors import LogMQError, UnknownPartition, UnknownTopic, ValuesOnly
@@ -291,6 +291,8 @@ async def append_if(origin: Origin, request: ConditionalAppend) -> Stored:
 
     _check_may_see(origin, request.topic, request.condition)
     topic = await open_topic(origin, request.topic, Format.BATCH, needs_keys)
+    if request.has_chosen_times:
+        check_keeps_times(topic)
     check_size(topic, len(request.batch) - HEADER_SIZE)  # before the key is hashed and looked up
     if not isinstance(request.condition, EndsAt):
         check_size(topic, len(request.condition.key))

@@ -58,8 +58,8 @@ ORIGINAL_SIZE_TAG = 10_000
 """A tagged field of a partition in a Produce request, far above those of Kafka: the size of its batch before LogMQ's
 client compressed it (u32). Limits and quotas apply to that, so the same messages are accepted with any codec."""
 CHOSEN_TIMES_TAG = 10_000
-"""An empty tagged field of a topic in a Produce request: the caller of LogMQ's client has chosen some of the records'
-timestamps. Every batch has timestamps, so the batch itself does not tell."""
+"""A tagged field of a topic in a Produce request: the partitions (i32 each) in which the caller of LogMQ's client has
+chosen some of the timestamps. Every batch has timestamps, so the batch does not tell. Protocol 3 names none."""
 
 
 class Compression(IntEnum):

@@ -11,6 +11,8 @@ _NOT_FINITE = re.compile(rb"NaN|Infinity")
 _SECONDS_MIN, _SECONDS_MAX = 10**8, 10**10
 """As seconds, these are the years 1973 to 2286. As milliseconds, they are all in the first months of 1970."""
 
+MISSING_VALUE = 'the record has no "value"; for a tombstone, which deletes its key, write "value": null'
+
 
 def syntax_problem(data: bytes, error: Exception) -> str:
     """Why `data` is not JSON, given the error that msgspec raised for it."""
@@ -31,11 +33,3 @@ def seconds_warning(timestamps_ms: Iterable[float | None]) -> str | None:
                 " if the number is in seconds, multiply it by 1000"
             )
     return None
-
-
-def missing_value_warning(place: str) -> str:
-    """A warning about a record in JSON that has no value. LogMQ's own exports give each tombstone a null value."""
-    return (
-        f'{place} has no "value", so it was stored as a tombstone, which deletes its key in a compacted topic;'
-        ' if that is intended, write "value": null'
-    )

@@ -6,7 +6,6 @@ use what a check returns.
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Mapping
 from datetime import timedelta
 from typing import Any, TypeAlias
@@ -97,16 +96,13 @@ def payload_bytes(value: Any, name: str) -> bytes:
 
 
 def check_several(values: object, call: str) -> None:
-    """Refuse one value where several are expected, as iterating over it would store its parts. Raises: TypeError.
-
-    A data frame only causes a warning, since a program may mean its columns.
-    """
+    """Refuse one value where several are expected, as iterating over it would store its parts. Raises: TypeError."""
     if isinstance(values, str | bytes | bytearray | memoryview | Mapping) or hasattr(values, "model_dump"):
         raise TypeError(f"{call} takes an iterable of values, not one {type(values).__name__}; put it in a list")
     if (rows := _rows_of_frame(type(values))) is not None:
         problem = f"{call} iterates over the columns of a {type(values).__name__}, not its rows"
         advice = f"pass frame.{rows} for the rows, or list(frame) for the columns"
-        warnings.warn(f"{problem}; {advice}", RuntimeWarning, stacklevel=3)
+        raise TypeError(f"{problem}; {advice}")
 
 
 def _rows_of_frame(kind: type) -> str | None:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from datetime import UTC, datetime
 
 import pytest
 from tests.simulation.parties import current_party
 from tests.simulation.product.simulation import Simulation, on_both_engines
+
+import logmq
 
 QUEUE = "/groups/g/queues/t"
 DELAY_S = 12
@@ -63,14 +66,21 @@ async def test_a_first_conditional_message_keeps_its_timestamp(simulation: Simul
 
 
 @on_both_engines
-async def test_the_client_warns_once_if_a_plain_topic_drops_timestamps(simulation: Simulation, caplog) -> None:
-    """The messages are stored nevertheless."""
-    await simulation.http("POST", "/topics", {"name": "t", "format": "plain"})
+async def test_a_plain_topic_refuses_only_the_messages_with_timestamps(simulation: Simulation) -> None:
+    """The others share their request, or even their batch."""
+    await simulation.http("POST", "/topics", {"name": "t", "format": "plain", "partitions": 2})
     topic = simulation.client().topic("t")
-    await topic.send(b"bare")
-    assert "is plain" not in caplog.text
+    await topic.send(b"first")
+    timestamp = datetime(2020, 1, 1, tzinfo=UTC)
 
-    for _ in range(2):
-        await topic.send(b"dated", timestamp=datetime(2020, 1, 1, tzinfo=UTC))
-    assert caplog.text.count("logmq topic convert t") == 1
-    assert len([one async for one in topic.read()]) == 3
+    outcomes = await asyncio.gather(
+        topic.send(b"before", partition=0),
+        topic.send(b"dated", partition=0, timestamp=timestamp),
+        topic.send(b"beside", partition=1),
+        return_exceptions=True,
+    )
+    assert ["logmq topic convert t" in str(one) for one in outcomes] == [False, True, False]
+    end = (await simulation.client().describe_topic("t")).partitions[0].end_offset
+    with pytest.raises(logmq.ServerError, match="logmq topic convert t"):
+        await topic.send(b"dated", partition=0, timestamp=timestamp, if_end=end)
+    assert sorted([one.value async for one in topic.read()]) == [b"before", b"beside", b"first"]

@@ -15,11 +15,9 @@ class DataFrame:
         yield 7, 19.5
 
 
-def test_send_many_warns_at_the_callers_line_and_stores_what_it_always_has(logmq_own_broker):
+def test_send_many_refuses_a_frame_and_takes_the_list_of_its_columns(logmq_own_broker):
     topic = logmq_own_broker.topic("orders", str)
-    with pytest.warns(RuntimeWarning, match=r'columns of a DataFrame.*to_dict\("records"\)') as caught:
+    with pytest.raises(TypeError, match=r'columns of a DataFrame.*to_dict\("records"\)'):
         topic.send_many(DataFrame())
     topic.send_many(list(DataFrame()))
-
-    assert [warning.filename for warning in caught] == [__file__]
-    assert [message.value for message in topic.read()] == ["id", "total"] * 2
+    assert [message.value for message in topic.read()] == ["id", "total"]

@@ -293,15 +293,14 @@ def test_a_picture_is_refused_with_the_format_that_stores_it(shell: Shell) -> No
     assert shell.stored() == []
 
 
-def test_a_line_without_a_value_gets_a_warning_but_an_exported_tombstone_does_not(shell: Shell) -> None:
-    """No other warning hides it."""
+def test_a_line_without_a_value_is_refused_but_an_exported_tombstone_is_not(shell: Shell) -> None:
     as_records = ("--format", "json")
     exported = '{"offset": 0, "key": "a", "value": null}\n{"offset": 1, "key": "b", "base64": "/w=="}\n'
     assert "warning" not in shell.load("a", exported, *as_records)
 
-    said = shell.load("a", '{"key": "a", "value": 1, "timestamp_ms": 1767225600}\n{"key": "b"}\n', *as_records)
-    assert 'line 2 has no "value", so it was stored as a tombstone' in said
-    assert "multiply it by 1000" in said
+    said = shell.load("a", '{"key": "a", "value": 1}\n{"key": "b"}\n', *as_records, code=1)
+    assert 'line 2 was refused: value: the record has no "value"' in said
+    assert shell.stored("key") == ["a", "b"]
 
 
 def test_records_as_python_and_pandas_write_them(shell: Shell) -> None:

@@ -10,7 +10,7 @@ Headers, topics and partitions end with tagged fields. fields.py has the types.
 from __future__ import annotations
 
 import struct
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import lru_cache
 
 from msgspec import Struct
@@ -36,8 +36,6 @@ _OFFSETS = struct.Struct(">qqq")
 _AFTER_LAST_BATCH = b"\x00\x00\x00"
 _ORIGINAL_SIZE = uvarint(ORIGINAL_SIZE_TAG) + b"\x04"
 """A tagged field of four bytes."""
-_CHOSEN_TIMES = b"\x01" + uvarint(CHOSEN_TIMES_TAG) + b"\x00"
-"""One empty tagged field."""
 _FOLLOW_UP = b"\x01" + uvarint(FOLLOW_UP_TAG) + b"\x00"
 _NO_ERRORS = b"\x01\x00\x00"
 """No record errors, no reason, and no tagged fields."""
@@ -67,7 +65,7 @@ def produce_request(
     batches: Mapping[str, Sequence[tuple[int, bytes, int]]],
     timeout_s: float,
     transactional_id: str | None = None,
-    with_chosen_times: Container[str] = (),
+    with_chosen_times: Collection[tuple[str, int]] = (),
     fencing_tokens: Mapping[int, bytes] | None = None,
     *,
     is_follow_up: bool = False,
@@ -75,7 +73,7 @@ def produce_request(
 ) -> bytes:
     """The request for some topics, each with index, batch and size before compression of some partitions.
 
-    The topics in `with_chosen_times` get the `CHOSEN_TIMES_TAG`. `fencing_tokens` are those of one topic, by partition.
+    `with_chosen_times` has the partitions for the `CHOSEN_TIMES_TAG`. `fencing_tokens` are those of one topic.
     A request with tokens comes from the relay of an outbox, and so is never a follow-up.
     `layout_versions` are those by which keys were placed, by topic and partition.
     """
@@ -86,7 +84,8 @@ def produce_request(
         for index, batch, original_size in partitions:
             version = layout_versions.get((topic, index), 0) if layout_versions else 0
             parts += _INDEX.pack(index), uvarint(len(batch) + 1), batch, _tags(batch, original_size, version)
-        parts.append(_CHOSEN_TIMES if topic in with_chosen_times else b"\x00")
+        dated = b"".join([_INDEX.pack(index) for name, index in with_chosen_times if name == topic])
+        parts.append(b"\x01" + uvarint(CHOSEN_TIMES_TAG) + uvarint(len(dated)) + dated if dated else b"\x00")
 
     if fencing_tokens is None:
         parts.append(_FOLLOW_UP if is_follow_up else b"\x00")

@@ -166,10 +166,6 @@ _MEANINGS = {
 """For each of Kafka's codes, the code of the other protocols, and a reason for responses that carry none."""
 
 
-class PlainTopicRefusal(ServerError):
-    """A plain topic has refused a transaction, a key or a header."""
-
-
 def refusal(code: int, subject: str, reason: str = "", cause: int = RefusalCause.OTHER) -> ServerError:
     """The error for a code in a response about `subject`, such as `topic 'orders'`.
 
@@ -180,8 +176,7 @@ def refusal(code: int, subject: str, reason: str = "", cause: int = RefusalCause
         name = "DISK_FULL"
     elif cause == RefusalCause.REPLACED:
         name = "TRY_AGAIN"
-    kind = PlainTopicRefusal if cause == RefusalCause.PLAIN_TOPIC else ServerError
-    return kind(name, reason or f"{subject}: {meaning}")
+    return ServerError(name, reason or f"{subject}: {meaning}")
 
 
 def check(code: int, subject: str, reason: str = "") -> None:

@@ -166,8 +166,6 @@ def removed(unsent: list[Outgoing], is_chosen: Callable[[Outgoing], bool]) -> li
 
 def report_stored(queue: PartitionQueue, answer: ProduceResult) -> None:
     """Remove a queue's batch, which the broker has stored, and tell the owners their offsets."""
-    if answer.is_plain and queue.may_lose_times:
-        queue.route.warn_of_lost_times()
     time_ms = answer.append_time_ms
     if time_ms != SENDERS_TIME and queue.may_be_repeated:
         time_ms = None  # the answer has the time of the repetition, and the log that of the first attempt

@@ -71,7 +71,6 @@ class Route:
         self._refused_version: int | None = None
         self._has_keys = False
         self._has_optional_headers = False
-        self._has_warned_of_times = False
         self._warning: str | None = None
         """The broker's last warning about the topic's keys that was logged."""
         self.may_be_plain = True
@@ -214,17 +213,6 @@ class Route:
             if is_transient(error):
                 raise
             return None
-
-    def warn_of_lost_times(self) -> None:
-        """Log, only once, that the topic has stored messages without the timestamps that the caller gave."""
-        if not self._has_warned_of_times:
-            self._has_warned_of_times = True
-            _log.warning(
-                "topic %s is plain, so messages get the time of their arrival instead of their timestamp;"
-                " change it to format=batch with: logmq topic convert %s",
-                self.topic,
-                self.topic,
-            )
 
     def partition_of(self, message: Outgoing) -> int | None:
         """The partition that `place` would choose for one message; None if `place` is needed. For any thread."""

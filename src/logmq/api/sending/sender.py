@@ -400,7 +400,7 @@ class Sender:
             by_topic,
             self._attempt_s,
             self._transactional_id,
-            {queue.route.topic for queue in batches if queue.may_lose_times},
+            [(queue.route.topic, queue.partition) for queue in batches if queue.may_lose_times],
             self.fencing_tokens,
             is_follow_up=any(queue.holds_up_job for queue in batches),
             layout_versions={(queue.route.topic, queue.partition): queue.layout_version for queue in batches},

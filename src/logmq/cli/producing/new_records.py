@@ -24,7 +24,7 @@ from logmq.cli.producing.split_keys import SplitKeys
 from logmq.client.address import Address
 from logmq.client.records import partition_count
 from logmq.errors import LogMQError
-from logmq.records.json_input import missing_value_warning, seconds_warning, syntax_problem
+from logmq.records.json_input import seconds_warning, syntax_problem
 from logmq.remote.writing import RecordRefused, RecordWriter
 from logmq.wire.http.producing import NewRecord, Placed
 
@@ -84,8 +84,6 @@ class _Head(msgspec.Struct, gc=False):
     partition: Any = None
     timestamp_ms: Any = None
     offset: Raw = _NULL
-    value: Raw = Raw()
-    base64: Raw = Raw()
 
 
 class RecordMaker:
@@ -99,8 +97,6 @@ class RecordMaker:
         self.split_keys = SplitKeys(keeps_partitions=recipe.partition is None and not recipe.spreads)
         self.warning: str | None = None
         """A warning about the records so far, such as timestamps that seem to be in seconds."""
-        self.valueless_index: int | None = None
-        """The first of the latest lines that has no value, if any."""
 
     def records_of(self, lines: Sequence[bytes]) -> Sequence[Any]:
         """The record of each line, as its fields or as JSON. Raises: UnusableLine."""
@@ -109,7 +105,6 @@ class RecordMaker:
         heads = _heads_of(lines)
         times = [head.timestamp_ms for head in heads if type(head.timestamp_ms) in {int, float}]
         self.warning = self.warning or seconds_warning(times) or self._order_warning(heads)
-        self.valueless_index = next((at for at, head in enumerate(heads) if not (head.value or head.base64)), None)
         if self._recipe.partition is not None or self._recipe.spreads:
             return [self._placed(_fields_in(line)) for line in lines]
         return [
@@ -276,7 +271,7 @@ class RecordSender:
         self._writer = RecordWriter(server, topic, partition, is_piped=can_repeat)
         self._recipe = recipe
         self._maker: RecordMaker | None = None
-        self._warns = self._warns_of_missing_value = not quiet
+        self._warns = not quiet
         self._creates = False
 
     def __enter__(self) -> Self:
@@ -319,9 +314,6 @@ class RecordSender:
             unstored = numbers[self._writer.stored_count - before :]
             raise self._refused(unstored, error.index, self._explained(error)) from None
 
-        if maker.valueless_index is not None and self._warns_of_missing_value:
-            self._warns_of_missing_value = False
-            click.echo(f"logmq: warning: {missing_value_warning(f'line {numbers[maker.valueless_index]}')}", err=True)
         self._warn(maker.warning)
         return places
 

@@ -49,8 +49,8 @@ class TopicData(Struct, frozen=True):
     name: str
     partitions: list[PartitionData]
     topic_id: bytes = b""
-    has_chosen_times: bool = False
-    """Whether the caller of LogMQ's client has chosen some of the timestamps (`CHOSEN_TIMES_TAG`)."""
+    chosen_times: frozenset[int] | None = None
+    """The partitions in the `CHOSEN_TIMES_TAG`; None without that tag."""
 
 
 class ProduceRequest(Struct, frozen=True):
@@ -122,8 +122,10 @@ def _read_request(reader: KafkaReader, *, has_ids: bool) -> ProduceRequest:
                 has_versions |= LAYOUT_TAG in numbers
             else:
                 partitions.append(PartitionData(index, records))
-        has_chosen_times = reader.tagged(CHOSEN_TIMES_TAG) is not None
-        topics.append(TopicData(name, partitions, topic_id, has_chosen_times))
+        dated = reader.tagged(CHOSEN_TIMES_TAG)
+        topics.append(
+            TopicData(name, partitions, topic_id, None if dated is None else _partitions_in(dated, partitions))
+        )
 
     is_follow_up = False
     field = None
@@ -144,6 +146,12 @@ def _tokens_in(field: bytes, topics: list[TopicData]) -> frozenset[bytes]:
     if len(field) > TOKEN_SIZE * sum(len(topic.partitions) for topic in topics):
         raise MalformedMessage("there are more fencing tokens than partitions")
     return frozenset(field[start : start + TOKEN_SIZE] for start in range(0, len(field), TOKEN_SIZE))
+
+
+def _partitions_in(field: Octets, partitions: list[PartitionData]) -> frozenset[int]:
+    """The numbers in a tagged field, of which there cannot be more than the request has partitions."""
+    size = min(len(field), _I32.size * len(partitions))
+    return frozenset([int.from_bytes(field[at : at + _I32.size]) for at in range(0, size, _I32.size)])
 
 
 def _read_records(reader: KafkaReader) -> Octets:

@@ -5,22 +5,8 @@ from __future__ import annotations
 import pytest
 
 import logmq
-from logmq.api.kafka.requests import PlainTopicRefusal
 from logmq.broker.producing import batches
-from logmq.errors import DiskFull, ValuesOnly
-
-
-def test_a_plain_topic_is_recognised_in_any_words(
-    broker: logmq.Broker, name: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    for kind in (ValuesOnly, batches.NoTransactions):
-        monkeypatch.setattr(kind, "__str__", lambda _: "other words")
-    broker.append(name, b"plain")
-    topic = broker.topic(name)
-    with pytest.raises(PlainTopicRefusal, match="other words"):
-        topic.send(b"x", key="k")
-    with pytest.raises(PlainTopicRefusal, match="other words"), broker.transaction() as transaction:
-        transaction.send(topic, b"x")
+from logmq.errors import DiskFull
 
 
 @pytest.mark.slow

@@ -139,11 +139,16 @@ async def test_invalid_line_gets_the_same_advice(http: HttpStage) -> None:
     assert 'write it as the value: {"value": {"total": ...}}' in answer.json()["detail"]
 
 
-async def test_a_line_without_a_value_is_a_tombstone_with_a_hint(http: HttpStage) -> None:
+async def test_a_record_without_a_value_is_refused(http: HttpStage) -> None:
     answer = await http.post("t", b'{"key": "a", "value": null}\n{"key": "b", "base64": ""}', headers=LINES)
-    assert answer.json().get("hint") is None
-    answer = await http.post("t", b'{"key": "a", "value": 1}\n{"key": "b"}', headers=LINES)
-    assert answer.json()["hint"].startswith('records[1] has no "value", so it was stored as a tombstone')
+    assert answer.json()["count"] == 2
+    for body, headers in [
+        (b'{"key": "a", "value": 1}\n{"key": "b"}', LINES),
+        (b'{"records": [{"key": "a", "value": 1}, {"key": "b"}]}', {"content-type": "application/json"}),
+    ]:
+        answer = await http.post("t", body, headers=headers)
+        assert (answer.status_code, answer.json()["field"]) == (400, "records[1].value")
+        assert '"value": null' in answer.json()["detail"]
 
 
 async def test_records_sent_without_their_type_are_a_value_with_a_hint(http: HttpStage) -> None:
@@ -405,8 +410,8 @@ async def test_many_tiny_records_are_bounded(http: HttpStage, monkeypatch: pytes
     answer = await http.post("t", {"records": [{}] * 101})
     assert (answer.status_code, answer.json()["field"]) == (400, "records")
     monkeypatch.setattr(bodies, "HTTP_OBJECTS_MAX", 50)
-    assert (await http.post("t", {"records": [{}] * 51})).status_code == 400
-    assert (await http.post("t", {"records": [{}] * 49})).status_code == 200
+    assert (await http.post("t", {"records": [{"value": None}] * 51})).status_code == 400
+    assert (await http.post("t", {"records": [{"value": None}] * 49})).status_code == 200
     assert end(http, "t") == 49
 
 

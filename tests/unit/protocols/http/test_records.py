@@ -83,7 +83,7 @@ async def test_the_record_at_fault_is_named(http: HttpStage) -> None:
         "t", format=Format.BATCH, partition_count=2, overrides={"max.message.bytes": "1000"}
     )
     assert (await refused(http, "t", {"value": ""}, {"key": {"base64": "?"}})).field == "records[1].key.base64"
-    assert (await refused(http, "t", {"value": ""}, {"partition": 2})).field == "records[1].partition"
+    assert (await refused(http, "t", {"value": ""}, {"value": "", "partition": 2})).field == "records[1].partition"
     large = await refused(http, "t", {"value": ""}, {"value": "x" * 1001})
     assert (large.field, large.code) == ("records[1]", "MESSAGE_TOO_LARGE")
     assert http.broker.bounds(TopicPartition("t", 0)).high_watermark == 0
@@ -145,7 +145,7 @@ async def test_the_newest_record_of_a_key_is_found(http: HttpStage) -> None:
     await http.broker.topics.create("kv", format=Format.BATCH, partition_count=3)
     old = [{"key": "far/ü", "value": str(number)} for number in range(3)]
     await produce(http, "kv", *old, *[{"key": f"far/ü{number}", "value": "x"} for number in range(9_000)])
-    await produce(http, "kv", {"key": "odd", "value": "here", "partition": 0}, {"key": "gone"})
+    await produce(http, "kv", {"key": "odd", "value": "here", "partition": 0}, {"key": "gone", "value": None})
 
     async def newest(key: str, **query: Any) -> Any:
         return (await http.client.get(f"/topics/kv/keys/{key}", params=query)).json()

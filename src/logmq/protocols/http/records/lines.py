@@ -20,9 +20,9 @@ from logmq.protocols.http.problems import Fault, InvalidInput, invalid_input, pr
 from logmq.protocols.http.records.new_records import advise, contents_of
 from logmq.protocols.http.records.producing import PendingRecords, RecordWriter
 from logmq.protocols.http.records.slices import LineSplitter, slices_of
-from logmq.records.json_input import missing_value_warning, seconds_warning, syntax_problem
+from logmq.records.json_input import seconds_warning, syntax_problem
 from logmq.security.session import Session
-from logmq.wire.http.producing import NO_TEXT, LinesAnswer, NewRecord, Range
+from logmq.wire.http.producing import LinesAnswer, NewRecord, Range
 
 
 class LinesProducer:
@@ -33,7 +33,6 @@ class LinesProducer:
         self._pending: PendingRecords | None = None
         self._ranges: dict[int, Range] = {}
         self._hint: str | None = None
-        self._missing_value_hint: str | None = None
         self._begun_count = 0
         """Records handed to the broker."""
 
@@ -63,7 +62,7 @@ class LinesProducer:
                 first, count = (added.first_offset, 0) if known is None else (known.first_offset, known.count)
                 self._ranges[added.partition] = Range(added.partition, first, added.last_offset, count + added.count)
         ranges = [self._ranges[index] for index in sorted(self._ranges)]
-        return LinesAnswer(self.stored_count, ranges, self._missing_value_hint or self._hint)
+        return LinesAnswer(self.stored_count, ranges, self._hint)
 
     def _name(self, index: int) -> str:
         return f"records[{self._begun_count + index}]."
@@ -75,15 +74,7 @@ class LinesProducer:
             records = []
         if len(records) != lines.count(b"\n") + (not lines.endswith(b"\n")):
             records = self._one_by_one(lines)
-        self._note_missing_value(records)
         return contents_of(records, self._name)
-
-    def _note_missing_value(self, records: Sequence[NewRecord]) -> None:
-        """Remember the first record without a value. The hint about that record replaces any other."""
-        if self._missing_value_hint is None:
-            lacking = (number for number, one in enumerate(records) if one.value is NO_TEXT and one.base64 is None)
-            if (number := next(lacking, None)) is not None:
-                self._missing_value_hint = missing_value_warning(self._name(number).rstrip("."))
 
     def _one_by_one(self, lines: bytes) -> list[NewRecord]:
         """The records in lines of which some are empty or invalid. Raises: InvalidInput, for the first invalid one."""

@@ -23,6 +23,7 @@ from logmq.broker.producing.contents import Content, Headers
 from logmq.errors import InvalidJobHeader
 from logmq.protocols.http.problems import InvalidInput, NotAnObject, UnknownField
 from logmq.records.job_headers import DEDUP_ID, DELAY, DUE, PRIORITY, with_due_time
+from logmq.records.json_input import MISSING_VALUE
 from logmq.wire.http.producing import NO_TEXT, Header, NewRecord, ProduceQuery
 from logmq.wire.http.records import Base64
 
@@ -78,10 +79,13 @@ def contents_of(records: Sequence[NewRecord], names: FieldNames = nth_record) ->
             pairs = _headers_of(headers) if headers else ()
             if record.delay_ms is not None or record.due_ms is not None or record.dedup_id or record.priority:
                 pairs += job_headers(record)
+            raw_key = None if key is NO_TEXT else _bytes_of(key, "key")
+            if record.value is NO_TEXT and record.base64 is None:
+                raise InvalidInput(MISSING_VALUE, "value")
             contents.append(
                 Content(
                     _bytes_of(record.value, "value") if record.base64 is None else _only_base64(record),
-                    None if key is NO_TEXT else _bytes_of(key, "key"),
+                    raw_key,
                     pairs,
                     None if partition is None else int(partition),
                     None if timestamp_ms is None else int(timestamp_ms),

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from logmq.broker.producing.allowance import Allowance, TakesLong
 from logmq.broker.producing.batches import NO_APPEND_TIME, RECORD_ERRORS, EncodedBatches, append_of, records_at_fault
-from logmq.broker.producing.own_times import has_own_times
+from logmq.broker.producing.own_times import check_keeps_times, has_own_times
 from logmq.errors import LogMQError, RequestError, Throttled, ValuesOnly
 from logmq.model import Format, Octets, TopicMetadata, TopicPartition
 from logmq.protocols.ingest import encode_batches, encode_batches_on_thread, needs_opening, open_topic
@@ -162,7 +162,7 @@ def _needs_keys(request: ProduceRequest, data: TopicData, context: KafkaContext,
             return True
         except LogMQError:
             continue  # the append reports it
-        if has_own_times(topic, one.records, now_ms, are_chosen=data.has_chosen_times):
+        if has_own_times(topic, one.records, now_ms, are_chosen=data.chosen_times is not None):
             return True
     return False
 
@@ -383,6 +383,9 @@ def _checked(
         return UnknownTopicId(topic.topic_id)
     partition = TopicPartition(topic.name, data.partition)
     try:
+        if topic.chosen_times and data.partition in topic.chosen_times:
+            context.access.require(Operation.WRITE, ResourceType.TOPIC, topic.name)
+            check_keeps_times(context.broker.topics.get(topic.name))
         return encode_batches(context, partition, data.records, guard, data.original_size, allowance)
     except LogMQError as refused:
         return refused

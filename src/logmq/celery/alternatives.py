@@ -8,13 +8,7 @@ from __future__ import annotations
 
 import kombu
 
-from logmq.diagnostics.log_relay import logger
 from logmq.results.namespace import Url
-
-_log = logger(__name__)
-
-_warned: set[str] = set()
-"""The URLs about which this process or its parent has warned."""
 
 
 class _Alternative(str):
@@ -25,12 +19,21 @@ class _Alternative(str):
 
 
 def hide_options(connection: kombu.Connection) -> None:
-    """Take the options off a connection's alternatives, and warn of those that are ignored. Raises: ValueError."""
+    """Take the options off a connection's alternatives. Raises: ValueError."""
     if not any(map(_has_options, connection.alt)):
         return
     connection.alt[:] = [_without_options(text) if _has_options(text) else text for text in connection.alt]
     connection.cycle = connection.failover_strategy(connection.alt)  # the old cycle remembers the first URL
     next(connection.cycle)
+
+
+def check_no_own_options(url: Url) -> None:
+    """Check that one of several alternatives has only options of the client. Raises: ValueError."""
+    if url.has_own_options:
+        raise ValueError(
+            "a URL with conventions or max_message_bytes cannot have alternatives; list the brokers in one URL, as in"
+            " logmq://a:8080,b:8080?conventions=redis"
+        )
 
 
 def client_options_for(connection: kombu.Connection, url: Url) -> str:
@@ -45,12 +48,6 @@ def _has_options(text: str) -> bool:
 
 def _without_options(text: str) -> _Alternative:
     alternative = _Alternative(text.partition("?")[0])
-    url = alternative.url = Url.parse(text)
-    if url.has_own_options and url.masked() not in _warned:
-        _warned.add(url.masked())
-        _log.warning(
-            "LogMQ ignores conventions and max_message_bytes in the alternative URL %s. List the brokers in one URL, as"
-            " in logmq://a:8080,b:8080?conventions=redis.",
-            url.masked(),
-        )
+    alternative.url = Url.parse(text)
+    check_no_own_options(alternative.url)
     return alternative

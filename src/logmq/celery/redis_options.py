@@ -1,8 +1,8 @@
 """What becomes of the options that an application has set for Redis.
 
-With `conventions=redis` in the URL, LogMQ follows those that decide what runs where or when. Without it, each of them
-gets one warning. All others concern Redis's connections, its keys or its visibility timeout, and mean nothing here.
-The manual lists them all.
+With `conventions=redis` in the URL, LogMQ follows those that decide what runs where or when. With `conventions=logmq`
+it ignores them, and without a choice it refuses them. All others concern Redis's connections, its keys or its
+visibility timeout, and mean nothing here. The manual lists them all.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 import hashlib
 import re
 from bisect import bisect
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 import logmq
@@ -27,7 +27,15 @@ _PRIORITY_MAX = 9
 _DEFAULT_STEPS = (0, 3, 6, 9)
 _ORDERED_STRATEGIES = ("priority", "sorted")
 _HASH_SIZE = 12
-_FOLLOW = "Add ?conventions=redis to the broker URL of all senders and workers"
+_DECIDING_OPTIONS: Mapping[str, Callable[[Any], bool]] = {
+    "global_keyprefix": bool,
+    "priority_steps": lambda steps: steps is not None,
+    "queue_order_strategy": lambda strategy: strategy not in (None, "round_robin"),
+    "fanout_patterns": bool,
+    "fanout_prefix": lambda prefix: isinstance(prefix, str),
+    "deadletter_queue": bool,
+}
+"""The options that decide what runs where or when, each with the test for a value that does."""
 
 _warned: set[tuple[str, str]] = set()
 """The options, each with its URL, about which this process or its parent has warned."""
@@ -75,8 +83,19 @@ class RedisConventions:
         return sorted(queues) if self._strategy == "sorted" else list(queues)
 
 
+def check_conventions(url: Url, options: Mapping[str, Any]) -> None:
+    """Refuse the options that separate, route or order tasks on Redis, unless the URL chooses. Raises: ValueError."""
+    names = [name for name, has_effect in _DECIDING_OPTIONS.items() if has_effect(options.get(name))]
+    if names and not url.conventions:
+        raise ValueError(
+            f"the Redis option {names[0]}={options[names[0]]!r} needs a choice in the broker URL of all senders and"
+            " workers. If the application already runs on LogMQ, add ?conventions=logmq, which keeps its topics and"
+            " ignores the option. If it is coming from Redis, add ?conventions=redis"
+        )
+
+
 def warn_of_ignored_options(url: Url, options: Mapping[str, Any]) -> None:
-    """Log each option that would change what runs where or when on Redis, once for each process."""
+    """Log each option that LogMQ cannot follow, once for each process."""
     for name, consequence, remedy in _ignored_options(url, options):
         if (key := (name, url.masked())) not in _warned:
             _warned.add(key)
@@ -85,7 +104,7 @@ def warn_of_ignored_options(url: Url, options: Mapping[str, Any]) -> None:
 
 def warn_of_backend_without_conventions(backend: Url, broker: Url) -> None:
     """Log if only the broker's URL has `conventions=redis`, once for each process."""
-    if broker.follows_redis and not backend.follows_redis and (key := ("backend", backend.masked())) not in _warned:
+    if broker.follows_redis and not backend.conventions and (key := ("backend", backend.masked())) not in _warned:
         _warned.add(key)
         _log.warning(
             "The broker URL has conventions=redis, but the result backend's URL %s does not, so global_keyprefix does"
@@ -96,24 +115,13 @@ def warn_of_backend_without_conventions(backend: Url, broker: Url) -> None:
 
 def _ignored_options(url: Url, options: Mapping[str, Any]) -> Iterator[tuple[str, str, str]]:
     """The name of each such option, what happens without it, and the remedy."""
-    if not url.follows_redis:
-        if options.get("global_keyprefix"):
-            consequence = f"all applications in the namespace {url.namespace!r} run each other's tasks"
-            yield "global_keyprefix", consequence, _FOLLOW
-        if options.get("priority_steps") is not None:
-            yield "priority_steps", "tasks with priority 0 run last instead of first", _FOLLOW
-        if options.get("queue_order_strategy") in _ORDERED_STRATEGIES:
-            yield "queue_order_strategy", "a worker takes from its queues in turn", _FOLLOW
-        if options.get("fanout_patterns"):
-            yield "fanout_patterns", "a broadcast reaches its queues whatever their routing keys", _FOLLOW
-        if options.get("deadletter_queue"):
-            yield "deadletter_queue", "a task that matches no queue is discarded", _FOLLOW
-
-    if options.get("queue_order_strategy") not in (None, "round_robin", *_ORDERED_STRATEGIES):
-        yield "queue_order_strategy", "a worker takes from its queues in turn", "Start separate workers for the queues"
     if options.get("ack_emulation") is not None and not options["ack_emulation"]:
         consequence = "the unacknowledged tasks of a killed worker go to another worker"
         yield "ack_emulation", consequence, "Leave task_acks_late off for tasks that must not run twice"
+    if not url.follows_redis:
+        return
+    if options.get("queue_order_strategy") not in (None, "round_robin", *_ORDERED_STRATEGIES):
+        yield "queue_order_strategy", "a worker takes from its queues in turn", "Start separate workers for the queues"
     if isinstance(options.get("fanout_prefix"), str):
         consequence = f"commands, events and broadcasts reach all workers of the namespace {url.namespace!r}"
         yield "fanout_prefix", consequence, "Give each application its own namespace, as in logmq://host:8080/shop"
@@ -131,7 +139,7 @@ def warn_of_tasks_left_behind(url: Url, in_use: Url, log: logmq.Client) -> None:
     if count:
         _log.warning(
             "global_keyprefix selects the namespace %r, but the namespace %r still has %d unfinished tasks. If they are"
-            " this application's, keep a worker without conventions=redis running until they are done.",
+            " this application's, keep a worker with conventions=logmq running until they are done.",
             in_use.namespace,
             url.namespace,
             count,

@@ -14,7 +14,7 @@ from kombu.exceptions import OperationalError
 from kombu.transport import base
 
 import logmq
-from logmq.celery.alternatives import client_options_for, hide_options
+from logmq.celery.alternatives import check_no_own_options, client_options_for, hide_options
 from logmq.celery.bindings import EXCHANGE_TYPES
 from logmq.celery.celery_state import started_task_count
 from logmq.celery.channel import Channel
@@ -22,6 +22,7 @@ from logmq.celery.errors import ConnectionFailed, is_hurried, translating_errors
 from logmq.celery.publishing import Publisher
 from logmq.celery.redis_options import (
     RedisConventions,
+    check_conventions,
     warn_of_ignored_options,
     warn_of_tasks_left_behind,
     with_key_prefix,
@@ -76,6 +77,7 @@ class Transport(base.Transport):
         super().__init__(client, **kwargs)
         self.url = _url_of(client)
         self.options = client.transport_options
+        check_conventions(self.url, self.options)
         self.redis = RedisConventions(self.options) if self.url.follows_redis else None
         self._url_in_use = with_key_prefix(self.url, self.options)
         self.channels: list[Channel] = []
@@ -190,9 +192,8 @@ def _url_of(connection: kombu.Connection) -> Url:
         host = f"[{text}]" if ":" in text else text
         text = f"{scheme}://{host}{f':{connection.port}' if connection.port else ''}/{connection.virtual_host or ''}"
     url = Url.parse(text)
-    if url.has_own_options and len(connection.alt) > 1:  # kombu raises TypeError when it switches to such a URL
-        raise ValueError("a URL with options cannot have alternatives; list the brokers as in logmq://a:8080,b:8080")
     if len(connection.alt) > 1:
+        check_no_own_options(url)
         hide_options(connection)
         url = url._replace(query=client_options_for(connection, url)) if is_taken_apart else url
     if connection.ssl and url.scheme != "logmqs":

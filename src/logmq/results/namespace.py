@@ -67,8 +67,8 @@ class Url(NamedTuple):
     path: str
     query: str
     """The options for the client, such as `?ca=ca.pem`."""
-    follows_redis: bool = False
-    """The option `conventions=redis`."""
+    conventions: str = ""
+    """The option `conventions`: `redis`, `logmq`, or empty if the URL has not chosen."""
     message_size_max: int | None = None
     """The option `max_message_bytes`."""
 
@@ -93,9 +93,9 @@ class Url(NamedTuple):
         for option in filter(None, self.query.removeprefix("?").split("&")):
             name, _, value = option.partition("=")
             if name == _CONVENTIONS:
-                if value != "redis":
-                    raise ValueError(f"invalid option in the URL: {_CONVENTIONS} must be redis, not {value!r}")
-                url = url._replace(follows_redis=True)
+                if value not in {"logmq", "redis"}:
+                    raise ValueError(f"invalid option in the URL: {_CONVENTIONS} must be logmq or redis, not {value!r}")
+                url = url._replace(conventions=value)
             elif name == _MESSAGE_SIZE:
                 url = url._replace(message_size_max=_parse_message_size(value))
             elif meant := get_close_matches(name, (_CONVENTIONS, _MESSAGE_SIZE), n=1):
@@ -105,9 +105,14 @@ class Url(NamedTuple):
         return url._replace(query=_query_of(others))
 
     @property
+    def follows_redis(self) -> bool:
+        """Whether it has `conventions=redis`."""
+        return self.conventions == "redis"
+
+    @property
     def has_own_options(self) -> bool:
         """Whether it has options besides those of the client."""
-        return self.follows_redis or self.message_size_max is not None
+        return bool(self.conventions) or self.message_size_max is not None
 
     @property
     def namespace(self) -> str:
@@ -120,7 +125,7 @@ class Url(NamedTuple):
 
     def client(self, timeout_s: float, *, is_hurried: bool = False, compression: str | None = None) -> logmq.Client:
         """A new client. `logmq://` alone stands for the client's default, which is `LOGMQ_SERVER`."""
-        server = str(self._replace(path="", follows_redis=False, message_size_max=None))
+        server = str(self._replace(path="", conventions="", message_size_max=None))
         return Client(
             None if server == "logmq://" else server,
             timeout=timeout_s,
@@ -131,8 +136,8 @@ class Url(NamedTuple):
     def __str__(self) -> str:
         login = f"{self.user}:{self.password}@" if self.password else self.user and f"{self.user}@"
         options = [self.query.removeprefix("?")] if self.query else []
-        if self.follows_redis:
-            options.append(f"{_CONVENTIONS}=redis")
+        if self.conventions:
+            options.append(f"{_CONVENTIONS}={self.conventions}")
         if self.message_size_max is not None:
             options.append(f"{_MESSAGE_SIZE}={MESSAGE_SIZE.show(self.message_size_max)}")
         return f"{self.scheme}://{login}{self.hosts}{self.path}{_query_of(options)}"

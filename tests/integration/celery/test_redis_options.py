@@ -84,8 +84,8 @@ def test_priorities_have_the_order_and_the_steps_of_redis(either_url: str, optio
         assert consumed(connection, ["work"], 10) == [[priority] for priority in expected]
 
 
-def test_without_the_conventions_higher_priorities_still_go_first(url: str) -> None:
-    with Connection(url, transport_options={"priority_steps": list(range(10))}) as connection:
+def test_with_the_conventions_of_logmq_higher_priorities_go_first(url: str) -> None:
+    with Connection(f"{url}?conventions=logmq", transport_options={"priority_steps": list(range(10))}) as connection:
         for priority in [0, 9, 1]:
             send(connection, "work", priority, priority=priority)
         assert consumed(connection, ["work"], 3) == [9, 1, 0]
@@ -229,36 +229,57 @@ def test_unfinished_tasks_of_the_old_namespace_are_reported_once(
 
 
 @pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("global_keyprefix", "site1:"),
+        ("priority_steps", [0, 1]),
+        ("queue_order_strategy", "priority"),
+        ("queue_order_strategy", "sorted"),
+        ("queue_order_strategy", "shop.cycles:Weighted"),
+        ("fanout_patterns", True),
+        ("fanout_prefix", "site1."),
+        ("deadletter_queue", "lost"),
+    ],
+)
+def test_an_option_that_decides_what_runs_needs_a_choice_of_conventions(
+    url: str, name: str, value: object, caplog: pytest.LogCaptureFixture
+) -> None:
+    with pytest.raises(ValueError, match=f"{name}=.*conventions=logmq.*conventions=redis"):
+        Connection(url, transport_options={name: value}).connect()
+
+    with Connection(f"{url}?conventions=logmq", transport_options={name: value}) as connection:
+        connection.connect()
+        assert (connection.transport.namespace.name, connection.transport.redis) == (Url.parse(url).namespace, None)
+    assert warnings_of(caplog) == []
+
+
+@pytest.mark.parametrize(
     ("name", "value", "remedy"),
     [
-        ("global_keyprefix", "site1:", "conventions=redis"),
-        ("priority_steps", [0, 1], "conventions=redis"),
-        ("queue_order_strategy", "priority", "conventions=redis"),
-        ("queue_order_strategy", "sorted", "conventions=redis"),
-        ("fanout_patterns", True, "conventions=redis"),
-        ("deadletter_queue", "lost", "conventions=redis"),
         ("queue_order_strategy", "shop.cycles:Weighted", "separate workers"),
         ("ack_emulation", False, "task_acks_late"),
         ("fanout_prefix", "site1.", "own namespace"),
     ],
 )
-@pytest.mark.parametrize("query", ["", "?conventions=redis"])
-def test_an_ignored_option_gets_one_warning_with_its_remedy(
-    url: str, query: str, name: str, value: object, remedy: str, caplog: pytest.LogCaptureFixture
+def test_an_option_that_cannot_be_followed_gets_one_warning_with_its_remedy(
+    url: str, name: str, value: object, remedy: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     for _ in range(2):
-        with Connection(url + query, transport_options={name: value}) as connection:
+        with Connection(f"{url}?conventions=redis", transport_options={name: value}) as connection:
             connection.connect()
-    is_followed = remedy in query
-    assert [name in text and remedy in text for text in warnings_of(caplog)] == ([] if is_followed else [True])
+    assert [name in text and remedy in text for text in warnings_of(caplog)] == [True]
 
 
-def test_an_alternative_with_options_gets_a_warning_and_takes_over(url: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_alternative_with_options_that_would_be_ignored_is_refused() -> None:
+    with pytest.raises(ValueError, match="cannot have alternatives"):
+        Connection("logmq://a;logmq://b?conventions=redis").create_transport()
+
+
+def test_an_alternative_with_an_empty_query_takes_over(url: str) -> None:
     (closed_port,) = free_ports(1)
-    with Connection(f"logmq://127.0.0.1:{closed_port};{url}?conventions=redis", connect_timeout=0.2) as connection:
+    with Connection(f"logmq://127.0.0.1:{closed_port};{url}?", connect_timeout=0.2) as connection:
         connection.ensure_connection(max_retries=3, interval_start=0, interval_step=0)
         assert str(connection.port) in url
-    assert len([text for text in warnings_of(caplog) if "in the alternative URL" in text]) == 1
 
 
 def test_alternatives_keep_the_options_of_the_client() -> None:
@@ -288,9 +309,15 @@ def test_options_that_change_nothing_get_no_warning(url: str, caplog: pytest.Log
 
 
 @pytest.mark.slow
-def test_a_worker_logs_the_warning_once(url: str) -> None:
-    with Project(url, broker_transport_options={"global_keyprefix": "site1:"}) as project:
-        assert project.worker().ready().stop().count("ignores the Redis option global_keyprefix") == 1
+def test_a_worker_with_the_conventions_of_logmq_runs_the_tasks_that_wait(url: str) -> None:
+    with Project(url) as project:
+        project.task("add").delay(1, 2)
+    with Project(f"{url}?conventions=logmq", broker_transport_options={"global_keyprefix": "site1:"}) as project:
+        worker = project.worker().ready()
+        with logmq.Client(Url.parse(url).hosts) as log:
+            namespace = Url.parse(url).namespace
+            until(lambda: not log.lag(namespace, f"{namespace}.queue.celery"))
+        assert "global_keyprefix" not in worker.stop()
 
 
 def test_the_manual_decides_on_every_option_of_the_redis_transport() -> None:

@@ -36,3 +36,5 @@ class OutboxInfo:
     refused: int
     refused_rows: list[RefusedRow]
     """The refused rows among the oldest 100 whose topics you may read."""
+    unrelayed_topic: str | None = None
+    """The topic of another application's oldest row, if no relay has moved that row for a minute."""

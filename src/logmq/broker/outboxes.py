@@ -129,7 +129,7 @@ class Outboxes:
         cancelled = outbox.note(report, self._clock.monotonic())
         unattended = await self._lacking_relays({rows.group for rows in report.foreign}, name)
         adopted = [rows for rows in report.foreign if rows.group in unattended]
-        known = [rows for rows in adopted if name in self._names.get(rows.group, ())]
+        known = [rows for rows in report.foreign if name in self._names.get(rows.group, ())]
         return RelayOrders(cancelled, adopted, known)
 
     async def _lacking_relays(self, groups: set[str], name: str) -> set[str]:

@@ -30,7 +30,7 @@ from logmq.sqlalchemy.deferred import insert_before_commit
 from logmq.sqlalchemy.hidden import HiddenRows
 from logmq.sqlalchemy.owners import encode_owner
 from logmq.sqlalchemy.table import OutboxTable, define_table, find_message
-from logmq.values.arguments import check_seconds, checked
+from logmq.values.arguments import check_seconds, check_several, checked
 
 if TYPE_CHECKING:  # SQLAlchemy's asyncio needs greenlet, which is optional
     from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, AsyncSession, async_scoped_session
@@ -65,11 +65,13 @@ class Outbox:
     - `engine` is the `Engine` or `AsyncEngine` of the database. A worker opens one connection with its settings
       and listeners, outside its pool. In a forked process, such as a worker's child, the engine gets a new pool.
     - `metadata` gets the table, so that `create_all` or Alembic creates it together with yours.
-    - `table_name` must differ between applications that share a database but not a broker.
+    - `table_name` must differ between applications that have the same name and database, but different brokers.
     - `poll_interval` is how often a worker looks for new rows, in seconds or as a `timedelta`. By default that is
       every 25 ms while there are rows, slowing down to every 200 ms when there have been none for ten seconds.
     - `name` is what the tools call it. The default has the names of the database, the schema and the table, so set it
       if those are the same for two outboxes of one application, or differ between its workers.
+    - `other_applications` names applications that use the same table and the same broker. The workers also send their
+      rows. That is needed only for an application whose own workers have never relayed this outbox.
 
     Create it where the tasks are defined, so that workers know it. That does no I/O. It is thread-safe.
     An application factory may create it again, with the same `metadata`.
@@ -84,6 +86,7 @@ class Outbox:
         table_name: str = "logmq_outbox",
         poll_interval: Duration | None = None,
         name: str | None = None,
+        other_applications: Iterable[str] = (),
     ) -> None:
         sync_engine = getattr(engine, "sync_engine", engine)
         if not isinstance(sync_engine, sa.Engine):
@@ -91,6 +94,9 @@ class Outbox:
         self._poll_interval_s = None if poll_interval is None else check_seconds(poll_interval, "poll_interval")
         if self._poll_interval_s == 0:
             raise ValueError("poll_interval must be more than 0 seconds")
+
+        check_several(other_applications, "other_applications")
+        self._other_groups = frozenset(checked(one, str, "each of other_applications") for one in other_applications)
 
         self._client = TaskClient(log)
         self._engine = sync_engine
@@ -214,7 +220,8 @@ class Outbox:
         return self._hidden.find(uuid) or find_message(self._table, self._engine, uuid)
 
     def _relay(self, log: WorkerClient) -> Relay:
-        table = OutboxTable(self._table, self._engine, self._client.registry.group, self._name or self._default_name())
+        name = self._name or self._default_name()
+        table = OutboxTable(self._table, self._engine, self._client.registry.group, name, self._other_groups)
         return _TaskRelay(log, self._client.registry, table, self._poll_interval_s, self._hidden)
 
 

@@ -8,7 +8,7 @@ A row without an owner belongs to every application.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 import sqlalchemy as sa
 
@@ -48,6 +48,11 @@ def is_among(table: sa.Table, foreign: Sequence[ForeignRows]) -> sa.ColumnElemen
     """Whether a row is one of these."""
     others = [sa.and_(table.c.topic == rows.topic, owner_in(table) == encode_owner(rows.group)) for rows in foreign]
     return sa.or_(sa.false(), *others)
+
+
+def belongs_to(table: sa.Table, groups: Collection[str]) -> sa.ColumnElement[bool]:
+    """Whether one of these applications has added a row."""
+    return sa.or_(sa.false(), *[owner_in(table) == encode_owner(group) for group in sorted(groups)])
 
 
 def _before_end(table: sa.Table, distance: int, size: int) -> sa.ColumnElement[bytes]:

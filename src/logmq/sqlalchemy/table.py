@@ -13,7 +13,7 @@ import sqlalchemy as sa
 
 from logmq.api.outbox.databases import mysql_delete_hint
 from logmq.api.outbox.messages import MESSAGE_HEAD_SIZE, Refused, Unrelayed, message_range, unrelayed_job, uuid_in
-from logmq.api.outbox.table import PostponedRow, Row, Survey
+from logmq.api.outbox.table import ForeignRow, PostponedRow, Row, Survey
 from logmq.limits import OUTBOX_ROWS_COUNTED_MAX, OUTBOX_ROWS_LISTED_MAX
 from logmq.sqlalchemy import owners
 from logmq.sqlalchemy.connection import configuration_of, is_shared, relay_connection
@@ -83,8 +83,9 @@ def _has_claim(table: sa.Table, ids: Sequence[int], claimed_until_ms: int) -> sa
 class OutboxTable:
     """The `Table` of api/outbox/table.py."""
 
-    def __init__(self, table: sa.Table, engine: sa.Engine, group: str, name: str) -> None:
+    def __init__(self, table: sa.Table, engine: sa.Engine, group: str, name: str, other_groups: frozenset[str]) -> None:
         self.name = name
+        self.other_groups = other_groups
         self.is_shared = is_shared(engine)
         self._group = group
         self._table = table
@@ -95,20 +96,24 @@ class OutboxTable:
         self.undecided: list[ForeignRows] = []
         self.adopt([], [])
 
-    def adopt(self, foreign: Sequence[ForeignRows] | None, declined: Sequence[ForeignRows]) -> None:
+    def adopt(self, foreign: Sequence[ForeignRows], declined: Sequence[ForeignRows] | None) -> None:
         """From now on, treat the `foreign` rows of other applications as the relay's own, and skip the `declined` rows.
 
-        If `foreign` is None, because the broker cannot decide, all rows count as its own.
+        If `declined` is None, because the broker cannot decide, all others are skipped, except for `other_groups`.
         """
         table, columns = self._table, self._table.c
         self._is_own: sa.ColumnElement[bool] = sa.true()
+        self._passes_rows = self._has_substr and declined != []
         undecided_owner: sa.ColumnElement[Any] = sa.null()
         is_visible = columns.retry_ms <= sa.bindparam("now_ms")
-        if foreign is not None and self._has_substr:
+        if self._has_substr:
             self._is_own = ~owners.is_foreign(table, self._group) | owners.is_among(table, foreign)
-            undecided_owner = sa.case((~self._is_own, owners.owner_in(table)))
-            if declined:
+            if declined is None:
+                self._is_own |= owners.belongs_to(table, self.other_groups)
+                is_visible &= self._is_own
+            elif declined:
                 is_visible &= self._is_own | ~owners.is_among(table, declined)
+            undecided_owner = sa.case((~self._is_own, owners.owner_in(table)))
 
         self._oldest = (  # built once, since an idle worker does nothing else
             sa.select(columns.id, columns.claimed_until_ms, columns.topic, undecided_owner.label("owner"))
@@ -172,7 +177,16 @@ class OutboxTable:
             uuid_in(oldest[0].head) if oldest else None,
             refused_count,
             [PostponedRow(row.id, uuid_in(row.head), row.topic, row.claimed_until_ms, row.retry_ms) for row in refused],
+            self._oldest_foreign() if self._passes_rows else None,
         )
+
+    def _oldest_foreign(self) -> ForeignRow | None:
+        """The oldest row that is left to another relay, and that no broker has refused."""
+        columns = self._table.c
+        head = sa.func.substr(columns.message, 1, MESSAGE_HEAD_SIZE, type_=sa.LargeBinary)
+        select = sa.select(head.label("head"), columns.topic).where(columns.retry_ms == 0, ~self._is_own)
+        rows = self._connection.read(select.order_by(columns.id).limit(1), {})
+        return ForeignRow(uuid_in(rows[0].head), rows[0].topic) if rows else None
 
     def is_disconnect(self, error: Exception) -> bool:
         """Whether the error is that of a lost connection."""

@@ -47,12 +47,45 @@ def test_each_relays_only_its_own_jobs_and_a_shared_topic_keeps_its_order(shops)
     assert [(event.value, OWNER in event.headers) for event in events] == [("other", False), ("one", False)]
 
 
-def test_the_rows_of_an_application_without_workers_are_still_relayed(shops):
-    with_workers, without = shops
-    for number in range(4):
-        send(shops[number % 2], "events", str(number))
-    without.order(1)
-    with_workers.work()
+def test_the_rows_of_an_application_with_another_broker_stay_and_are_reported(logmq_own_broker, engine, monkeypatch):
+    with (
+        logmq.testing.Broker() as other_broker,
+        logmq.Client(logmq_own_broker.address, application="shop") as here,
+        logmq.Client(other_broker.address, application="blog") as there,
+    ):
+        shop, blog = new_shop(here, engine), new_shop(there, engine)
+        blog.order(1)
+        send(blog, "events", "blog")
+        shop.order(2)
+        monkeypatch.setattr("logmq.api.outbox.reports._FOREIGN_WAIT_MAX_MS", -1)
+        monkeypatch.setattr("logmq.api.outbox.reports.OUTBOX_REPORT_INTERVAL_S", 0)
+        assert (shop.work(), shop.row_count()) == ([2], 2)
+        assert [name for name in here.topics() if name.startswith(("blog", "events"))] == []
+        assert here.list_outboxes()[0].unrelayed_topic == "blog.queue.default"
+
+        assert (blog.work(), blog.row_count()) == ([1], 0)
+
+
+@pytest.mark.parametrize(("named", "left_count"), [([], 1), (["shop2"], 0)])
+def test_a_relay_without_an_answer_sends_only_the_rows_of_named_applications(
+    shops, engine, logmq_own_broker, monkeypatch, named, left_count
+):
+    monkeypatch.setattr("logmq.broker.outboxes.OUTBOXES_MAX", 0)
+    with logmq.Client(logmq_own_broker.address, application="shop") as log:
+        shop = Shop(log, engine, other_applications=named)
+        shops[1].order(1)
+        shop.order(2)
+        assert (shop.work(), shop.row_count()) == ([2], left_count)
+
+
+def test_the_rows_of_a_named_application_without_workers_are_relayed(shops, engine, logmq_own_broker):
+    without = shops[1]
+    with logmq.Client(logmq_own_broker.address, application="shop") as log:
+        with_workers = Shop(log, engine, other_applications=["shop2"])
+        for number in range(4):
+            send(without if number % 2 else with_workers, "events", str(number))
+        without.order(1)
+        with_workers.work()
     assert [event.value for event in without.log.topic("events", str).read()] == ["0", "1", "2", "3"]
     assert without.row_count() == 0
 

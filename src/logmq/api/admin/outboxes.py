@@ -98,6 +98,7 @@ def _stand_in(row: calls.RefusedRow, now_ms: int) -> NewRecord:
 def _outbox_info(line: calls.OutboxLine) -> OutboxInfo:
     return OutboxInfo(
         name=line.name,
+        unrelayed_topic=line.unrelayed_topic,
         backlog=line.backlog,
         oldest_age=None if line.oldest_age_ms is None else timedelta(milliseconds=line.oldest_age_ms),
         unattended=timedelta(milliseconds=line.unattended_ms),

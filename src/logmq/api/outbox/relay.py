@@ -216,9 +216,6 @@ def _run_step(step: Callable[[], T], outcome: Future[T]) -> None:
 class Relay(ABC):
     """Relays the jobs of one table. A subclass knows the queues that they belong to."""
 
-    adopts_unknown = True
-    """Whether it may move the rows of an application without evidence that this uses the same broker."""
-
     def __init__(self, client: RelayClient, group: str, table: Table, poll_interval_s: float | None = None) -> None:
         self._client = client
         self._table = table
@@ -232,7 +229,7 @@ class Relay(ABC):
         """Whether the rows of a failed batch are still claimed. Until the next try, its error stands."""
         self._row_seen_s = -inf
         self._statement: Statement | None = None
-        self._reporter = Reporter(group, table, self._execute, client._runner, adopts_unknown=self.adopts_unknown)
+        self._reporter = Reporter(group, table, self._execute, client._runner)
 
         self._stop = threading.Event()
         self._wake = threading.Event()

@@ -11,6 +11,7 @@ from uuid import UUID
 from logmq.api.admin.outboxes import record_cancellations
 from logmq.api.outbox.table import ForeignRow, PostponedRow, Survey, Table
 from logmq.client.errors import CannotConnect, ClientClosed, TimedOut
+from logmq.config.groups import is_task_queue
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, NotAuthorized
 from logmq.limits import OUTBOX_REASON_LENGTH_MAX, OUTBOX_REPORT_INTERVAL_S, OUTBOX_ROWS_LISTED_MAX
@@ -45,10 +46,7 @@ class Reporter:
         table: Table,
         execute: Callable[..., Any],
         runner: Callable[[], SessionThread],
-        *,
-        adopts_unknown: bool,
     ) -> None:
-        self._adopts_unknown = adopts_unknown
         self._group = group
         self._table = table
         self._execute = execute
@@ -61,8 +59,8 @@ class Reporter:
         self._refusals: dict[int, tuple[str | None, str]] = {}
         """The task and the reason, by the id of the row."""
         self._cancelled: list[str] = []
-        self._adopted: list[ForeignRows] | None = []
-        self._declined: list[ForeignRows] = []
+        self._adopted: list[ForeignRows] = []
+        self._declined: list[ForeignRows] | None = []
         self._unrelayed_topic: str | None = None
         self._was_answered = True
 
@@ -99,31 +97,34 @@ class Reporter:
             orders = self._send(report)
         except (CannotConnect, ClientClosed):
             return False
-        except (TimedOut, TimeoutError):  # sending may still work, and must not wait for a decision
-            return bool(self._table.undecided) and self._adopt(None, [])
+        except (TimedOut, TimeoutError):
+            # Sending may still work, so jobs are passed without a decision. Events are not, as they have an order.
+            are_jobs = [is_task_queue(rows.group, rows.topic) for rows in self._table.undecided]
+            return bool(are_jobs) and all(are_jobs) and self._adopt(self._adopted, None)
         except LogMQError as error:
             self._note_rejection(error)
-            return self._adopt(None, [])  # nobody can tell whether those rows have another relay
+            return self._adopt(self._adopted, None)  # nobody can tell whether other rows are for this broker
 
         self._interval_s = OUTBOX_REPORT_INTERVAL_S
         self._was_answered = True
         self._cancelled = []
         self._has_news = survey.backlog_count > 0 and (not is_idle or bool(self._table.undecided))
         self._cancel(orders.cancel, survey.refused)
-        adopted = orders.adopt if self._adopts_unknown else orders.known
+        adopted = [rows for rows in orders.adopt if rows in orders.known or rows.group in self._table.other_groups]
         declined = [rows for rows in report.foreign if rows not in adopted]
         is_complete = len(report.foreign) < OUTBOX_ROWS_LISTED_MAX
-        return self._adopt(adopted if is_complete else None, declined) or bool(self._cancelled)
+        return self._adopt(adopted, declined if is_complete else None) or bool(self._cancelled)
 
     def _note_foreign(self, oldest: ForeignRow | None) -> None:
         topic = oldest.topic if oldest and _age_ms(oldest.uuid) > _FOREIGN_WAIT_MAX_MS else None
         if topic not in {None, self._unrelayed_topic}:
-            _log.warning("the outbox has old rows for %s that no relay moves; start a worker of that project", topic)
+            remedy = "start a worker of their application"
+            _log.warning("the outbox has old rows for %s that no relay moves; %s", topic, remedy)
         self._unrelayed_topic = topic
 
     def _report_of(self, survey: Survey) -> RelayReport:
         # Those that are decided stay in the list while they have no rows, so that their next row need not wait.
-        foreign = list(dict.fromkeys([*self._table.undecided, *(self._adopted or ()), *self._declined]))
+        foreign = list(dict.fromkeys([*self._table.undecided, *self._adopted, *(self._declined or ())]))
         return RelayReport(
             backlog=survey.backlog_count,
             oldest_age_ms=_age_ms(survey.oldest_uuid),
@@ -153,7 +154,7 @@ class Reporter:
             _log.warning("the outbox is being relayed, but the broker's tools and alerts cannot see it: %s", error)
             self._has_warned = True
 
-    def _adopt(self, foreign: list[ForeignRows] | None, declined: list[ForeignRows]) -> bool:
+    def _adopt(self, foreign: list[ForeignRows], declined: list[ForeignRows] | None) -> bool:
         """Returns whether that has changed anything."""
         if (foreign, declined) == (self._adopted, self._declined):
             return False

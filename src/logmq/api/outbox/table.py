@@ -93,10 +93,15 @@ class Table(Protocol):
     def undecided(self) -> Sequence[ForeignRows]:
         """The rows of other applications at which the last poll has stopped: they are neither adopted nor declined."""
 
-    def adopt(self, foreign: Sequence[ForeignRows] | None, declined: Sequence[ForeignRows]) -> None:
+    @property
+    def other_groups(self) -> frozenset[str]:
+        """The other applications that use the relay's broker, according to the user."""
+
+    def adopt(self, foreign: Sequence[ForeignRows], declined: Sequence[ForeignRows] | None) -> None:
         """From now on, treat these rows of other applications as its own, and pass the `declined`.
 
-        None means that the broker cannot decide. The table then moves all foreign rows or none, and waits for none.
+        None means that the broker cannot decide. The table then moves the rows of `other_groups` too, and passes the
+        rest, since those may be meant for another broker.
         """
 
     def disconnect(self) -> None:

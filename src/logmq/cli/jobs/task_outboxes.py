@@ -71,9 +71,8 @@ def _warn_of_outbox(outbox: OutboxLine) -> None:
         _warn(f"{subject} has a backlog of {outbox.backlog:,}, which has waited for up to {_duration(age_ms)}")
 
     if outbox.unrelayed_topic is not None:
-        _warn(
-            f"{subject} has old rows for {outbox.unrelayed_topic} that no relay moves; start a worker of that project"
-        )
+        remedy = "start a worker of their application"
+        _warn(f"{subject} has old rows for {outbox.unrelayed_topic} that no relay moves; {remedy}")
     if outbox.refused:
         example = f", for example: {reason_of(outbox.refused_rows[0])}" if outbox.refused_rows else ""
         _warn(f"the broker refuses {outbox.refused:,} of the rows in {subject}{example}")

@@ -46,8 +46,6 @@ class BackendOutbox:
 class _CallRelay(Relay):
     """For another project it only sends the jobs, since it does not know the settings of its queues and results."""
 
-    adopts_unknown = False  # all projects in a database have the same table, whichever brokers they use
-
     def __init__(self, table: Table, store: TaskStore) -> None:
         super().__init__(store.namespace.log, store.namespace.name, table)
         self._store = store

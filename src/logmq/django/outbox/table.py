@@ -123,6 +123,7 @@ class _RelayTable:
         self._is_visible = Q()
         """Leaves out the foreign rows that a poll passes."""
         self.undecided: list[ForeignRows] = []
+        self.other_groups = frozenset[str]()
 
     @property
     def is_shared(self) -> bool:
@@ -191,11 +192,11 @@ class _RelayTable:
         oldest_foreign = None if passed is None else ForeignRow(as_uuid(passed.result_id), passed.topic)
         return Survey(backlog_count, as_uuid(oldest), refused_count, listed, oldest_foreign)
 
-    def adopt(self, foreign: Sequence[ForeignRows] | None, declined: Sequence[ForeignRows]) -> None:
-        """Without a decision, all foreign rows stay, since they may be meant for another broker."""
-        self._adopted_topics = [rows.topic for rows in foreign or ()]
-        if foreign is None:
-            self._is_visible = Q(topic__startswith=self._own_prefix)
+    def adopt(self, foreign: Sequence[ForeignRows], declined: Sequence[ForeignRows] | None) -> None:
+        """Move the `foreign` rows of other projects too, and pass the `declined` rows, or with None all others."""
+        self._adopted_topics = [rows.topic for rows in foreign]
+        if declined is None:
+            self._is_visible = Q(topic__startswith=self._own_prefix) | Q(topic__in=self._adopted_topics)
         else:
             self._is_visible = ~Q(topic__in=[rows.topic for rows in declined]) if declined else Q()
 

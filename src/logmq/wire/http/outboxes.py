@@ -60,7 +60,7 @@ class RelayReport(Struct, frozen=True, omit_defaults=True):
 
 
 class RelayOrders(Struct, frozen=True, omit_defaults=True):
-    """The refused rows that a relay should delete, and the foreign ones that it should move along with its own.
+    """The refused rows that a relay should delete, and the foreign ones that it may move along with its own.
 
     `known` has those of `adopt` whose application has reported this outbox before, and so uses this broker.
     """
@@ -77,7 +77,7 @@ class OutboxLine(Struct, frozen=True):
     are null while no relay reports, since only relays can see the table. `unattended_ms` is the time since the last
     report, or since the broker has started. After 30 seconds `lacks_relay` is true, and `error` says why if a relay is
     running but fails. `refused_rows` has those of the oldest 100 whose topics the client may read.
-    `unrelayed_topic` is that of another Django project's oldest row, if no relay has moved it for a minute.
+    `unrelayed_topic` is that of another application's oldest row, if no relay has moved it for a minute.
     """
 
     group: str

@@ -57,7 +57,8 @@ async def report_outbox(request: Request) -> Response:
     # Only a common relay keeps a shared topic in order. But it must not lend its rights to a separate application.
     events = [rows for rows in allowed if rows not in orders.adopt and not is_task_queue(rows.group, rows.topic)]
     shared = [rows for rows in events if access.may(Operation.READ, ResourceType.GROUP, rows.group)]
-    return answer_json(replace(orders, adopt=[*orders.adopt, *shared]))
+    adopted = [*orders.adopt, *shared]
+    return answer_json(replace(orders, adopt=adopted, known=[rows for rows in orders.known if rows in adopted]))
 
 
 async def cancel_rows(request: Request) -> Response:

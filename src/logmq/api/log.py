@@ -220,8 +220,9 @@ class Log(ABC):
         - `name` is how workers find the task. The default is the function's module and name.
         - `queue` is `"default"` unless you name another one. A worker can be limited to some queues.
         - `other_queues` are those that you choose with `using(queue=...)`, so that workers serve them too.
-        - `max_attempts` is how many attempts a job gets before it has failed; 10 by default.
-        - `retry_on` is an exception class, or a tuple of them. Any other exception fails the job at once.
+        - `max_attempts` is how many attempts a job gets before it has failed; 10 by default. A lost worker uses one.
+        - `retry_on` is an exception class, or a tuple of them. Any other exception fails the job at once. With `()`,
+          so does the time limit.
         - `backoff` is the wait after the first failure, by default the group's. It doubles with each further one.
         - `time_limit` fails an attempt after this many seconds. The default is the worker's.
         - `resumable=True` lets attempts, back-off and the time limit count from the job's last changed bookmark.

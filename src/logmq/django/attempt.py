@@ -11,7 +11,7 @@ import hashlib
 import inspect
 import threading
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -28,12 +28,15 @@ from msgspec.structs import replace
 
 import logmq
 from logmq.api.jobs import observing
+from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.bookmarks import is_stop_at_bookmark
+from logmq.api.jobs.handles import log_rejection
 from logmq.api.jobs.reasons import printable, reason_text
 from logmq.api.task_queue import current
 from logmq.api.task_queue.current_job import CurrentJob
 from logmq.api.task_queue.returned_jobs import encode_returned, is_job
 from logmq.api.worker.databases.django.connections import ending_its_transactions
+from logmq.api.worker.rules import JobRules
 from logmq.api.worker.runner import host_of, reporting
 from logmq.api.worker.shared_loop.call import SharedLoopCall
 from logmq.api.worker.shared_loop.loops import Caller, LoopOptions
@@ -42,6 +45,8 @@ from logmq.diagnostics.log_relay import logger
 from logmq.django.backend import TaskBackend, django_time
 from logmq.django.deployments import leave_to_other_workers
 from logmq.django.messages import Call, Failure, Result, decode
+from logmq.django.options import attempts_max_of
+from logmq.wire.job_records import task_in
 from logmq.wire.jobs import Outcome
 from logmq.wire.retries import RetryPolicy, retry_after
 
@@ -84,6 +89,9 @@ class TaskRunner:
             earlier = _despite_outages(partial(backend._store.load, call.id)) or Result(call)
         if earlier.status == "SUCCESSFUL" and not _has_lost_saves(earlier, job):
             return
+        if job._attempt.is_spent:  # `get_result` takes the failure from the job
+            log_rejection(job._attempt, job._attempt.reject_spent())
+            return
         translation.deactivate()  # as in a request, whatever an earlier task has left on this thread
         timezone.deactivate()
         if not _despite_outages(partial(leave_to_other_workers, backend, job, call, self.instance)):
@@ -107,6 +115,12 @@ class TaskRunner:
                 _Adapter(backend, self, job, result).fail_in_parent(error)
         finally:
             connections.close_all()
+
+
+def rules_of(limits: Mapping[str, int], attempt: Attempt) -> JobRules:
+    """The rules of a job, by which a worker applies the `limits` of `MAX_ATTEMPTS` also to lost workers and stops."""
+    attempts_max = attempts_max_of(task_in(attempt.record.value) or "", limits)
+    return JobRules() if attempts_max is None else JobRules(attempts_max=attempts_max)
 
 
 def _call_of(job: logmq.Job[bytes], queue_name: str) -> Call:
@@ -169,8 +183,9 @@ class _Adapter:
         self._job = job
         self._result = result
         self._task = backend._task_of(result.call)
-        self._policy = RetryPolicy(min(backend._options.attempts_max_of(result.call.task), job._attempt.attempts_max))
-        """Only for the task's own failures. Those of the worker, as when it cannot store a result, have the group's."""
+        own_max = attempts_max_of(result.call.task, backend._options.attempts_max) or 1
+        self._policy = RetryPolicy(min(own_max, job._attempt.attempts_max))
+        """For the task's own failures. Without `MAX_ATTEMPTS`, those of the worker have the group's limit."""
         job._attempt.is_resumable = backend._options.is_resumable(result.call.task)
         self._is_in_parent = False
         self._thread_id = threading.get_ident()
@@ -285,6 +300,7 @@ class _Adapter:
         result = self._result
         job._attempt.note_raised(error)
         is_last = job._attempt.is_hopeless or retry_after(job.attempt - job._attempt.forgiven, self._policy) is None
+        may_release = may_release and not job._attempt.runs_once
         if is_last and may_release and is_due_to_signal(error, lambda: host_of(job).was_signalled):
             self._release(error)
             return

@@ -86,7 +86,7 @@ class Declarations(declared.Declarations):
             self.problems.append(f"TASKS[{self._backend.alias!r}]: {option}[{name!r}]: {error}")
 
     def _apply_entries(self) -> None:
-        attempts_max = max(self._backend._options.attempts_max.values())
+        attempts_max = max(self._backend._options.attempts_max.values(), default=1)
         declared.allow_attempts(self._store.queue("default"), attempts_max)  # the setting belongs to the group
         self._claim_queues()
         self._apply_limits()

@@ -19,7 +19,7 @@ _DEFAULTS = {
     "URL": "logmq://",
     "TIMEOUT": TIMEOUT_S,
     "COMPRESSION": None,
-    "MAX_ATTEMPTS": 1,
+    "MAX_ATTEMPTS": {},
     "RESULT_EXPIRES": timedelta(days=7),
     "DEPLOYMENT_WAIT": JOB_DEPLOYMENT_WAIT_S,
     "PERIODIC": {},
@@ -41,7 +41,7 @@ class Options:
     timeout_s: float
     compression: str | None
     attempts_max: Mapping[str, int]
-    """By the path of a task, or `OTHER_TASKS`."""
+    """By the path of a task, or `OTHER_TASKS`. It has only the limits that the project has set."""
     result_lifetime_s: float
     deployment_wait_s: float
     periodic: Mapping[str, Any]
@@ -88,9 +88,10 @@ class Options:
         """Whether the limits of the task with this path count from a job's last progress."""
         return not self.resumable.isdisjoint({task, OTHER_TASKS})
 
-    def attempts_max_of(self, task: str) -> int:
-        """The limit for the task with this path."""
-        return self.attempts_max.get(task, self.attempts_max[OTHER_TASKS])
+
+def attempts_max_of(task: str, limits: Mapping[str, int]) -> int | None:
+    """A task's limit in `Options.attempts_max`. Without a limit, no error is retried, but a lost worker is."""
+    return limits.get(task, limits.get(OTHER_TASKS))
 
 
 def check_names(given: Mapping[str, Any], known: Collection[str], what: str) -> None:
@@ -102,7 +103,7 @@ def check_names(given: Mapping[str, Any], known: Collection[str], what: str) -> 
 
 def _parse_attempts(given: object) -> dict[str, int]:
     by_task = given if isinstance(given, Mapping) else {OTHER_TASKS: given}
-    attempts = {OTHER_TASKS: 1}
+    attempts = {}
     for task, count in by_task.items():
         attempts[task] = min(check_count(count, "MAX_ATTEMPTS", 1), JOB_ATTEMPTS_MAX)
     return attempts

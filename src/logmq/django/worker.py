@@ -14,7 +14,7 @@ from logmq.api.task_queue.command import flag_name, work_arguments
 from logmq.api.task_queue.worker import Work, task_work_options
 from logmq.api.worker.contexts import Lifespan
 from logmq.api.worker.shared_loop.loops import LoopOptions
-from logmq.django.attempt import CLEAN_UP_S, TaskRunner
+from logmq.django.attempt import CLEAN_UP_S, TaskRunner, rules_of
 from logmq.django.backend import TaskBackend
 from logmq.django.declared import Declarations
 from logmq.django.environment import project_lifespan, set_up_django
@@ -63,6 +63,8 @@ def plan_backend_work(backend: TaskBackend, queues: list[str], flags: dict[str, 
         backend.alias, queue_names, plan.name, options.time_limit_s, loop_options, plan.profile.instance
     )
     options = options._replace(prepare_child=set_up_django, on_killed=runner.on_killed, clean_up_s=CLEAN_UP_S)
+    if limits := backend._options.attempts_max:
+        options = options._replace(rules_of=partial(rules_of, limits), fewest_attempts=min(limits.values()))
     return Work(runner.run, options, application=_Project(backend, queue_names))
 
 

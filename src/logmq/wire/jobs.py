@@ -13,7 +13,6 @@ from operator import attrgetter
 from typing import Annotated, Literal, NamedTuple, TypeAlias, get_args
 
 from msgspec import Meta, Struct
-from msgspec.structs import astuple
 
 from logmq.errors import InvalidJobId, InvalidJobRequest
 from logmq.limits import (
@@ -131,6 +130,12 @@ class Prefetch(Struct, frozen=True, array_like=True):
     first_id: int = 0
     last_id: int = 0
     """The broker sets these two, to the ids of the stream's first delivery and of this one."""
+    two_attempt_kinds: Annotated[frozenset[str], Meta(max_length=QUICK_KINDS_MAX)] = frozenset()
+    """The `kinds` whose second attempt is their last. Those with a single attempt are not among the `kinds`."""
+
+    def allows(self, kind: str, attempt: int) -> bool:
+        """Whether a job of this kind is quick, and would have another attempt after the one with this number."""
+        return kind in self.kinds and (attempt == 1 or kind not in self.two_attempt_kinds)
 
     @property
     def stream_ids(self) -> range:
@@ -291,6 +296,8 @@ class Taken(Struct, frozen=True, array_like=True):
     """Whether they share one slot and one outcome. If their lock expires, they keep their attempts."""
     batch_ceiling: str = ""
     """For a batch: in words, which setting of the queue keeps batches below the size that the worker wants, if any."""
+    crashed: list[int] | None = None
+    """The jobs that have lost a worker in an earlier attempt, unless their queue never skips a job."""
 
     def returns(self) -> list[Ack]:
         """The acknowledgements that give these jobs back.
@@ -363,7 +370,7 @@ class Ack(Struct, frozen=True, array_like=True):
     reason: str = ""
     """For RETRY and REJECT, what went wrong. The last reason goes into the dead letter.
 
-    For RETURN with a delay, why the job has to wait."""
+    For RETURN with a delay, why the job has to wait. For EXTEND, why a failed attempt still keeps the job's key."""
     keep_ms: int | None = None
     """For EXTEND, what `JobsRequest.keep_ms` is for new locks. For SAVE, the time limit that starts again."""
     json: bytes | None = None
@@ -384,6 +391,8 @@ class Ack(Struct, frozen=True, array_like=True):
     """For RETURN: whether the jobs have failed as a batch, and so have to come back in smaller ones."""
     is_out_of_attempts: bool = False
     """For REJECT: whether it was the last attempt that the job's handler allows, so that any error leads to this."""
+    is_unstarted: bool = False
+    """For REJECT: whether the jobs had no attempt left when they were handed out, so that this one does not count."""
 
     @property
     def is_snooze(self) -> bool:
@@ -394,16 +403,6 @@ class Ack(Struct, frozen=True, array_like=True):
     def is_rejected_batch(self) -> bool:
         """Whether a batch is split because of a rejection, which is no sign of an outage. The delay 0 says so."""
         return self.splits_batch and self.duration_ms == 0
-
-    def __reduce__(self) -> tuple[type[Ack], tuple[object, ...]]:
-        """A worker process pickles it for its parent, whose release may lack the fields from `ran_ms` on."""
-        fields = astuple(self)[:-1]  # the parent sets `is_out_of_attempts`
-        if self.splits_batch:
-            return Ack, fields
-        fields = fields[:-1]
-        if self.builds_on or self.is_resumable or self.task:
-            return Ack, fields
-        return Ack, fields[:-3] if self.ran_ms or self.is_interrupted or self.sequence else fields[:-6]
 
 
 RunOutcome: TypeAlias = Literal["done", "retried", "failed"]

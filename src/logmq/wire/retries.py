@@ -28,6 +28,8 @@ class RetryPolicy(NamedTuple):
     backoff_ms: int | None = None
     """The wait after the first attempt, which doubles with each further one. None leaves it to the job's group."""
     backoff_max_ms: int = 0
+    retries_time_limit: bool = True
+    """Whether a job that has exceeded its time limit gets another attempt. Only workers know time limits."""
 
 
 class Retry(NamedTuple):

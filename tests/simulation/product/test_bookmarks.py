@@ -100,7 +100,7 @@ async def test_a_refused_save_is_no_failure_of_the_task(simulation: Simulation) 
         def failed(self, call, error) -> None:
             failures.append(error)
 
-    @own.task(name="read", max_attempts=1)
+    @own.task(name="read", retry_on=())
     async def read() -> None:
         if logmq.current_job().attempt == 1:
             simulation.network.cut_off(worker, 15)

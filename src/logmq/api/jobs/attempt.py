@@ -36,6 +36,7 @@ from logmq.wire.retries import RESUMABLE_HINT, RetryPolicy, forgiven_by_progress
 _LOCK_MIN_S = 1.0
 """A shorter lock counts as this long. Otherwise it could be over by the time that each confirmation arrives."""
 _REPORTS_OF_CHILD = BatchReports()
+INTERRUPTED_ONLY_ATTEMPT = "its worker was stopped during its only attempt, which may have done part of the work"
 
 
 class State(IntEnum):
@@ -101,6 +102,8 @@ class Attempt(Struct, eq=False):
     is_ordered: bool = False
     forgiven: int = 0
     """How many attempts come on top of `attempts_max`, because the job has advanced since."""
+    has_crashed: bool = False
+    """Whether an earlier attempt has lost its worker."""
     is_resumable: bool = False
     """Whether its task or handler has that option."""
     is_hopeless: bool = False
@@ -132,6 +135,8 @@ class Attempt(Struct, eq=False):
     ack: Ack | None = None
     given_up_because: str = ""
     """Why the worker has decided the outcome instead of the program, if it has."""
+    keeps_key: bool = False
+    """Whether the worker holds the outcome back, so that the job keeps its key while its code is still running."""
     awaited_since_s: float | None = None
     """Set while the program waits for the answer. Otherwise a refusal is logged."""
     is_failure_claimed: bool = False
@@ -175,6 +180,16 @@ class Attempt(Struct, eq=False):
     def is_last(self) -> bool:
         """Whether the job fails for good if this attempt fails."""
         return not self.others and (self.is_hopeless or self.number - self.forgiven >= self.attempts_max)
+
+    @property
+    def is_spent(self) -> bool:
+        """Whether the last attempt that its task allows has lost its worker, so that the job must not run again."""
+        return self.has_crashed and self.policy is not None and self.number - self.forgiven > self.policy.attempts_max
+
+    @property
+    def runs_once(self) -> bool:
+        """Whether the job's task has a single attempt, so that a run which its worker interrupts is not repeated."""
+        return self.policy is not None and self.policy.attempts_max == 1 and not self.others
 
     @property
     def never_fails(self) -> bool:
@@ -272,6 +287,11 @@ class Attempt(Struct, eq=False):
         if self.has_oversized_bookmark and self.is_resumable and not self.never_fails:
             self.is_hopeless |= BaseExceptionGroup("", [error]).subgroup(MessageTooLarge) is not None
 
+    def note_time_limit(self) -> None:
+        """Note that the job has exceeded its time limit. This becomes its last attempt if its policy says so."""
+        if self.policy is not None and not self.policy.retries_time_limit and not self.never_fails:
+            self.is_hopeless = True
+
     # -- the outcome -------------------------------------------------------------------------------------------------
 
     def set_awaited(self, is_awaited: bool) -> None:
@@ -282,7 +302,7 @@ class Attempt(Struct, eq=False):
         """Let a task's policy decide what follows if this attempt fails."""
         self.policy = policy
         self.handler = handler or self.handler
-        own_max = max(policy.attempts_max, self.number - self.forgiven)  # crashes may have taken it past its limit
+        own_max = max(policy.attempts_max, self.number - self.forgiven)  # the limit may have been lowered
         self.attempts_max = min(self.attempts_max, own_max)
 
     def interrupted(self) -> Attempt:
@@ -308,7 +328,7 @@ class Attempt(Struct, eq=False):
     def ack_for(self, outcome: Outcome, delay_ms: int | None = None, reason: str = "") -> Ack:
         """The acknowledgement that tells the broker of an outcome.
 
-        The policy may give a retry its delay, or turn it into a rejection.
+        The policy may give a retry its delay, and may turn a retry or an interruption into a rejection.
         """
         offsets = self.offsets if self.others else [self.record.offset]
         if self.others and outcome in {Outcome.RETRY, Outcome.REJECT}:
@@ -318,6 +338,9 @@ class Attempt(Struct, eq=False):
             return replace(ack, splits_batch=True)
         if self.is_cut_short and self.others and outcome is Outcome.DONE:
             outcome = Outcome.RETURN
+        if self.is_interrupted and outcome is Outcome.RETURN and delay_ms is None and self._fails_if_interrupted():
+            outcome = Outcome.REJECT
+            reason = INTERRUPTED_ONLY_ATTEMPT
 
         if outcome is Outcome.RETRY and (policy := self.policy) is not None:
             retry = retry_after(self.number - self.forgiven, policy, delay_ms, RANDOM.random())
@@ -336,6 +359,16 @@ class Attempt(Struct, eq=False):
         if self.last_save is not None and outcome in {Outcome.SAVE, Outcome.DONE}:
             ack = replace(ack, builds_on=self.last_save.sequence)
         return replace(ack, is_interrupted=True) if self.is_interrupted else ack
+
+    def _fails_if_interrupted(self) -> bool:
+        """Whether another run could repeat an effect of a job that has only one attempt."""
+        return self.runs_once and self.stop_at_bookmark is None
+
+    def reject_spent(self) -> str:
+        """Give a job that `is_spent` its outcome, for which this attempt does not count. Returns the reason."""
+        reason = "its worker was lost during its last attempt, which may have done part of the work"
+        self.claim_outcome(replace(self.ack_for(Outcome.REJECT, None, reason), is_unstarted=True))
+        return reason
 
     def give_up(self, outcome: Outcome, delay_ms: int | None, reason: str, because: str) -> Attempt:
         """Set the outcome of a job that the program is still working on, unless it has one, and note why."""

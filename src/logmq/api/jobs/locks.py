@@ -192,4 +192,5 @@ def _extension(part: list[Attempt], state: WorkerState) -> Ack:
     if first.ack is None and left_s != inf:  # it may start at any moment, and freeze the worker
         left_s = min(left_s, state.plan.time_limit_of(first))
     left_ms = keep_ms(min(left_s, state.silence_max_s))
-    return Ack(first.topic, first.partition, offsets, Outcome.EXTEND, first.token, first.lock_ms, keep_ms=left_ms)
+    reason = first.given_up_because if first.keeps_key else ""
+    return Ack(first.topic, first.partition, offsets, Outcome.EXTEND, first.token, first.lock_ms, reason, left_ms)

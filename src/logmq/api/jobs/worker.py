@@ -471,7 +471,6 @@ class JobWorker:
         outcome = Outcome.RETRY if self.plan.topics and not self.is_ctrl_c() else Outcome.RETURN
         reason = f"worker {self.plan.name} was closed before it finished the job"
         for attempt in list(self.state.held):
-            attempt.policy = None  # as when a worker is lost, only the group's limit applies
             self.submit(attempt.give_up(outcome, 0, reason, "its worker was closed"))
 
     async def close(self, *, is_hurried: bool = False) -> None:

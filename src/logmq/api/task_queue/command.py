@@ -55,7 +55,7 @@ FLAGS = (
     Flag("grace_period", "time", "How long running tasks may take after a signal; 25s by default.", GRACE_PERIOD_S),
     Flag("timeout", "time", "Exit after this long without a task; with 0, as soon as none can start."),
     Flag("keep_context", "on or off", "Let a thread keep its context variables."),
-    Flag("stuck_timeout", "time", "Exit if too many threads are stuck for this long; 20m by default.", STUCK_TIMEOUT_S),
+    Flag("stuck_timeout", "time", "Exit if stuck threads block work for this long; 20m by default.", STUCK_TIMEOUT_S),
     Flag("abandon_pools", "switch", "Do not wait for thread pools after giving up a task.", False),
     Flag("release", "name", "The version of your code, for the records of tasks; LOGMQ_RELEASE by default."),
 )

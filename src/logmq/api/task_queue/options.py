@@ -235,7 +235,8 @@ def _rules(function: Callable[..., Any], given: TaskArguments) -> JobRules:
 
     is_async = inspect.iscoroutinefunction(function)
     is_resumable = checked(given.get("resumable", False), bool, "resumable")
-    return JobRules(is_async, time_limit_s, attempts_max, backoff_ms, is_resumable=is_resumable)
+    rules = JobRules(is_async, time_limit_s, attempts_max, backoff_ms, is_resumable=is_resumable)
+    return rules._replace(retries_time_limit=given.get("retry_on") != ())
 
 
 def _timing(function: Callable[..., Any], name: str, given: TaskArguments) -> Timing | None:

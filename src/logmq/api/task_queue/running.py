@@ -147,6 +147,11 @@ class TaskRunner:
 
         For an async task, this returns what the worker has to await instead.
         """
+        attempt = job._attempt
+        if attempt.has_crashed and attempt.is_spent:
+            log_rejection(attempt, attempt.reject_spent())
+            return _report_unstarted(job, task, _task_call(job, task, args, kwargs))
+
         is_async = task.options.rules.is_async
         if task.client.registry.middleware or task.options.provided:
             call_in_middleware = self._await_in_middleware if is_async else self._call_in_middleware
@@ -235,6 +240,16 @@ def _task_call(job: Record[bytes], task: Definition, args: list[Any], kwargs: di
     if isinstance(task, EventHandler) and task.batching is not None:
         call.headers = {}  # those of the first event, such as its tenant, would be taken for those of all
     return call
+
+
+def _report_unstarted(job: AnyJob, task: Definition, call: TaskCall) -> Awaitable[None] | None:
+    """Tell the middleware of a job that was rejected before it started. For an async task, return an awaitable."""
+    failure = failures.final_failure(job, None)
+    if task.options.rules.is_async:
+        return _nothing() if failure is None else failures.report_async(task, call, failure)
+    if failure is not None:
+        failures.report(task, call, failure)
+    return None
 
 
 def _set_up_of(client: TaskClient) -> set[str]:

@@ -280,7 +280,9 @@ def _work(
     own_time_limit_s = time_limit_of if len(limits_s) > 1 else None
     plan = options.plan._replace(time_limit_s=longest_s, own_time_limit_s=own_time_limit_s)
     has_coroutines = any(rules.is_async for rules in all_rules)
-    return Work(handler, options._replace(plan=plan, rules_of=rules_of), has_coroutines)
+    fewest_attempts = min([rules.attempts_max for rules in all_rules], default=options.fewest_attempts)
+    options = options._replace(plan=plan, rules_of=rules_of, fewest_attempts=fewest_attempts)
+    return Work(handler, options, has_coroutines)
 
 
 # -- running -----------------------------------------------------------------------------------------------------------

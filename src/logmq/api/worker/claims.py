@@ -31,7 +31,7 @@ class Claims:
             if claim in self._holders and _is_full(self._holders[claim], claims[claim]):
                 return False
         for running in self._claims if attempt.others else self._batches:
-            if running.ack is None and _share_a_job(attempt, running):
+            if _is_holding(running) and _share_a_job(attempt, running):
                 return False
 
         if attempt.others:
@@ -41,8 +41,12 @@ class Claims:
             self._holders.setdefault(claim, []).append(attempt)
         return True
 
+    def has_key(self, attempt: Attempt) -> bool:
+        """Whether a running job has a key, for which other jobs may be waiting."""
+        return len(self._claims[attempt]) > 1  # the first claim is the job itself
+
     def release(self, attempt: Attempt) -> None:
-        """Note that a job has left its slot."""
+        """Note that a job has left its slot, and no longer keeps its key."""
         self._batches.discard(attempt)
         for claim in self._claims.pop(attempt):
             self._holders[claim].remove(attempt)
@@ -51,8 +55,13 @@ class Claims:
 
 
 def _is_full(holders: list[Attempt], count_max: int) -> bool:
-    """A job that goes on after it has chosen its outcome no longer counts, as at the broker."""
-    return len(holders) >= count_max and sum([holder.ack is None for holder in holders]) >= count_max
+    """Whether so many jobs have a claim that no other job may start with it."""
+    return len(holders) >= count_max and sum(map(_is_holding, holders)) >= count_max
+
+
+def _is_holding(attempt: Attempt) -> bool:
+    """A job that goes on after its outcome was sent no longer counts, as at the broker."""
+    return attempt.ack is None or attempt.keeps_key
 
 
 def _share_a_job(one: Attempt, other: Attempt) -> bool:

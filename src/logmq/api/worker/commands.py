@@ -57,7 +57,10 @@ class Interrupt(Struct, frozen=True):
 
 
 class Abandon(Struct, frozen=True):
-    """Give a running job an outcome without waiting for its handler, unless it has just chosen one."""
+    """Give a running job an outcome without waiting for its handler, unless it has just chosen one.
+
+    If the job `keeps_key`, that outcome is sent only by a later `Finish`.
+    """
 
     attempt: Attempt
     duration_s: float

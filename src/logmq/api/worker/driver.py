@@ -11,7 +11,7 @@ from functools import partial
 from math import inf
 from typing import Generic, TypeVar, assert_never
 
-from logmq.api.jobs.attempt import Attempt
+from logmq.api.jobs.attempt import INTERRUPTED_ONLY_ATTEMPT, Attempt
 from logmq.api.jobs.handles import log_failure
 from logmq.api.jobs.observing import job_scope
 from logmq.api.jobs.reasons import reason_text
@@ -210,7 +210,10 @@ class Driver(Generic[S]):
             if attempt.is_suspect and self._machine.is_isolating(attempt):
                 with reporting():
                     _log.warning("%s may have crashed its last worker, so it runs alone and other jobs wait", attempt)
-        self.step()
+        if self._machine.commands and self._machine.line.attempts:
+            self._send_outcomes_first()
+        else:
+            self.step()
 
     def on_ended(self, *attempts: Attempt) -> None:
         """Tell the machine that the handlers of these jobs have ended, and carry out what it decides."""
@@ -218,18 +221,20 @@ class Driver(Generic[S]):
         now_s = SYSTEM_CLOCK.monotonic()
         for attempt in attempts:
             machine.on_ended(attempt, now_s)
-        if not machine.line.attempts:
+        if machine.line.attempts:
+            self._send_outcomes_first()
+        else:
             self.step()
-            return
 
-        # The outcomes of this turn are sent first, since the next job may freeze or kill the process.
+    def _send_outcomes_first(self) -> None:
+        """Send the outcomes of this turn before a waiting job starts, since that job may freeze or kill the process."""
         self.step(advances=False)
         if not self._is_step_due:
             self._is_step_due = True
             asyncio.get_running_loop().call_soon(self._take_due_step)
 
     def _take_due_step(self) -> None:
-        """Take the step that `on_ended` has put off until the outcomes were sent, which may start waiting jobs."""
+        """Take the step that was put off until the outcomes were sent, which may start waiting jobs."""
         self._is_step_due = False
         self.step()
 
@@ -375,7 +380,7 @@ class Driver(Generic[S]):
         After a time limit, the job's database queries are cancelled too, unless the job already has an outcome.
         """
         if interruption is commands.WORKER_STOPS:
-            attempt.interrupted()
+            self._note_stop(attempt)
         if interruption is commands.JOB_CANCELLED:
             with reporting():
                 _log.info("%s was cancelled, and is asked to stop", attempt)
@@ -385,11 +390,20 @@ class Driver(Generic[S]):
             databases.cancel_queries(attempt)
         self.slots.interrupt(attempt, interruption)
 
+    def _note_stop(self, attempt: Attempt) -> None:
+        """Note that the worker's stop ends a run. A job that runs only once will fail, so prepare to report that."""
+        attempt.interrupted()
+        if attempt.runs_once and attempt.ack is None:
+            with reporting():
+                _log.error("%s is interrupted, and fails since it has only one attempt", attempt)
+            if self._options.on_interrupted is not None:
+                self._options.on_interrupted(attempt, InterruptedError(INTERRUPTED_ONLY_ATTEMPT))
+
     def _abandon(self, attempt: Attempt, duration_s: float, failure: str | None) -> None:
         """Send an outcome for a job whose handler is still running, and let its slot end the handler if it can.
 
         With a `failure`, the attempt fails with a `TimeoutError` that shows where the job was. With None, the job is
-        released, and the attempt does not count.
+        released, and the attempt does not count. The outcome of a job that keeps its key is not sent yet.
         """
         error = None
         if failure is None:
@@ -399,7 +413,8 @@ class Driver(Generic[S]):
         else:
             error = with_stack(TimeoutError(f"the job {failure}"), self.slots.stack(attempt))
             attempt.give_up(Outcome.RETRY, None, reason_text(error), f"it had {failure}")
-        self._finish(attempt, duration_s)
+        if not attempt.keeps_key:
+            self._finish(attempt, duration_s)
         self.slots.abandon(attempt)
 
         if error is not None and attempt.given_up_because:

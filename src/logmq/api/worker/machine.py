@@ -9,6 +9,10 @@ A job starts when it arrives, or waits in line if it was taken in advance. It ha
                      |           |                         |                            |
                   Release      Finish                    Finish                      Abandon
 
+An abandoned job that has a key keeps its lock, and so its key, until its handler ends. Its `Finish` comes only then.
+
+A job in its last attempt would fail if the worker died, so it is released instead of waiting for a slot.
+
 A batch counts as one job. The broker forms it, and splits it after a failure.
 
 A job is *blocked* while its lock is in doubt, or while it would run beside one that has lost its lock (claims.py).
@@ -40,7 +44,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from logmq.api.jobs.attempt import RUNNING, WAITING, Attempt
+from logmq.api.jobs.attempt import RUNNING, SUBMITTED, WAITING, Attempt
 from logmq.api.jobs.worker import RENEWAL_CHECK_S
 from logmq.api.worker.claims import Claims
 from logmq.api.worker.commands import (
@@ -84,6 +88,7 @@ _SURPLUS_WAIT_S = 0.25
 _HEAD_START_S = 0.05
 """How long a free slot is offered only to a starved group, whose job went back for lack of one."""
 _NO_RULES = JobRules()
+_STUCK_ADVICE = "restart it, and use worker processes for jobs that have to be killed"
 
 
 class Phase(Enum):
@@ -147,6 +152,14 @@ class _Run(Struct):
     has_timed_out: bool = False
 
 
+class _KeptKey(Struct):
+    """An abandoned job that keeps its key."""
+
+    since_s: float
+    duration_s: float
+    """How long the job has had its slot."""
+
+
 class _Idleness(Struct):
     """A time with free slots and no job."""
 
@@ -168,7 +181,7 @@ class Machine:
         self.prefetch = (
             AutoPrefetch(self.line, options.concurrency)
             if options.plan.auto_prefetch
-            else FixedPrefetch(self.line, options.prefetch)
+            else FixedPrefetch(self.line, options.prefetch, is_paused=options.fewest_attempts == 1)
         )
         self._prefetches = options.prefetch > 0 or options.plan.auto_prefetch
         """Otherwise its jobs are spared the calls of `prefetch`."""
@@ -181,6 +194,8 @@ class Machine:
         self._abandoned: set[Attempt] = set()
         """The jobs that were given up, but whose handlers have not returned."""
         self._abandoned_max = max(_STUCK_MAX, 2 * options.concurrency)
+        self._kept_keys: dict[Attempt, _KeptKey] = {}
+        """Those among them that keep their keys, the oldest first."""
         self._suspect: Attempt | None = None
         self._unsafe_until_s = -inf
         """When the last suspect that has started beside other jobs will be cleared."""
@@ -299,6 +314,8 @@ class Machine:
         """
         if any(not attempt.given_up_because for attempt in self._running):
             return False
+        if any(attempt.state < SUBMITTED for attempt in self._kept_keys):
+            return False
         return not (self._waits_for_outcomes and any(source.has_pending_outcomes for source in self._sources))
 
     def _interrupt_all(self, now_s: float) -> None:
@@ -321,6 +338,8 @@ class Machine:
         self.phase = Phase.STOPPED
         for attempt in list(self._running):
             self._abandon(attempt, now_s, failure=None)  # without a failure, it is released
+        for attempt in list(self._kept_keys):
+            self._free_key(attempt)
         self.deadlines = Deadlines()
 
     # -- taking ------------------------------------------------------------------------------------------------------
@@ -346,8 +365,13 @@ class Machine:
 
         The job may have been on its way when the credit was withdrawn, or have lain unread until its lock was in doubt.
         """
+        if attempt.number >= self._options.fewest_attempts and self._options.rules_of is not None:
+            self._learn_limit(attempt, self._options.rules_of(attempt))
+        is_waiting_and_last = attempt.state is WAITING and attempt.is_last
         if self._prefetches:
             self.prefetch.note_delivered(attempt)
+            self.prefetch.is_paused = is_waiting_and_last
+
         if self.phase is not _WORKING or self._suspect is not None:
             self._release(attempt)
         elif not attempt.may_start(now_s):
@@ -355,8 +379,8 @@ class Machine:
         elif attempt.is_prefetched:
             if not self.prefetch.add(attempt, now_s):
                 self._release(attempt)
-        elif self._prefetches and attempt.is_last and self._would_wait_for_other_group():
-            self._return_starved(attempt)  # it would fail if the worker died meanwhile
+        elif is_waiting_and_last and not self._has_slot_for_another():
+            self._return_last(attempt)
         elif attempt.is_suspect:
             self._isolate(attempt, now_s)
         elif now_s < self._unsafe_until_s and attempt.is_last:
@@ -365,6 +389,23 @@ class Machine:
             self._add_waiting(attempt, now_s)
         else:
             self._start(attempt, now_s)
+
+    def _learn_limit(self, attempt: Attempt, rules: JobRules) -> None:
+        """Apply the rules of a job that may be in its task's last attempt, before deciding whether the job may wait."""
+        attempt.follow(rules.retry_policy, rules.handler)
+        if attempt.is_spent:
+            attempt.is_suspect = False  # its code will not run
+
+    def _has_slot_for_another(self) -> bool:
+        """Whether a slot is free beyond those that the waiting jobs will get."""
+        free_count = self._slots.free_count(self._options.concurrency - len(self._running))
+        return free_count > len(self.line.requested.attempts)
+
+    def _return_last(self, attempt: Attempt) -> None:
+        """Release a job in its last attempt that has found no free slot. Its group gets the next one."""
+        if self._options.other_groups:
+            self._line_up(attempt.group)
+        self._release(attempt)
 
     # -- running -----------------------------------------------------------------------------------------------------
 
@@ -399,10 +440,11 @@ class Machine:
     def on_ended(self, attempt: Attempt, now_s: float) -> None:
         """Free the slot of a job whose handler has ended, and add the command that sends the job's outcome.
 
-        The outcome of an abandoned job has been sent before, so such a job only stops counting as stuck.
+        The outcome of an abandoned job has been sent before, unless the job has kept its key.
         """
         if attempt in self._running:
             duration_s = self._free_slot(attempt, now_s)
+            self._claims.release(attempt)
             self._was_last_job_quick = duration_s < QUICK_JOB_S
             self.commands.append(Finish(attempt, duration_s))
             if self._prefetches:
@@ -412,6 +454,8 @@ class Machine:
         elif attempt in self._abandoned:
             self._abandoned.remove(attempt)
             self._restart_stuck_timeout(now_s)
+            if attempt in self._kept_keys:
+                self._free_key(attempt)
 
     def _free_slot(self, attempt: Attempt, now_s: float) -> float:
         """Free a job's slot, and return how long the job has had it."""
@@ -420,7 +464,6 @@ class Machine:
         if self.line.requested.attempts and now_s > (attempt.renewed_until_s or inf):
             self._release_waiting()  # the job may have frozen the worker for so long that their locks have expired
         run = self._running.pop(attempt)
-        self._claims.release(attempt)
         if run.time_limit_s != inf:
             self.deadlines.cancel(attempt)
 
@@ -476,6 +519,7 @@ class Machine:
                 self._allow_until(attempt, now_s + held_up_s)
                 return
             run.has_timed_out = True
+            attempt.note_time_limit()
             error = TimeoutError(f"the {self._options.job_noun} {failure}")
             self.commands.append(Interrupt(attempt, Interruption(error)))
             if self._slots.clean_up_s:
@@ -495,8 +539,38 @@ class Machine:
         """
         duration_s = self._free_slot(attempt, now_s)
         self._abandoned.add(attempt)
+        if failure is not None and attempt.ack is None and self._claims.has_key(attempt):
+            self._keep_key(attempt, _KeptKey(now_s, duration_s))
+        else:
+            self._claims.release(attempt)
         self.commands.append(Abandon(attempt, duration_s, failure))
         self.commands.extend(map(Release, self.prefetch.note_ended(attempt, duration_s, now_s, is_abandoned=True)))
+
+    def _keep_key(self, attempt: Attempt, kept: _KeptKey) -> None:
+        """Go on renewing the lock of an abandoned job, so that the next job with its key does not run beside it."""
+        attempt.keeps_key = True
+        attempt.renew_until(inf)
+        self._kept_keys[attempt] = kept
+        self._watch_kept_keys()
+
+    def _free_key(self, attempt: Attempt) -> None:
+        """Add the command that sends the outcome of an abandoned job that has kept its key."""
+        attempt.keeps_key = False
+        self._claims.release(attempt)
+        self.commands.append(Finish(attempt, self._kept_keys.pop(attempt).duration_s))
+        self._watch_kept_keys()
+
+    def _watch_kept_keys(self) -> None:
+        """Set the deadline at which the worker fails because of the key that it has kept for longest."""
+        oldest = next(iter(self._kept_keys.values()), None)
+        self.deadlines.set(
+            self._fail_for_key, inf if oldest is None else oldest.since_s + self._options.stuck_timeout_s
+        )
+
+    def _fail_for_key(self, _: float) -> None:
+        """Add the command that fails the worker, since an abandoned job has kept its key for `stuck_timeout_s`."""
+        problem = f"{next(iter(self._kept_keys))} is stuck past its time limit and keeps its key"
+        self.commands.append(Fail(RuntimeError(f"{problem}, so the worker has stopped; {_STUCK_ADVICE}")))
 
     def is_stuck(self) -> bool:
         """Whether the worker takes no jobs, because too many abandoned jobs are still running."""
@@ -511,8 +585,7 @@ class Machine:
     def _fail_as_stuck(self, _: float) -> None:
         """Add the command that fails the worker, which has been stuck for `stuck_timeout_s`."""
         problem = f"{self._abandoned_max} jobs are stuck past their time limit, so the worker has stopped"
-        advice = "restart it, and use worker processes for jobs that have to be killed"
-        self.commands.append(Fail(RuntimeError(f"{problem}; {advice}")))
+        self.commands.append(Fail(RuntimeError(f"{problem}; {_STUCK_ADVICE}")))
 
     # -- jobs that wait for a slot -----------------------------------------------------------------------------------
 
@@ -652,11 +725,6 @@ class Machine:
         if options.count_max is not None:
             count_max = min(count_max, options.count_max - self._started_count - self.credit(group))
         return self.prefetch.offer(group, count_max - len(self.line.prefetched.attempts), now_s)
-
-    def _would_wait_for_other_group(self) -> bool:
-        """Whether a job that arrives now was sent for a slot in which a prefetched job still runs."""
-        is_full = len(self._running) + len(self.line.requested.attempts) >= self._options.concurrency
-        return is_full and any(attempt.is_prefetched for attempt in self._running)
 
     def _watch_prefetched(self) -> None:
         """Release the prefetched jobs that can expect no slot, and set the deadline by which the others must start."""
@@ -802,8 +870,8 @@ class Machine:
 
     @property
     def is_idle(self) -> bool:
-        """Whether the worker has no running or waiting job, but could accept one."""
-        return not (self._running or self.line.attempts) and self.credit() > 0
+        """Whether the worker has no running or waiting job and keeps no key, but could accept a job."""
+        return not (self._running or self.line.attempts or self._kept_keys) and self.credit() > 0
 
     def on_supply_started(self) -> None:
         """Note that the sources are asking for jobs, so that time without a job counts as idle from now on."""

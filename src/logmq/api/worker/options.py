@@ -20,7 +20,7 @@ from logmq.api.jobs.worker_state import WorkPlan
 from logmq.api.session.handles import GRACE_PERIOD_S, StopEvent, TopicHandle
 from logmq.api.worker.contexts import Kept, Lifespan
 from logmq.api.worker.rules import JobRules
-from logmq.limits import JOB_BATCH_WAIT_MAX_MS, JOBS_BATCHED_MAX, JOBS_TAKEN_MAX, STUCK_TIMEOUT_S
+from logmq.limits import JOB_ATTEMPTS_MAX, JOB_BATCH_WAIT_MAX_MS, JOBS_BATCHED_MAX, JOBS_TAKEN_MAX, STUCK_TIMEOUT_S
 from logmq.values.arguments import check_count, check_seconds, checked
 from logmq.wire.jobs import Batching
 
@@ -90,6 +90,8 @@ class WorkOptions(NamedTuple):
     """Whether `stop` waits for the running jobs without a limit. The grace period then begins only with a signal."""
     rules_of: Callable[[Attempt], JobRules] | None = None
     """Set if there are several kinds of job. The handler then returns an awaitable for those that are async."""
+    fewest_attempts: int = JOB_ATTEMPTS_MAX
+    """The lowest limit on attempts among those kinds."""
     companion: Callable[[], AbstractContextManager[object]] = nullcontext
     """A block around a worker with threads or processes, in its own process. Children inherit nothing from it."""
     before_last_take: Callable[[], Awaitable[None]] | None = None

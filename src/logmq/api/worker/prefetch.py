@@ -11,6 +11,8 @@ from itertools import takewhile
 from math import ceil, inf
 from typing import TypeAlias
 
+from msgspec.structs import replace
+
 from logmq.api.jobs.attempt import Attempt
 from logmq.api.worker.line import WaitingLine, size_of
 from logmq.api.worker.pace import Pace
@@ -29,16 +31,20 @@ _REFILL_SHARE = 0.25
 class FixedPrefetch:
     """Prefetches a fixed number of jobs, which may be 0, by adding it to the credit. Not thread-safe."""
 
-    def __init__(self, line: WaitingLine, count: int) -> None:
+    def __init__(self, line: WaitingLine, count: int, *, is_paused: bool = False) -> None:
         self._line = line
         self._count = count
+        self.is_paused = is_paused
+        """Whether the fixed count is left out, because the next jobs are likely to be in their last attempts."""
 
     def credit(self, group: str | None, free_count: int, are_slots_available: Callable[[], bool]) -> int:
         """Return how many jobs the worker or a group should hold besides its running jobs.
 
-        That is a job for each free slot, plus the fixed count. The fixed count is left out while the slots are not
-        available, or while the waiting jobs have reached `JOBS_PREFETCHED_SIZE` bytes.
+        That is a job for each free slot, plus the fixed count. The fixed count is left out during a pause, while the
+        slots are not available, or while the waiting jobs have reached `JOBS_PREFETCHED_SIZE` bytes.
         """
+        if self.is_paused:
+            return free_count
         if self._count and are_slots_available() and self._line.requested.size < JOBS_PREFETCHED_SIZE:
             return free_count + self._count
         return free_count
@@ -115,6 +121,8 @@ class AutoPrefetch(FixedPrefetch):
 
         self._kinds: dict[Attempt, str] = {}
         """The kind of each running job."""
+        self._few_attempts: dict[int, set[tuple[str, str]]] = {1: set(), 2: set()}
+        """The groups and the kinds of the jobs that have one attempt, and of those that have two."""
         self._quick_runs: OrderedDict[Attempt, float] = OrderedDict()
         """The running jobs that are expected to end in a moment, each with the time at which it no longer is."""
 
@@ -150,10 +158,19 @@ class AutoPrefetch(FixedPrefetch):
         room = window - self._waiting.counts[group]
         if min(room, count_max) <= 0 or room < _REFILL_SHARE * window or self._waiting.size >= JOBS_PREFETCHED_SIZE:
             return None
-        if not (kinds := pace.quick_kinds(group)):
+        kinds = pace.quick_kinds(group)
+        if self._few_attempts[1]:
+            kinds -= self._kinds_with(1, group)
+        if not kinds:
             return None
+
         wait_ms = round(1000 * pace.wait_max_s)
-        return Prefetch(min(room, count_max), kinds, self.quick_slot_count, 1 + pace.depth, wait_ms, size_max)
+        offer = Prefetch(min(room, count_max), kinds, self.quick_slot_count, 1 + pace.depth, wait_ms, size_max)
+        return replace(offer, two_attempt_kinds=kinds & self._kinds_with(2, group)) if self._few_attempts[2] else offer
+
+    def _kinds_with(self, attempts_max: int, group: str) -> set[str]:
+        """The kinds of a group whose jobs have so many attempts. No job is prefetched for its last attempt."""
+        return {kind for own, kind in self._few_attempts[attempts_max] if own == group}
 
     def credit(self, group: str | None, free_count: int, are_slots_available: Callable[[], bool]) -> int:
         """Return how many more jobs a group can start next, or with None how many the whole worker can.
@@ -220,6 +237,8 @@ class AutoPrefetch(FixedPrefetch):
         """Note that a job has got a slot. If jobs of its kind are quick, expect that slot to be free again soon."""
         task = task_in(attempt.record.value) if is_task_queue(attempt.group, attempt.topic) else None
         kind = self._kinds[attempt] = job_kind(attempt.topic, task)
+        if attempt.policy is not None and attempt.policy.attempts_max in self._few_attempts:
+            self._few_attempts[attempt.policy.attempts_max].add((attempt.group, kind))
         if self._pace.is_quick(attempt.group, kind):
             self._quick_runs[attempt] = now_s + self._pace.wait_max_s
             self._moving_counts[attempt.group] += attempt.is_prefetched

@@ -21,13 +21,14 @@ class JobRules(NamedTuple):
     handler: str = ""
     """The name of the declared handler that runs the job, if the job is an event."""
     is_resumable: bool = False
+    retries_time_limit: bool = True
 
     @property
     def retry_policy(self) -> RetryPolicy:
         """How this job is retried. The back-off doubles up to an hour, unless it is longer from the start."""
-        return _policy(self.attempts_max, self.backoff_ms)
+        return _policy(self.attempts_max, self.backoff_ms, self.retries_time_limit)
 
 
 @cache
-def _policy(attempts_max: int, backoff_ms: int | None) -> RetryPolicy:
-    return RetryPolicy(attempts_max, backoff_ms, max(backoff_ms or 0, _BACKOFF_MAX_MS))
+def _policy(attempts_max: int, backoff_ms: int | None, retries_time_limit: bool) -> RetryPolicy:
+    return RetryPolicy(attempts_max, backoff_ms, max(backoff_ms or 0, _BACKOFF_MAX_MS), retries_time_limit)

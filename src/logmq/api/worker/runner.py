@@ -198,6 +198,8 @@ class Runner:
         """
         shown = printable(error)
         host = self._host
+        if isinstance(host.raised_interruption(), TimeoutError):
+            attempt.note_time_limit()
         is_released = decide_failure(attempt, shown, lambda: host.was_signalled and not host.raised_interruption())
 
         is_ordinary = isinstance(error, Exception | asyncio.CancelledError)
@@ -215,9 +217,9 @@ def decide_failure(attempt: Attempt, error: BaseException, was_signalled: Callab
     """Give a job whose handler has failed the outcome RETRY, unless the job already has an outcome.
 
     If the worker's stop signal has caused the failure of a last attempt, the job is released instead, and this returns
-    True.
+    True. A job that runs only once still fails.
     """
-    if attempt.is_last and attempt.ack is None and is_due_to_signal(error, was_signalled):
+    if attempt.is_last and not attempt.runs_once and attempt.ack is None and is_due_to_signal(error, was_signalled):
         release_after_signal(attempt, error)
         return True
     attempt.decide(Outcome.RETRY, None, reason_text(error))

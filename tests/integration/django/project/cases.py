@@ -396,6 +396,28 @@ class Tasks(WithBroker, SimpleTestCase):
         result.refresh()
         self.assertEqual(result.status, "READY")
 
+    def lose_worker_of(self, result):
+        with self.broker.worker(self.name) as worker:
+            held = worker.take(topics=[self.queue.topic])
+            self.broker.expire_locks()
+        self.assertEqual(len(held), 1)
+        return result
+
+    def test_a_lost_worker_uses_an_attempt_only_with_max_attempts(self):
+        first = jobs.echo.enqueue()
+        self.queue.configure(backoff=0)
+        self.assertEqual(finished(self.lose_worker_of(first)).status, "SUCCESSFUL")
+
+        self.configure(MAX_ATTEMPTS={"jobs.echo": 1})
+        limited = finished(self.lose_worker_of(jobs.echo.enqueue()))
+        self.assertEqual((limited.status, limited.attempts), ("FAILED", 0))
+        self.assertIn("its worker was lost", limited.errors[0].traceback)
+
+    def test_a_stop_fails_a_task_whose_max_attempts_is_1(self):
+        self.configure(MAX_ATTEMPTS=1)
+        result = self.release(jobs.hang)
+        self.assertEqual((result.status, self.queue.info().ready), ("FAILED", 0))
+
     def test_topics_that_already_exist_get_their_settings(self):
         self.broker.topic(self.queue.topic, type=dict).schedule("early", {"task": "jobs.echo"}, every=DAY)
         self.broker.create_topic(f"{self.name}.results")

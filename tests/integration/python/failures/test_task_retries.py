@@ -1,5 +1,8 @@
 """A task's `max_attempts` and `backoff` apply however its attempt fails."""
 
+import asyncio
+import threading
+import time
 from contextlib import suppress
 
 import pytest
@@ -72,3 +75,52 @@ def test_a_retry_without_attempts_left_says_so(logmq_own_broker):
     job = logmq_own_broker.task(name="once", max_attempts=1)(lambda: logmq.current_job().retry()).enqueue()
     logmq_own_broker.work(timeout=0)
     assert job.status().error == "retry() was called, but no attempts are left"
+
+
+def hanging():
+    time.sleep(DAY_S)
+
+
+@pytest.mark.slow
+def test_an_empty_retry_on_fails_a_job_at_the_time_limit_of_its_process(logmq_own_broker):
+    job = logmq_own_broker.task(retry_on=(), time_limit=0.2, backoff=DAY_S)(hanging).enqueue()
+    logmq_own_broker.work(timeout=0, processes=1)
+    assert (job.status().state, job.status().attempts) == ("failed", 1)
+
+
+@pytest.mark.parametrize("function", [raising, awaited])
+@pytest.mark.parametrize("processes", [None, pytest.param(1, marks=pytest.mark.slow)])
+def test_a_job_whose_only_attempt_has_lost_its_worker_fails_without_a_run(logmq_own_broker, function, processes):
+    broker = logmq_own_broker
+    job = broker.task(max_attempts=1)(function).enqueue()
+    with broker.worker("tasks") as worker:
+        held = worker.take(topics=["tasks.queue.default"])
+        broker.expire_locks()
+    assert len(held) == 1
+
+    broker.move_time(60)
+    broker.work(timeout=0, processes=processes)
+    assert (job.status().state, job.status().attempts) == ("failed", 1)
+    assert job.status().error.startswith("its worker was lost")
+
+
+def test_a_call_of_to_thread_keeps_the_key_of_its_job_after_the_time_limit(logmq_own_broker):
+    broker, steps, may_end = logmq_own_broker, [], threading.Event()
+
+    def write():
+        may_end.wait()
+        steps.append("written")
+
+    @broker.task(exclusive="account", time_limit=0.2, max_attempts=1)
+    async def deposit(is_slow: bool):
+        if not is_slow:
+            steps.append("next")
+            return
+        try:
+            await asyncio.to_thread(write)
+        finally:
+            threading.Timer(0.3, may_end.set).start()  # time enough for the next job, if the key were free
+
+    broker.enqueue_many([deposit.bind(True), deposit.bind(False)])
+    broker.work(timeout=0, concurrency=2)
+    assert steps == ["written", "next"]

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import count
+from math import inf
 from typing import Any, NamedTuple
 
 from pydantic import BaseModel
@@ -161,7 +162,7 @@ class Application:
             await mq.convert_topic(topic_of(queue))
             await mq.queue(GROUP, topic_of(queue)).create()
         await mq.queue(GROUP, topic_of(settings.queues[0])).configure(
-            max_attempts=1000,  # so that jobs fail only by the limit of their task, and never by lost locks
+            max_attempts=1000,  # so that jobs fail only by the limit of their task, which lost locks use up too
             lock_time=settings.lock_s,
             max_backoff=4,
             key_order=settings.key_order,
@@ -210,7 +211,7 @@ class Application:
         call = job.call
         merging: dict[str, Any] = {"unique": call.unique, "delay": call.delay_s or None}
         if call.is_debounced:
-            merging = {"debounce": call.delay_s, "max_debounce": call.max_debounce_s}
+            merging = {"debounce": call.delay_s, "max_debounce": call.max_debounce_s, "unique_headers": []}
             merging["headers"] = {"call": str(call.number)}
         return self.web.tasks[call.task].using(
             queue=call.queue,
@@ -241,9 +242,12 @@ class Application:
 
         behaviour = job.call.script[index] if index < len(job.call.script) else "return"
         random, slot = self._simulation.random, current_slot.get()
+        hang_s = random.choice([self._settings.time_limit_s + 2, DAY_S])
         if isinstance(slot, Thread):
             slot.on_abandoned = partial(self._end, run, "interrupted")
-        hang_s = random.choice([self._settings.time_limit_s + 2, DAY_S])
+            run.thread_ended_s = inf
+            if job.call.has_key:  # which the thread keeps, so it has to end
+                hang_s = min(hang_s, self._settings.time_limit_s + 2 * self._settings.lock_s)
         try:
             if job.call.saves and slot is None:  # a blocking save would need a real thread
                 await self._save(run, index)
@@ -264,6 +268,8 @@ class Application:
         except Exception:
             history.errors.append(traceback.format_exc())
             raise
+        finally:
+            run.thread_ended_s = min(run.thread_ended_s, history.now_s())
         self._end(run, "return" if behaviour == "hang" else behaviour)
 
         if behaviour == "reject" or (behaviour == "raise" and run.attempt >= run.max_attempts):

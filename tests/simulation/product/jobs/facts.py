@@ -327,7 +327,27 @@ class Facts:
                 return []  # it has started in time, and so keeps all its retries
             deadline_s = job.sent_s + job.call.delay_s + (job.call.expires_s or inf) - _TICK_S
             return [deadline_s - self.settings.skew_s]
-        return [run.ended_s for run in job.runs if run.ended_s >= since_s and self.is_final_failure(run)]
+        failed = [run for run in job.runs if self.is_final_failure(run) or self.may_fail_by_a_stop(run)]
+        times_s = [run.ended_s for run in failed if self.last_moment_s(run) >= since_s]
+        return times_s + [time_s for time_s in self.spent_s(job) if time_s >= since_s - self.settings.lock_s]
+
+    def spent_s(self, job: Job) -> list[float]:
+        """When a job was handed out only to fail, because its last attempt had lost its worker."""
+        return self.history.spent_s.get((topic_of(job.call.queue), *job.place), [])
+
+    def may_fail_by_a_stop(self, run: Run) -> bool:
+        return self.settings.max_attempts == 1 and self.may_be_released(run)
+
+    def last_moment_s(self, run: Run) -> float:
+        """Until when a run keeps its lock. (reference/workers.md#time-limits)
+
+        A job in a child does so while it cleans up, and killing it takes a few turns. A stuck thread with a key does so
+        until it ends or its worker stops.
+        """
+        end_s = run.cleaned_up_s
+        if run.job.call.has_key and self.may_have_timed_out(run):
+            end_s = max(end_s, min(run.thread_ended_s, self.grace_end_s(run.worker)))
+        return max(run.ended_s, end_s - TURNS_S)
 
     def is_final_failure(self, run: Run) -> bool:
         is_last = run.attempt >= self.settings.max_attempts + self.forgiven(run)

@@ -1,4 +1,4 @@
-"""Notes which jobs the brokers hand to workers with `prefetch="auto"`. No client can tell which are prefetched."""
+"""Notes what no client can tell: which jobs the brokers let `auto` prefetch, and which have no attempts left."""
 
 from __future__ import annotations
 
@@ -26,6 +26,7 @@ class Handouts:
             taken = taken_of(queue, lock, *arguments, **options)
             if self._history.settings.auto_prefetch and not self._history.is_closed:
                 self._note(lock.worker, taken)
+            self._note_spent(taken)
             return taken
 
         return patch.object(Queue, "taken", noted)
@@ -38,6 +39,13 @@ class Handouts:
         if taken.is_prefetched:
             history.note(f"{worker} prefetches {taken.offsets} of {taken.topic}, partition {taken.partition}")
             self._prefetched.set()
+
+    def _note_spent(self, taken: Taken) -> None:
+        history = self._history
+        for offset, attempt in zip(taken.offsets, taken.attempts, strict=True):
+            counted = attempt - (taken.forgiven or {}).get(offset, 0)
+            if offset in (taken.crashed or ()) and counted > history.settings.max_attempts:
+                history.spent_s.setdefault((taken.topic, taken.partition, offset), []).append(history.now_s())
 
     async def wait_for_prefetch(self, timeout_s: float) -> None:
         self._prefetched.clear()

@@ -35,6 +35,8 @@ class Run:
     """When its own save was confirmed."""
     max_attempts: int = 0
     """What its job has said last."""
+    thread_ended_s: float = 0
+    """For a run on a thread, when its code has really ended, which may be long after it was abandoned."""
 
     @property
     def cleaned_up_s(self) -> float:
@@ -188,6 +190,8 @@ class History:
     jobs: list[Job] = field(default_factory=list)
     handouts: dict[tuple[str, int, int], list[Handout]] = field(default_factory=dict)
     """By topic, partition and offset. Only with `prefetch="auto"`."""
+    spent_s: dict[tuple[str, int, int], list[float]] = field(default_factory=dict)
+    """Likewise, when a job was handed out although it had lost a worker and had no attempts left."""
     faults: list[Period] = field(default_factory=list)
     pauses: list[Period] = field(default_factory=list)
     """Each from when it was asked for until the queue was certain to be resumed."""

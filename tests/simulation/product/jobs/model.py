@@ -119,6 +119,24 @@ def attempts_are_counted_and_spaced(facts: Facts) -> Findings:
                 yield f"{job} should have made attempt {attempt} next, after {pause_s} s", [job]
 
 
+@rule
+def a_lost_last_attempt_is_not_repeated(facts: Facts) -> Findings:
+    """A killed worker uses an attempt like any failure. (jobs/failures.md#jobs-that-must-not-run-twice)"""
+    for run in facts.runs:
+        if run.attempt > facts.settings.max_attempts and not (facts.settings.is_resumable and run.job.call.saves):
+            yield f"{run.job} has made attempt {run.attempt}", [run.job]
+
+
+@rule
+def a_job_with_one_attempt_runs_once(facts: Facts) -> Findings:
+    """Whatever happens to workers. Only a snooze, an operator or a fault of a broker repeats it. (jobs/failures.md)"""
+    for job in facts.jobs if facts.settings.max_attempts == 1 else ():
+        for run, following in pairwise(job.runs):
+            is_excused = run.outcome == "snooze" or job.operations or job.call.saves
+            if not is_excused and facts.are_brokers_calm(run.started_s - MOMENT_S, following.started_s):
+                yield f"{job} has run twice", [job]
+
+
 def _is_undisturbed(facts: Facts, job: Job, start_s: float, end_s: float) -> bool:
     """Whether neither a fault nor the operator may have changed a job's attempts or its due time."""
     is_retried = any(one.began_s <= end_s and start_s <= one.ended_s for one in job.operations_of("retry", "hurry"))
@@ -216,15 +234,10 @@ def _lock_of(facts: Facts, job: Job) -> list[object]:
     return held
 
 
-def _last_moment_s(run: Run) -> float:
-    """A job in a child keeps its lock while it cleans up. Killing it takes a few turns. (reference/workers.md)"""
-    return max(run.ended_s, run.cleaned_up_s - TURNS_S)
-
-
 def _running_at_start_of(facts: Facts, run: Run) -> list[Run]:
     """The runs that were still under way, and certainly had their locks."""
     earlier = facts.runs[: facts.runs.index(run)]
-    under_way = [one for one in earlier if _last_moment_s(one) > run.started_s]
+    under_way = [one for one in earlier if facts.last_moment_s(one) > run.started_s]
     return [one for one in under_way if not facts.may_have_lost_lock(one, run.started_s)]
 
 
@@ -736,7 +749,7 @@ def a_wait_ends_with_its_job(facts: Facts) -> Findings:
         for answer in job.answers:
             has_own_failure = answer.state == "failed" and job.runs and not (job.call.unique or job.operations)
             if answer.way in {"result", "long poll"} and (answer.run or has_own_failure):
-                start_s = max(answer.asked_s, (answer.run or job.runs[-1]).cleaned_up_s)
+                start_s = max(answer.asked_s, facts.last_moment_s(answer.run or job.runs[-1]))
                 if answer.answered_s > start_s + _PROMPT_S and facts.is_calm(start_s, start_s + _PROMPT_S, ASKER):
                     yield f"{answer.way} has returned {answer.answered_s - start_s:.1f} s after {job} had ended", [job]
 
@@ -857,6 +870,7 @@ def only_suitable_jobs_are_prefetched(facts: Facts) -> Findings:
             "its queue has a limit": settings.rate_limit or settings.max_in_progress,
             "it has a condition": call.unique or call.exclusive or call.parents,
             "it expires soon": can_expire and deadline_s < handout.time_s + 2 * settings.lock_s,
+            "it is in its last attempt": handout.attempt >= settings.max_attempts,
             "it has failed twice": handout.attempt > 2,
             "its task is unknown": (handout.worker, call.task)
             not in {(one.worker, one.job.call.task) for one in successes},

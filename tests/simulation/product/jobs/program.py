@@ -138,6 +138,10 @@ class Call:
         """The exclusive keys after the first admit two jobs, unless they are unique."""
         return 2 if self.exclusive not in {None, "x1"} and not self.unique else 1
 
+    @property
+    def has_key(self) -> bool:
+        return bool(self.unique or self.exclusive or self.key)
+
     def __str__(self) -> str:
         options = [f"{one.name}={value}" for one in fields(self)[3:] if (value := getattr(self, one.name))]
         return " ".join([f"#{self.number} {self.task} in {self.queue}", *options])

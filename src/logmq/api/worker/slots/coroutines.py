@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
+from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
 from typing import Any
@@ -56,6 +58,8 @@ class CoroutineSlots(Slots):
         self._ended: list[Attempt] = []
         """The jobs whose handlers have ended, until the first of their tasks reports them all."""
         self._has_abandoned = False
+        self._stuck_calls: dict[Attempt, list[Future[Any]]] = {}
+        """The calls on threads that go on for jobs which keep their keys. Such a job ends with the last of them."""
 
     def start(self, attempt: Attempt, rules: JobRules) -> None:
         """Call the handler in a new task."""
@@ -79,8 +83,8 @@ class CoroutineSlots(Slots):
     def abandon_calls(self, attempt: Attempt) -> None:
         """If the job is waiting for a thread, let nothing else wait for that thread."""
         self._has_abandoned = True
-        if self._pool is not None:
-            self._pool.abandon(attempt)
+        if self._pool is not None and (calls := self._pool.abandon(attempt)) and attempt.keeps_key:
+            self._stuck_calls.setdefault(attempt, []).extend(calls)
 
     def stack(self, attempt: Attempt) -> Stack:
         """The frames of the coroutines that the job's task awaits."""
@@ -126,4 +130,21 @@ class CoroutineSlots(Slots):
             ended.append(attempt.decide(Outcome.RETURN))
         for one in ended:
             del self._tasks[one]
+        if self._stuck_calls:
+            for one in self._stuck_calls.keys() & ended:
+                ended.remove(one)
+                self._end_after_calls(one)
         self.on_ended(*ended)
+
+    def _end_after_calls(self, attempt: Attempt) -> None:
+        """Report the end of a job whose task is done, once the calls that it has left on threads have ended too."""
+        if (call := next((one for one in self._stuck_calls[attempt] if not one.done()), None)) is None:
+            del self._stuck_calls[attempt]
+            self.on_ended(attempt)
+            return
+
+        def check_again(_: object) -> None:
+            with suppress(RuntimeError):  # the event loop has been closed
+                self._loop.call_soon_threadsafe(self._end_after_calls, attempt)
+
+        call.add_done_callback(check_again)

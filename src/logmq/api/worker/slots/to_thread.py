@@ -53,14 +53,15 @@ class DefaultPool(ThreadPoolExecutor):
         self._job_calls[call] = job
         call.add_done_callback(lambda _: self._job_calls.pop(call, None))
 
-    def abandon(self, job: object) -> None:
-        """Wait no longer for the calls of a job. Later calls get new threads in their place."""
+    def abandon(self, job: object) -> list[Future[Any]]:
+        """Wait no longer for the calls of a job, and return those calls. Later calls get new threads in their place."""
         calls = [call for call, caller in self._job_calls.copy().items() if caller is job]
         for call in calls:
             self._job_calls.pop(call, None)
         if any(call.running() for call in calls):
             self._job_threads.shutdown(wait=False)
             self._job_threads = ThreadPool(_THREAD_COUNT_MAX, "asyncio-job")
+        return calls
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """Accept no more calls. The program's exit waits for all that have not been abandoned."""

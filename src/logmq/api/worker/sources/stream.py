@@ -166,7 +166,8 @@ class JobStream:
         """Schedule a request with the new outcomes and the credit, if either has changed.
 
         The request is normally sent at the end of this turn of the event loop. Outcomes for which nobody waits may be
-        held back to share a request, for example while an earlier request is unanswered.
+        held back to share a request, for example while an earlier request is unanswered. That of a last attempt is
+        never held back, since a crash would fail its job.
         """
         if self._is_update_due:
             return
@@ -175,7 +176,7 @@ class JobStream:
             if self._wanted_limit() == self._limit:
                 return
         elif (self._unanswered or (self._prefetch_limit and self._can_save_request())) and (
-            pending[-1].awaited_since_s is None and self._wanted_limit() >= self._limit
+            pending[-1].awaited_since_s is None and self._wanted_limit() >= self._limit and not pending[-1].is_last
         ):
             if (self._sends_early or self._prefetch_limit) and self._sharing_timer is None:
                 self._sharing_timer = self._loop.call_later(_SHARING_S, self._stop_sharing)

@@ -72,15 +72,20 @@ def _apply(
             outcomes.done(lock, offsets, results)
         elif ack.outcome is Outcome.RETRY:
             _note_refusal(queue, ack)
+            if has_left:
+                queue.runs.count_crash(lock, offsets)
             now_ms = queue.context.clock.now_ms()
             reason = ack.reason or "released by the worker"
             outcomes.retry(lock, offsets, reason, ack.duration_ms, now_ms, has_stopped=not has_left)
             outcomes.note_ending(lock, offsets, ack.outcome if ack.token else None)  # see `release_worker`
         elif ack.outcome is Outcome.REJECT:
-            outcomes.reject(lock, offsets, ack.reason or "rejected by the worker")
+            reject = outcomes.reject_unstarted if ack.is_unstarted else outcomes.reject
+            reject(lock, offsets, ack.reason or "rejected by the worker")
             outcomes.note_ending(lock, offsets, ack.outcome)
         elif ack.outcome is Outcome.EXTEND:
             queue.extend(lock, offsets, ack.duration_ms or lock.duration_ms)
+            if ack.reason:
+                queue.runs.note_stuck(JobId(lock.partition, offsets[0]), lock.token)
         else:
             is_refused = _note_refusal(queue, ack)
             if ack.splits_batch:

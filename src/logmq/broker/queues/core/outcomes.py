@@ -80,6 +80,16 @@ class Outcomes:
         if rejected := self._drop_cancelled(lock, offsets):
             self._fail(lock, rejected, reason)
 
+    def reject_unstarted(self, lock: Lock, offsets: list[int], reason: str) -> None:
+        """Fail running jobs whose worker has found that they had no attempt left. This attempt does not count."""
+        if self._settings().never_skips:
+            self.give_back(lock, offsets)
+            return
+        reason = shortened(reason, len(offsets))
+        for offset in self._drop_cancelled(lock, offsets):
+            self._charge_letters(lock, [offset])
+            self.end_unstarted(JobEnd(lock.partition, [offset], "failed", lock.attempts[offset] - 1, error=reason))
+
     def give_back(
         self,
         lock: Lock,
@@ -180,9 +190,13 @@ class Outcomes:
     def _fail(self, lock: Lock, offsets: list[int], reason: str) -> None:
         """End running jobs without another attempt."""
         records = self.records.of_attempts(lock, offsets, "failed", shortened(reason, len(offsets)))
+        self._charge_letters(lock, offsets)
+        self._make_dead(lock.partition, {offset: lock.attempts[offset] for offset in offsets}, reason, records)
+
+    def _charge_letters(self, lock: Lock, offsets: list[int]) -> None:
+        """Note that the user who holds these jobs pays for their dead letters."""
         if lock.user and self._settings().dead_letter_topic:
             self.payers.update({JobId(lock.partition, offset): lock.user for offset in offsets})
-        self._make_dead(lock.partition, {offset: lock.attempts[offset] for offset in offsets}, reason, records)
 
     def _count_attempts(self, lock: Lock, offsets: list[int], ended_ms: int) -> None:
         """Add attempts of a lock that have ended to the statistics of running times."""

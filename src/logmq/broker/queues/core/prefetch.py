@@ -42,7 +42,7 @@ class PrefetchRules:
         self._queue = queue
         self._has_tasks = is_task_queue(queue.state.group, queue.state.topic)
         self._slow_kinds: dict[int, dict[int, str]] = {}
-        """The kinds of the jobs last found to be too slow, by partition and offset. This saves reading them again."""
+        """The kinds of the jobs last found to need a slot, by partition and offset. This saves reading them again."""
         self._clock = queue.context.clock
         self._settled_s = -inf
         """By when the jobs that are prefetched now have started or are back, unless their workers are frozen."""
@@ -86,12 +86,19 @@ class PrefetchRules:
         return sum([demand.credit for demand in asking if demand.request_id not in prefetch.stream_ids])
 
     def slow_jobs(self, index: int, messages: Selection, prefetch: Prefetch) -> list[int]:
-        """The offsets of the jobs that their worker does not know to be quick."""
+        """The offsets of the locked jobs that their worker does not know to be quick, or that are in a last attempt."""
         topic = self._queue.state.topic
-        if not self._has_tasks:
-            return [] if topic in prefetch.kinds else messages.found
-        kinds = [job_kind(topic, task_in(value)) for value in messages.values()]
+        if self._has_tasks:
+            kinds = [job_kind(topic, task_in(value)) for value in messages.values()]
+        else:
+            kinds = [topic] * len(messages.found)
+
         slow = {offset: kind for offset, kind in zip(messages.found, kinds, strict=True) if kind not in prefetch.kinds}
+        if prefetch.two_attempt_kinds:
+            jobs = self._queue.state.partitions[index]
+            for offset, kind in zip(messages.found, kinds, strict=True):
+                if not prefetch.allows(kind, jobs.failed_attempts(offset) + 1):
+                    slow[offset] = kind
         if slow:
             self._slow_kinds[index] = slow
         return list(slow)
@@ -142,7 +149,7 @@ class PrefetchRules:
         if jobs.deadlines.count and jobs.deadlines.deadline_ms(offset) < back_ms:
             return True
         slow = self._slow_kinds.get(index)
-        return slow is not None and offset in slow and slow[offset] not in prefetch.kinds
+        return slow is not None and offset in slow and not prefetch.allows(slow[offset], tried + 1)
 
     # -- several jobs of one key ---------------------------------------------------------------------------------------
 

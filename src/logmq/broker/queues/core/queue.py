@@ -537,7 +537,7 @@ class Queue:
         self.followers.recall(lock.partition, list(lock.attempts))  # also those of cancelled jobs
 
         if not lock.keeps_attempts:
-            self.runs.count_crash(lock)
+            self.runs.count_crash(lock, lock.attempts)
         for worker, offsets in lock.by_worker().items():
             self.counters.expired += len(offsets)
             if lock.keeps_attempts:
@@ -817,6 +817,7 @@ class Queue:
         jobs = self.state.partitions[lock.partition]
         if jobs.returns.count:
             self.runs.note_handed_out(lock.partition, messages)
+        may_be_spent = jobs.setbacks.count and not self.settings.never_skips
 
         return Taken(
             topic=self.state.topic,
@@ -837,6 +838,7 @@ class Queue:
             forgiven=jobs.forgiven_attempts(messages.found) if jobs.setbacks.count else None,
             is_batch=lock.is_batch,
             batch_ceiling=self._batch_ceiling(request) if lock.is_batch else "",
+            crashed=jobs.crashed_jobs(messages.found) if may_be_spent else None,
         )
 
     def _batch_ceiling(self, request: TakeRequest) -> str:

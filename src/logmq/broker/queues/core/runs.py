@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Iterable
 from itertools import filterfalse, islice
 from typing import NamedTuple
 
@@ -44,6 +45,8 @@ class Runs:
         self._context = context
         self._tasks: dict[JobId, str] = {}
         """The tasks of the jobs that were stalled, or about to be, when they were last handed out. It is not stored."""
+        self._stuck: dict[JobId, int] = {}
+        """The jobs whose workers have reported them as stuck, each with the token of its lock. It is not stored."""
         loss_ms = context.logs.epochs.loss.time_ms
         self._tokens_before_loss = {lock.token for lock in state.locks() if lock.started_ms < loss_ms}
 
@@ -120,14 +123,23 @@ class Runs:
 
     # -- failures ------------------------------------------------------------------------------------------------------
 
-    def count_crash(self, lock: Lock) -> None:
-        """Note that the jobs of a lock have lost their worker. Ordering: before they are retried."""
+    def count_crash(self, lock: Lock, offsets: Iterable[int]) -> None:
+        """Note that these jobs of a lock have lost their worker. Ordering: before they are retried."""
         jobs = self._state.partitions[lock.partition]
         counted = Columns()
-        for offset in sorted(lock.attempts):
+        for offset in sorted(offsets):
             old = jobs.setbacks.of(offset)
             counted.append(*old._replace(crashes=old.crashes + 1).entry(offset))
         self._set(lock.partition, setbacks=counted.pack())
+
+    def note_stuck(self, id: JobId, token: int) -> None:
+        """Note that a running job keeps its key only because its thread goes on after the time limit."""
+        if self._stuck.get(id) != token:
+            self._stuck = {other: self._stuck[other] for other in self.stuck_jobs()[-STALLED_JOBS_MAX:]} | {id: token}
+
+    def stuck_jobs(self) -> list[JobId]:
+        """The jobs from `note_stuck` that still have their locks."""
+        return [id for id, token in self._stuck.items() if self._state.is_running(id, token)]
 
     def advancing_jobs(self) -> defaultdict[str | None, list[AdvancingJob]]:
         """By task, the running and retrying jobs that have failed at most once since their last progress."""

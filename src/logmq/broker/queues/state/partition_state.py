@@ -181,6 +181,10 @@ class PartitionState(JobFacts):
             return {}
         return {offset: count for offset in offsets if (count := self.setbacks.of(offset).forgiven)}
 
+    def crashed_jobs(self, offsets: list[int]) -> list[int]:
+        """The jobs at these offsets that have lost a worker in any attempt."""
+        return [offset for offset in offsets if self.setbacks.of(offset).crashes]
+
     def is_retrying(self, offset: int) -> bool:
         """Whether an attempt at a job has failed, and it waits for the next one or is running that."""
         return self.failed_attempts(offset) > 0

@@ -61,6 +61,7 @@ def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueRepo
             *queue.backpressure_problems(),
             *hold_problems,
             *_failing_jobs(queue),
+            *_stuck_jobs(queue),
             *_unable_workers(workers),
         ],
         version=queue.state.version,
@@ -76,6 +77,18 @@ def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueRepo
         waiting=queue.gate.waiting_count(queue),
         oldest_key_wait_ms=queue.gate.oldest_key_wait_ms(queue),
     )
+
+
+def _stuck_jobs(queue: Queue) -> list[str]:
+    """The problem that jobs keep their keys, because their threads go on after the time limit."""
+    state = queue.state
+    if not (stuck := queue.runs.stuck_jobs()):
+        return []
+    first = min(stuck)
+    worker = state.partitions[first.partition].running[first.offset].worker
+    others = "" if len(stuck) == 1 else f" (one of {len(stuck)})"
+    problem = f"job {first}{others} has exceeded its time limit, and keeps its key until its thread ends"
+    return [f"{problem}; to free the key now, restart worker {worker}"]
 
 
 def _unable_workers(workers: list[WorkerReport]) -> list[str]:

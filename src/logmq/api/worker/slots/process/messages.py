@@ -149,6 +149,7 @@ def message_for(attempt: Attempt) -> tuple[Any, ...] | Batch:
         attempt.bookmark,
         attempt.forgiven,
         attempt.is_resumable,
+        attempt.has_crashed,
         attempt.topic,
         attempt.partition,
         attempt.token,
@@ -168,8 +169,8 @@ def attempt_in(message: tuple[Any, ...] | Batch) -> Attempt:
     if isinstance(message, Batch):
         return replace(attempt_in(message.first), others=[Record(*one) for one in message.others])
 
-    record, policy, handler, bookmark, forgiven, is_resumable = message[:6]
-    topic, partition, token, lock_ms, number, attempts_max, is_plain, is_suspect, result_size_max, group = message[6:]
+    record, policy, handler, bookmark, forgiven, is_resumable, has_crashed = message[:7]
+    topic, partition, token, lock_ms, number, attempts_max, is_plain, is_suspect, result_size_max, group = message[7:]
     return Attempt(
         topic,
         partition,
@@ -187,6 +188,7 @@ def attempt_in(message: tuple[Any, ...] | Batch) -> Attempt:
         bookmark=bookmark,
         forgiven=forgiven,
         is_resumable=is_resumable,
+        has_crashed=has_crashed,
     )
 
 

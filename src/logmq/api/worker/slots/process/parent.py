@@ -395,7 +395,7 @@ class ProcessSlots(SupervisedSlots):
         """Report that a job's process has died, and choose the job's outcome as if its handler had raised an error.
 
         The hook `on_killed` may choose the outcome first. If the signal that stops the worker has also ended the
-        process during the job's last attempt, the job is released instead of failing.
+        process during the job's last attempt, the job is released instead of failing, unless it has no other attempt.
         """
         error = child.job_error()
         was_stopped = self._owner.was_signalled and child.process.exit_code in STOPPED_CODES
@@ -410,7 +410,7 @@ class ProcessSlots(SupervisedSlots):
                         return
             except Exception:
                 _log.exception("cannot record the failure of %s", attempt)
-            if was_stopped and attempt.is_last and attempt.ack is None:
+            if was_stopped and attempt.is_last and not attempt.runs_once and attempt.ack is None:
                 release_after_signal(attempt, error)
             else:
                 Runner.in_worker(self._owner, self._options).decide(attempt, error)

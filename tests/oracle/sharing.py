@@ -265,8 +265,7 @@ _START = "set share.auto.offset.reset earliest, produce 6, m join"
 _SHORT_LOCKS = f"set share.record.lock.duration.ms {LOCK_MS}"
 _DEFAULTS = (
     "share.auto.offset.reset share.record.lock.duration.ms share.delivery.count.limit share.partition.max.record.locks"
-    " share.isolation.level share.renew.acknowledge.enable share.heartbeat.interval.ms share.session.timeout.ms"
-    " errors.deadletterqueue.topic.name"
+    " share.renew.acknowledge.enable share.heartbeat.interval.ms share.session.timeout.ms"
 )
 
 SHARE_SCRIPTS = {
@@ -304,6 +303,8 @@ SHARE_SCRIPTS = {
     "settings": ", ".join(f"get {name}" for name in _DEFAULTS.split())
     + ", set share.delivery.count.limit 3, get share.delivery.count.limit, set share.delivery.count.limit 0,"
     " set share.isolation.level sometimes, set share.auto.offset.reset by_duration:1h, set share.nothing 1",
+    "default isolation": "get share.isolation.level",
+    "default dead letters": "get errors.deadletterqueue.topic.name",
     "dead letters": "create-dead-letters, set errors.deadletterqueue.topic.name dlq.$,"
     f" set errors.deadletterqueue.copy.record.enable true, {_START}, m fetch 2, m ack 0a 1x, dead-letters",
 }
@@ -314,6 +315,9 @@ SHARE_DIFFERENCES = {
     "start offset": ("share_start_offset", "ok ok 3 lag 3"),
     "partly held": ("share_partial_ack", "ok INVALID_RECORD_STATE"),
     "unknown group": ("unknown_group", "UNKNOWN_MEMBER_ID"),
+    "uncommitted": ("share_isolation", "ok"),
+    "default isolation": ("share_isolation", "'read_committed' source 5 type 2"),
+    "default dead letters": ("share_dead_letters", "'*' source 5 type 2"),
 }
 """The scripts whose last step shows a deliberate difference: its row on the compatibility page, and LogMQ's answer."""
 

@@ -1,7 +1,7 @@
 """The settings of a group that works on queues. Those that Kafka's share groups have keep Kafka's names.
 
-A group that only Kafka clients have used gets Kafka's defaults. Once any other worker takes a job, the group gets the
-defaults for jobs: it keeps dead letters, backs off, and sees only committed messages.
+A group that only Kafka clients have used gets Kafka's defaults, except that every group keeps dead letters and sees
+only committed messages. Once any other worker takes a job, the group gets the defaults for jobs, such as a back-off.
 """
 
 from __future__ import annotations
@@ -175,12 +175,12 @@ _ROWS = (
         "Keep retention and compaction from deleting unfinished jobs."),
     QueueSetting("queue.retention.hold.failed", "holds_failed", kinds.BOOLEAN, False, False,
         "Also keep them from deleting the dead letter of a job until that is retried or cancelled."),
-    QueueSetting(DEAD_LETTER_TOPIC, "dead_letter_topic", _TOPIC, AUTOMATIC, "",
+    QueueSetting(DEAD_LETTER_TOPIC, "dead_letter_topic", _TOPIC, AUTOMATIC, AUTOMATIC,
         "The topic for dead letters. With `*` the broker creates one for each queue; `none` discards them."),
     QueueSetting("errors.deadletterqueue.copy.record.enable", "copies_dead_letters", kinds.BOOLEAN, True, True,
         "Copy the key, the value and the headers of a job into its dead letter."),
     QueueSetting("share.isolation.level", "isolation", kinds.choice("read_committed", "read_uncommitted"),
-        "read_committed", "read_uncommitted",
+        "read_committed", "read_committed",
         "Whether messages of open and aborted transactions are jobs."),
     QueueSetting("share.renew.acknowledge.enable", "may_renew", kinds.BOOLEAN, True, True,
         "Let workers extend their locks."),

@@ -229,6 +229,17 @@ DIFFERENCES: Mapping[str, Difference] = {
         "Gives out a new producer id, once. The data directory may be a restored copy, in which case the next epoch may"
         " have been given out already.",
     ),
+    "share_isolation": Difference(
+        "A share group has no `share.isolation.level` of its own.",
+        "Hands out the records of open and aborted transactions too.",
+        "Hands out only committed records. For Kafka's behaviour, set `read_uncommitted`.",
+    ),
+    "share_dead_letters": Difference(
+        "A record is rejected or has used all its deliveries, and its share group names no dead-letter topic.",
+        "Discards the record.",
+        "Keeps the record as a failed job, in an automatic dead-letter topic. To discard such records, set"
+        " `errors.deadletterqueue.topic.name` to `none`.",
+    ),
     "share_late_ack": Difference(
         "A share consumer acknowledges a record that is already finished, or a record beyond the last record that was"
         " handed out.",
@@ -258,7 +269,8 @@ In LogMQ, a share group (KIP-932) has a [queue](jobs.md) for each of its topics,
 consumers can work on the same queue as workers that use LogMQ's other protocols. The tests use Java's
 `KafkaShareConsumer`, confluent-kafka's `ShareConsumer`, franz-go and Kafka's tools for share groups.
 
-As long as only Kafka clients have used a group, the group has Kafka's default settings. So a new group starts at the
+As long as only Kafka clients have used a group, the group has Kafka's default settings, except that it reads only
+committed records and keeps dead letters. So a new group starts at the
 end of its topics, and skips the existing records. To process those records too, change `share.auto.offset.reset`
 before the first consumer joins:
 

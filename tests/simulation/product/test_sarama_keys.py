@@ -61,15 +61,16 @@ async def test_a_client_that_does_not_know_the_hash_is_told_to_ask_for_each_key(
 @pytest.mark.parametrize(
     ("partitions", "words"),
     [
-        (homes("fnv1a"), "key.hash=fnv1a"),
+        (homes("fnv1a"), None),
+        ([homes("murmur2" if number % 3 else "fnv1a")[number] for number in range(200)], "key.hash=fnv1a"),
         ([number % 4 for number in range(200)], "no hash that LogMQ knows"),
         (homes("crc32"), None),
         (homes("murmur2"), None),
     ],
-    ids=["fnv1a", "unknown", "crc32", "murmur2"],
+    ids=["fnv1a", "mixed", "unknown", "crc32", "murmur2"],
 )
 @on_one_broker
-async def test_auto_warns_of_keys_that_it_would_split(simulation, caplog, partitions, words):
+async def test_auto_follows_a_known_hash_and_warns_of_keys_that_it_would_split(simulation, caplog, partitions, words):
     mq = simulation.client()
     await mq.create_topic("t", 4)
     await send_to(simulation, partitions)

@@ -1,9 +1,10 @@
 """Chooses the partitions of keys for all of LogMQ's own producers, by the topic's stored layout (decision 44).
 
 Unless `key.hash` fixes the hash, the layout follows other producers. Those do not say how they hash, so the broker
-looks at the last records of some partitions: if most lie where CRC32 places them, it uses that, and otherwise murmur2.
+looks at the last records of some partitions: if most lie where CRC32 places them, it uses that, if all lie where
+FNV-1a places them, that, and otherwise murmur2.
 Such a sample only ever decides about new keys. A key that exists stays in its partition, as a *stray*.
-If neither hash explains where the keys are, the broker warns, since it is about to split them.
+If no one hash explains where the keys are, the broker warns, since it is about to split them.
 """
 
 from __future__ import annotations
@@ -63,6 +64,8 @@ class _Sample:
     """How many keys only this hash explains; under None, how many neither does."""
     fnv1a_count: int = 0
     """How many of the keys under None are where FNV-1a puts them."""
+    fits_fnv1a: bool = True
+    """Whether all keys are where FNV-1a puts them."""
     record_count: int = 0
     size: int = 0
     is_incomplete: bool = False
@@ -75,8 +78,10 @@ class _Sample:
         hashes = [name for name in AUTOMATIC_HASHES if has_placed(name, key, partition, self.partition_counts)]
         if len(hashes) < len(AUTOMATIC_HASHES):
             self.votes[hashes[0] if hashes else None] += 1
-        if not hashes:
-            self.fnv1a_count += has_placed("fnv1a", key, partition, self.partition_counts)
+        if not hashes or self.fits_fnv1a:
+            fits = has_placed("fnv1a", key, partition, self.partition_counts)
+            self.fits_fnv1a &= fits
+            self.fnv1a_count += fits and not hashes
 
     @property
     def shows_fnv1a(self) -> bool:
@@ -97,7 +102,9 @@ class _Sample:
 
     @property
     def key_hash(self) -> KeyHash | None:
-        """The automatic hash for new keys; None if the sample gives no reason to choose either."""
+        """The automatic hash for new keys; None if the sample gives no reason to choose any."""
+        if self.shows_fnv1a and self.fits_fnv1a:
+            return "fnv1a"
         if not self.votes or self.shows_fnv1a:
             return None
         if 2 * self.votes["crc32"] > self.votes.total():
@@ -143,7 +150,8 @@ class KeyPlacement:
             await self._store_first_hash(topic, sample)
         elif not sample.is_spent and not sample.is_incomplete:
             sample.is_spent = True
-            if sample.key_hash not in {None, topic.key_layout.key_hash}:
+            stays_fnv1a = topic.key_layout.key_hash == "fnv1a" and sample.fits_fnv1a  # however few keys show it
+            if sample.key_hash not in {None, topic.key_layout.key_hash} and not stays_fnv1a:
                 with suppress(LogMQError):  # the present hash does no harm until the next sample
                     await layouts.change(topic, lambda old, _: replace(old, key_hash=sample.key_hash, has_strays=True))
 
@@ -250,6 +258,7 @@ class KeyPlacement:
         if not sample.votes and before is not None:  # as after partitions were emptied: the producers are the same
             sample.votes = before.votes
             sample.fnv1a_count = before.fnv1a_count
+            sample.fits_fnv1a = before.fits_fnv1a
         sample.warning = None if before is None else before.warning
         self._samples.pop(topic.id, None)
         if len(self._samples) >= PARTITIONER_TOPICS_MAX:

@@ -58,8 +58,8 @@ class Options:
         check_names(given, _DEFAULTS, "OPTIONS")
         options: dict[str, Any] = {**_DEFAULTS, **given}
         url, expires = Url.parse(checked(options["URL"], str, "URL")), options["RESULT_EXPIRES"]
-        if url.follows_redis:
-            raise ValueError("the option conventions=redis of the URL is only for Celery")
+        if url.conventions:
+            raise ValueError(f"the option conventions={url.conventions} of the URL is only for Celery")
         lifetime_s = math.inf if expires is None else check_seconds(expires, "RESULT_EXPIRES")
         if not lifetime_s:
             raise ValueError("RESULT_EXPIRES must be more than 0 seconds, or None to keep results for ever")

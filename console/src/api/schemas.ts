@@ -90,6 +90,7 @@ export interface components {
             value: string;
             source: "default" | "topic";
             meaning: string;
+            default?: string | null;
         };
         TopicChange: {
             partitions?: number | null;
@@ -700,11 +701,16 @@ export interface components {
             preview?: string | null;
             argument?: string | null;
             retrying?: boolean | null;
+            topic?: string | null;
+            also_count?: ("delayed" | "failed" | "ready" | "running" | "waiting")[];
             fresh?: boolean;
         };
         ChangedJobs: {
             count: number;
             preview?: string | null;
+            by_state?: {
+                [key: string]: number;
+            } | null;
         };
         TaskToCancel: {
             task?: string | null;
@@ -721,6 +727,8 @@ export interface components {
             preview?: string | null;
             argument?: string | null;
             retrying?: boolean | null;
+            topic?: string | null;
+            also_count?: ("delayed" | "failed" | "ready" | "running" | "waiting")[];
         };
         OutboxList: {
             outboxes: components["schemas"]["OutboxLine"][];

@@ -109,7 +109,7 @@ async def test_users_are_created_listed_and_deleted(session: Session) -> None:
     )
     users = (await ask(root, b"USERS")).decode().splitlines()
     assert [line.split()[1:3] for line in users[:-1]] == [
-        ["alice", "user"], ["bob", "user"], ["carol", "superuser"], ["root", "user"],
+        ["alice", "user"], ["bob", "user"], ["carol", "superuser"], ["root", "superuser"],  # root by the setting
     ]  # fmt: skip
     assert users[-1] == "END 4"
     carol = Session(broker=root.broker, security=root.security)

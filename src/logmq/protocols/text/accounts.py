@@ -28,6 +28,7 @@ from logmq.protocols.text.requests import (
     SetPassword,
 )
 from logmq.wire.login_method import Method
+from logmq.wire.principals import Principal
 
 BEFORE_LOGIN = frozenset({Authenticate, Blank, Help, Invalid, NameProtocol, Ping, Quit})
 """The requests that are answered before the client has logged in, on a broker that requires it."""
@@ -55,10 +56,10 @@ async def authenticate(context: TextContext, request: Authenticate) -> bytes:
 def list_users(context: TextContext, _request: ListUsers) -> bytes:
     """A `USER` line for each user, then `END <count>`."""
     users = context.security.users.all()
-    lines = [
-        f"USER {user.name} {'superuser' if user.superuser else 'user'} {user.created_ms} {','.join(user.credentials)}\n"
-        for user in users
-    ]
+    lines = []
+    for user in users:
+        kind = "superuser" if context.security.is_superuser(Principal(user.name)) else "user"
+        lines.append(f"USER {user.name} {kind} {user.created_ms} {','.join(user.credentials)}\n")
     return "".join(lines).encode() + end(len(users))
 
 

@@ -322,6 +322,10 @@ class JobChange(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
     preview: str | None = None
     argument: _Argument | None = None
     retrying: _Retrying | None = None
+    topic: Annotated[str, Meta(max_length=249, description="only the queue of this topic")] | None = None
+    also_count: Annotated[
+        list[CountedState], Meta(description="further states whose matches a dry run counts, for `by_state`")
+    ] = []
 
     def filters(self) -> dict[str, str | int]:
         """The filters that are set, by name, other than the queues and the states."""
@@ -358,10 +362,14 @@ class TaskToCancel(JobChange, frozen=True):
 
 
 class ChangedJobs(Struct, frozen=True, omit_defaults=True):
-    """The number of jobs that were changed. For a dry run, the number that would be, and the `preview`."""
+    """The number of jobs that were changed. For a dry run, the number that would be, and the `preview`.
+
+    A dry run with `also_count` has `by_state`: the number of matches in each state that has any.
+    """
 
     count: int
     preview: str | None = None
+    by_state: dict[str, int] | None = None
 
 
 def queue_name(group: str, topic: str) -> str:

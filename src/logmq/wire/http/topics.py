@@ -92,12 +92,16 @@ class PartitionAnswer(Struct, frozen=True):
 
 
 class SettingAnswer(Struct, frozen=True):
-    """A setting of a topic; `source` says whether the topic has its own value."""
+    """A setting of a topic; `source` says whether the topic has its own value.
+
+    `default` is the value that applies after a reset. It is null for a setting that LogMQ ignores.
+    """
 
     name: str
     value: str
     source: Literal["topic", "default"]
     meaning: str
+    default: str | None = None
 
 
 class OpenTransactionAnswer(Struct, frozen=True):

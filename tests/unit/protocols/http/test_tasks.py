@@ -147,6 +147,37 @@ async def test_failures_need_the_right_to_read_and_a_change_needs_a_filter(tmp_p
         assert (await root.post("/jobs/retry", json={"preview": preview})).json() == {"count": 2}
 
 
+async def test_a_dry_run_also_counts_the_matches_that_its_change_leaves(http: HttpStage) -> None:
+    client = http.client
+    for _ in range(4):
+        await enqueue(client, "default", "mail", "ada")
+    await enqueue(client, "default", "mail", "ada", headers={"logmq-job-delay": "1h"})
+    await enqueue(client, "default", "mail", "bob")
+    await client.post(f"{path_of('default')}/reject", json={"receipt": await take(client, "default")})
+    await take(client, "default")
+
+    body = {"search": "ada", "states": ["ready"]}
+    others = {"dry_run": True, "also_count": ["delayed", "waiting", "running", "failed"]}
+    seen = (await client.post("/jobs/cancel", json=body | others)).json()
+    assert (seen["count"], seen["by_state"]) == (2, {"ready": 2, "delayed": 1, "running": 1, "failed": 1})
+
+    await enqueue(client, "default", "mail", "ada")
+    assert (await client.post("/jobs/cancel", json=body | {"preview": seen["preview"]})).json() == {"count": 2}
+    queue = (await client.get(path_of("default"))).json()
+    assert [queue[state] for state in ("ready", "delayed", "running", "failed")] == [2, 1, 1, 1]
+
+
+async def test_a_change_by_topic_spares_the_queue_of_tasks_with_that_name(http: HttpStage) -> None:
+    client = http.client
+    await enqueue(client, "emails", "mail")
+    await client.post("/topics/emails/records", json={"records": [{"value": "a"}, {"value": "b"}]})
+    await client.put("/groups/tasks/queues/emails")
+
+    preview = (await client.post("/jobs/cancel", json={"topic": "emails", "dry_run": True})).json()["preview"]
+    assert (await client.post("/jobs/cancel", json={"topic": "emails", "preview": preview})).json() == {"count": 2}
+    assert (await client.get(path_of("emails"))).json()["ready"] == 1
+
+
 async def test_missing_rights_do_not_look_like_an_absence_of_failures(tmp_path: Path) -> None:
     async with opened(tmp_path) as site, site.client("root") as root, site.client("alice") as alice:
         await site.allow("allow alice describe group:tasks")

@@ -14,6 +14,7 @@ import re
 import struct
 from array import array
 from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections import Counter
 from collections.abc import AsyncIterator, Collection, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
@@ -127,18 +128,25 @@ class JobSearch:
         """The next jobs of a group's queues for `topics`, the newest first. `cursor` is empty, or an earlier `next`."""
         return await self._page(group, topics, JobSelection.of(wanted), cursor, count_max, True)
 
-    async def preview(self, group: str, topics: Sequence[str], wanted: JobSelection) -> ChangedJobs:
-        """Count the jobs that `change` would change, and return the preview for it."""
+    async def preview(
+        self, group: str, topics: Sequence[str], wanted: JobSelection, other_states: Collection[str] = ()
+    ) -> ChangedJobs:
+        """Count the jobs that `change` would change, and return the preview for it.
+
+        With `other_states`, the matches in those and in the wanted states are also counted by state, in the same pass.
+        """
         time_ms = await self._time_ms(group)
-        wanted = replace(wanted, skips_records=True, failed_by_ms=time_ms)
-        first_pages = [await self._page(group, [topic], wanted, "", 0, False) for topic in topics]
+        states = sorted({*wanted.states, *other_states})
+        counted = replace(wanted, states=states, skips_records=True, failed_by_ms=time_ms)
+        first_pages = [await self._page(group, [topic], counted, "", 0, False) for topic in topics]
         cursor = "".join([page.next or "" for page in first_pages])
 
-        count = 0
+        by_state = Counter[str]()
         for topic in topics if cursor else ():
-            async for jobs in self._pages(group, topic, wanted, cursor):
-                count += len(jobs)
-        return ChangedJobs(count, str(_Preview(count, time_ms, cursor)))
+            async for jobs in self._pages(group, topic, counted, cursor):
+                by_state.update([job.state for job in jobs])
+        count = sum([number for state, number in by_state.items() if wanted.has_state(state)])
+        return ChangedJobs(count, str(_Preview(count, time_ms, cursor)), dict(by_state) if other_states else None)
 
     async def change(
         self,

@@ -66,7 +66,7 @@ _RECORD = {
 _PARTITION = {"partition": 0, **_BOUNDS, **_COUNT, "size_bytes": 180, "segment_count": 1}
 _SETTING = {
     "name": "retention.ms", "value": "7d", "source": "topic",
-    "meaning": "age after which old segments are deleted",
+    "meaning": "age after which old segments are deleted", "default": "none",
 }  # fmt: skip
 _TOPIC = {
     "name": "orders", "format": "batch", "internal": False, "offset_unit": "records", "compacted": False,

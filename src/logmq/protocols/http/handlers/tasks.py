@@ -266,6 +266,9 @@ async def cancel_task(request: Request) -> Response:
 async def _change(request: Request, body: TaskToRetry | TaskToCancel) -> Response:
     about(request, _audited(body))
     topics = await _topics(request, body.group, body.queue, Operation.READ, Operation.READ)
+    if body.topic is not None:
+        access_of(request).require(Operation.READ, ResourceType.TOPIC, body.topic)
+        topics = [topic for topic in topics if topic == body.topic]
     if not (body.filters() or body.dry_run or body.preview):
         raise InvalidJobRequest("name a task or another filter, or pass the `preview` of a dry run")
     if not topics:
@@ -274,7 +277,7 @@ async def _change(request: Request, body: TaskToRetry | TaskToCancel) -> Respons
     search = context_of(request).broker.queues.search
     wanted = _selection(body, body.chosen_states())
     if body.dry_run:
-        return answer_json(await search.preview(body.group, topics, wanted))
+        return answer_json(await search.preview(body.group, topics, wanted, body.also_count))
     is_fresh = isinstance(body, TaskToRetry) and body.fresh
     count = await search.change(
         body.group, topics, wanted, body.preview, is_retry=isinstance(body, TaskToRetry), is_fresh=is_fresh
@@ -284,7 +287,7 @@ async def _change(request: Request, body: TaskToRetry | TaskToCancel) -> Respons
 
 def _audited(body: TaskToRetry | TaskToCancel) -> str:
     """The target of a change in the audit log. Words and arguments are left out, since they may be personal data."""
-    parts = [f"{check_group_name(body.group)}/{body.queue or '*'}"]
+    parts = [f"{check_group_name(body.group)}/{body.topic or body.queue or '*'}"]
     parts += [name if name in {"search", "argument"} else f"{name} {value}" for name, value in body.filters().items()]
     parts.append(",".join(body.chosen_states()))
     return " ".join([*parts, "(dry run)"] if body.dry_run else parts)

@@ -12,7 +12,7 @@ from logmq.broker.applied_codecs import AppliedCodecs, ignored_codec_warning
 from logmq.broker.reporting.counts import RecordCount, RecordCounter, total
 from logmq.broker.reporting.snapshots import TURN_PARTITION_COUNT, Snapshot, take_snapshots, topic_snapshots
 from logmq.broker.topics import DEFAULT
-from logmq.config import TOPIC_SETTINGS
+from logmq.config import TOPIC_SETTINGS, Config
 from logmq.config.ignored_settings import IGNORED_SETTINGS
 from logmq.model import Format, TopicMetadata, plain_compression_warning
 from logmq.protocols.http.access.public_url import prefix_of
@@ -178,7 +178,7 @@ async def _describe(request: Request, topic: TopicMetadata) -> TopicAnswer:
         line.size_bytes,
         [_partition(one, counts[one.partition.index] if counts else None) async for one in turns.over(snapshots)],
         await transactions_for(request, snapshots),
-        _settings(topic, context.broker.topics.codecs) if _shows_settings(request, topic) else [],
+        _settings(topic, context.broker.topics.codecs, context.config) if _shows_settings(request, topic) else [],
         operations_of(request, ResourceType.TOPIC, topic.name),
         context.broker.epochs.loss.epoch,
     )
@@ -198,7 +198,7 @@ def _partition(snapshot: Snapshot, count: RecordCount | None) -> PartitionAnswer
     )
 
 
-def _settings(topic: TopicMetadata, codecs: AppliedCodecs) -> list[SettingAnswer]:
+def _settings(topic: TopicMetadata, codecs: AppliedCodecs, config: Config) -> list[SettingAnswer]:
     meanings = {name: setting.meaning for name, setting in TOPIC_SETTINGS.items()}
     if topic.format is Format.PLAIN:
         meanings["compression.type"] = plain_compression_warning(topic.name)
@@ -210,6 +210,7 @@ def _settings(topic: TopicMetadata, codecs: AppliedCodecs) -> list[SettingAnswer
             setting.kind.show(getattr(topic.settings, setting.default)),
             "topic" if setting.name in topic.overrides else "default",
             meanings[setting.name],
+            setting.kind.show(getattr(config, setting.default)),
         )
         for setting in TOPIC_SETTINGS.values()
     ]

@@ -25,6 +25,7 @@ from logmq.wire.http.access import (
     UserAnswer,
     UsersAnswer,
 )
+from logmq.wire.principals import Principal
 
 _NO_CONTENT = 204
 _CREATED = 201
@@ -35,7 +36,7 @@ _CREATED = 201
 
 async def list_users(request: Request) -> Response:
     """List all users."""
-    return answer_json(UsersAnswer([_user(each) for each in context_of(request).security.users.all()]))
+    return answer_json(UsersAnswer([_user(request, each) for each in context_of(request).security.users.all()]))
 
 
 async def create_user(request: Request) -> Response:
@@ -45,7 +46,7 @@ async def create_user(request: Request) -> Response:
     await users.add(new.user, new.password, superuser=new.superuser)
     made = users.get(new.user)
     assert made is not None
-    return answer_json(_user(made), _CREATED)
+    return answer_json(_user(request, made), _CREATED)
 
 
 async def change_password(request: Request) -> Response:
@@ -89,8 +90,9 @@ async def revoke_token(request: Request) -> Response:
     return Response(status_code=_NO_CONTENT)
 
 
-def _user(user: User) -> UserAnswer:
-    return UserAnswer(user.name, user.superuser, user.created_ms, [str(each) for each in user.credentials])
+def _user(request: Request, user: User) -> UserAnswer:
+    is_superuser = context_of(request).security.is_superuser(Principal(user.name))
+    return UserAnswer(user.name, is_superuser, user.created_ms, [str(each) for each in user.credentials])
 
 
 def _token(token: Token) -> TokenAnswer:

@@ -81,7 +81,7 @@ class WhoAnswer(Struct, frozen=True):
 
 
 class UserAnswer(Struct, frozen=True):
-    """A user, and the SASL mechanisms it can use."""
+    """A user, and the SASL mechanisms it can use. `superuser` is also true for a user in the setting `superusers`."""
 
     user: str
     superuser: bool

@@ -17,7 +17,6 @@ import { Queues } from "./screens/queues";
 import { Subjects } from "./screens/registry/subjects";
 import { SchedulesScreen } from "./screens/schedules";
 import { Settings } from "./screens/settings";
-import { TopicScreen } from "./screens/topic/topic";
 import { Topics } from "./screens/topics";
 import { logout, who } from "./session";
 import { Shortcuts } from "./shortcuts";
@@ -25,13 +24,14 @@ import { theme, type Theme } from "./theme";
 import { Button, Segmented } from "./ui/controls";
 import { Icon, Logo, type IconName } from "./ui/icon";
 import { onDemand } from "./ui/on-demand";
-import { say, Toast } from "./ui/toast";
+import { Toast, warn } from "./ui/toast";
 
 const ApplicationScreen = onDemand(async () => (await import("./screens/tasks/application")).ApplicationScreen);
 const ClusterScreen = onDemand(async () => (await import("./screens/cluster")).ClusterScreen);
 const GroupScreen = onDemand(async () => (await import("./screens/group/group")).GroupScreen);
 const QueueScreen = onDemand(async () => (await import("./screens/queue/queue")).QueueScreen);
 const SubjectScreen = onDemand(async () => (await import("./screens/registry/subject")).SubjectScreen);
+const TopicScreen = onDemand(async () => (await import("./screens/topic/topic")).TopicScreen);
 
 export function App() {
   const main = useRef<HTMLElement>(null);
@@ -142,7 +142,7 @@ function User() {
         icon="leave"
         label={`Log out ${name}`}
         look="quiet"
-        onClick={() => logout().catch((error: unknown) => say(words(error)))}
+        onClick={() => logout().catch((error: unknown) => warn(words(error)))}
       />
       {changing.value && <ChangeUser name={name} onClose={() => (changing.value = false)} />}
     </div>

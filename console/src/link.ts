@@ -24,6 +24,9 @@ export const hidden = signal<string | null>(null);
 /** Grows each time the broker is there again, so that screens ask anew. */
 export const reconnects = signal(0);
 
+/** Grows with each look that the broker answers, unless it asks for a login. */
+export const answeredLooks = signal(0);
+
 /** Begin; it goes on for as long as the page is open. */
 export async function watchBroker(): Promise<never> {
   for (let look = 0; ; look += 1) {
@@ -59,4 +62,5 @@ async function lookAt(withBroker: boolean): Promise<boolean> {
 function found(): void {
   if (lostSince.value !== null) reconnects.value += 1;
   lostSince.value = null;
+  if (!loginNeeded.peek()) answeredLooks.value += 1;
 }

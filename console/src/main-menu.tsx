@@ -2,18 +2,21 @@
 
 import { query } from "./api/client";
 import { broker } from "./link";
+import { isTaskQueue } from "./logic/jobs";
 import { MENU, OVERVIEW, pageAt, type MenuGroup, type MenuPage } from "./logic/menu";
-import { link, route } from "./router";
+import { link, route, type Route } from "./router";
 import { accessIsOffered } from "./screens/access/access";
 import { Icon, type IconName } from "./ui/icon";
 import { narrow } from "./ui/screen";
 
-/** The address of a page. Between the pages of an application, the chosen application and queue stay. */
+/** The address of a page. From the pages of an application or of one of its queues, that application stays chosen. */
 export function addressOf({ path }: MenuPage): string {
-  const here = route.value;
-  const staysInApplication = path[0] === "tasks" && here.path[0] === "tasks";
-  const scope = staysInApplication ? { group: here.query.get("group"), queue: here.query.get("queue") } : {};
-  return link(...path) + query(scope);
+  return link(...path) + query(path[0] === "tasks" ? applicationAt(route.value) : {});
+}
+
+function applicationAt({ path: [section, group = "", topic = ""], query }: Route): Record<string, string | null> {
+  if (section === "tasks") return { group: query.get("group"), queue: query.get("queue") };
+  return section === "queues" && isTaskQueue({ group, topic }) ? { group } : {};
 }
 
 /** Whether a page is listed: a broker on local files has no cluster to show, and most users may not see who else there is. */

@@ -2,6 +2,7 @@ import { render } from "preact";
 import { App } from "./app";
 import { watchBroker } from "./link";
 import { identify } from "./session";
+import { ignoreRepeatedInput } from "./ui/double-clicks";
 import "./styles/tokens.css";
 import "./styles/base.css";
 import "./styles/shell.css";
@@ -14,5 +15,6 @@ import "./styles/queue.css";
 import "./styles/registry.css";
 import "./styles/login.css";
 
+ignoreRepeatedInput();
 void identify().then(watchBroker);
 render(<App />, document.getElementById("app")!);

@@ -19,9 +19,12 @@ export async function identify(): Promise<void> {
   }
 }
 
-/** `No topics yet`; where somebody is logged in, there may be some that the broker does not show to this user. */
+/** Where somebody is logged in, there may be topics and groups that the broker does not show to this user. */
+export const mayMissSome = () => !!who.value?.method;
+
+/** `No topics yet`, or `No topics that you may see`. */
 export function none(what: string): string {
-  return who.value?.method ? `No ${what} that you may see` : `No ${what} yet`;
+  return mayMissSome() ? `No ${what} that you may see` : `No ${what} yet`;
 }
 
 /** Whether this user may do something with the cluster; as long as it is not known, the broker is left to refuse. */

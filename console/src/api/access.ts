@@ -21,11 +21,12 @@ export const deleteUser = (user: string) => call<void>(`/users/${segment(user)}`
 
 export const getRules = async (signal: AbortSignal) => (await call<{ rules: AccessRule[] }>("/acls", { signal })).rules;
 
-export const addRule = (rule: AccessRule) => call<unknown>("/acls", { method: "POST", body: { rules: [rule] } });
+/** Returns the rule as the broker spells it. */
+export const addRule = async (rule: AccessRule) => (await call<{ rules: [AccessRule] }>("/acls", { method: "POST", body: { rules: [rule] } })).rules[0];
 
 export const removeRule = (rule: AccessRule) => call<unknown>(`/acls${query({ ...rule })}`, { method: "DELETE" });
 
-export const getQuotas = (signal: AbortSignal) => call<Quotas>("/quotas", { signal });
+export const getQuotas = (signal?: AbortSignal) => call<Quotas>("/quotas", signal ? { signal } : {});
 
 /** Sets the quota of a user, or the default quota if `user` is null. A quota without any rate is removed. */
 export const setQuota = (user: string | null, rates: Rates) => {

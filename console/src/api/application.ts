@@ -3,8 +3,8 @@
 import { call, query, segment } from "./client";
 import type { Outbox, RefusedRow } from "./outboxes";
 import type { JobAction } from "./queues";
-import { BY_ATTEMPTS, type FailureList, type JobFilter, type Scope, type TaskHistory, type TaskState } from "./tasks";
-import type { Schemas } from "./types";
+import { BY_ATTEMPTS, type FailureList, type JobFilter, type Scope, type TaskHistory } from "./tasks";
+import type { ListedState, Schemas } from "./types";
 
 export const getTaskList = (scope: Scope, signal: AbortSignal) => call<Schemas["TaskList"]>(`/tasks${query({ ...scope })}`, { signal });
 
@@ -15,17 +15,30 @@ export const getTaskHistory = (scope: Scope, task: string, signal: AbortSignal) 
 export const getFailures = (scope: Scope, task: string, release: string, signal: AbortSignal) =>
   call<FailureList>(`/failures${query({ ...scope, task, release, attempts: "true" })}`, { signal });
 
-function changeOf({ state, ...filter }: JobFilter, states: TaskState[]) {
-  return { ...Object.fromEntries(Object.entries(filter).filter(([, value]) => value !== "")), states, retrying: BY_ATTEMPTS[state]?.retrying };
+/** What to do with the matches of a filter that are in some states. `topic` takes the place of the filter's queue. */
+export interface JobChange {
+  filter: JobFilter;
+  topic: string | undefined;
+  action: JobAction;
+  states: ListedState[];
 }
 
-/** How many jobs `changeJobs` would change, and the preview that limits it to those. */
-export const countJobs = async (filter: JobFilter, action: JobAction, states: TaskState[], signal: AbortSignal): Promise<Schemas["ChangedJobs"]> =>
-  states.length === 0 ? { count: 0 } : call(`/jobs/${action}`, { method: "POST", body: { ...changeOf(filter, states), dry_run: true }, signal });
+function bodyOf({ filter: { state, ...filter }, topic, states }: JobChange) {
+  const fields = topic === undefined ? filter : { ...filter, queue: "", topic };
+  return { ...Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== "")), states, retrying: BY_ATTEMPTS[state]?.retrying };
+}
+
+/** How many jobs `changeJobs` would change, the preview that limits it to those, and the matches in each of the `counted` states. */
+export async function countJobs(change: JobChange, counted: ListedState[], signal: AbortSignal): Promise<Schemas["ChangedJobs"]> {
+  const isEmpty = change.states.length === 0;
+  const body = { ...bodyOf(change), states: isEmpty ? null : change.states, dry_run: true, also_count: counted };
+  const answer = await call<Schemas["ChangedJobs"]>(`/jobs/${change.action}`, { method: "POST", body, signal, isLong: true });
+  return isEmpty ? { ...answer, count: 0 } : answer;
+}
 
 /** Returns the number of jobs that were changed. */
-export const changeJobs = async (filter: JobFilter, action: JobAction, states: TaskState[], preview: string) =>
-  (await call<Schemas["ChangedJobs"]>(`/jobs/${action}`, { method: "POST", body: { ...changeOf(filter, states), preview } })).count;
+export const changeJobs = async (change: JobChange, preview: string) =>
+  (await call<Schemas["ChangedJobs"]>(`/jobs/${change.action}`, { method: "POST", body: { ...bodyOf(change), preview }, isLong: true })).count;
 
 const pathOf = ({ group, name }: Outbox) => `/groups/${segment(group)}/outboxes/${segment(name)}`;
 

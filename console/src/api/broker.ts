@@ -7,6 +7,7 @@ import type {
   Cluster,
   Group,
   NewRecord,
+  OffsetMove,
   RecordPage,
   Schemas,
   Statistics,
@@ -84,14 +85,8 @@ export const getHistory = async (topic: string, key: string, cursor: string | nu
 export const valuePath = (topic: string, at: StoredAt) =>
   `/topics/${segment(topic)}/records/${at.offset}${query({ partition: at.partition })}`;
 
-export const produce = async (topic: string, records: NewRecord[], signal: AbortSignal) =>
-  (
-    await call<Schemas["ProducedAnswer"]>(`/topics/${segment(topic)}/records`, {
-      method: "POST",
-      body: { records },
-      signal,
-    })
-  ).offsets;
+export const produce = async (topic: string, records: NewRecord[]) =>
+  (await call<Schemas["ProducedAnswer"]>(`/topics/${segment(topic)}/records`, { method: "POST", body: { records } })).offsets;
 
 /** All groups, or those that read a topic with their lag in it. */
 export const getGroups = async (signal: AbortSignal, topic?: string) =>
@@ -99,9 +94,11 @@ export const getGroups = async (signal: AbortSignal, topic?: string) =>
 
 export const getGroup = (group: string, signal: AbortSignal) => call<Group>(`/groups/${segment(group)}`, { signal });
 
-export type Reset = Schemas["Reset"];
+/** Where a reset would move a group now. Nothing is changed. */
+export const previewReset = async (group: string, reset: Schemas["Reset"]) =>
+  (await call<Schemas["ResetAnswer"]>(`/groups/${segment(group)}/reset`, { method: "POST", body: { ...reset, dry_run: true } })).offsets;
 
-export const resetOffsets = async (group: string, reset: Reset) =>
-  (await call<Schemas["ResetAnswer"]>(`/groups/${segment(group)}/reset`, { method: "POST", body: reset })).offsets;
+export const setOffsets = (group: string, moves: OffsetMove[]) =>
+  call<unknown>(`/groups/${segment(group)}/offsets`, { method: "PUT", body: { offsets: moves.map(({ topic, partition, to }) => ({ topic, partition, offset: to })) } });
 
 export const deleteGroup = (group: string) => call<void>(`/groups/${segment(group)}`, { method: "DELETE" });

@@ -35,8 +35,8 @@ export class Refusal extends Error {
 
 /** No answer came: the broker is gone, or the network in between. */
 export class Unreachable extends Error {
-  constructor() {
-    super("The broker is not responding.");
+  constructor(message = "The broker is not responding.") {
+    super(message);
   }
 }
 
@@ -56,14 +56,16 @@ export interface Request {
   body?: unknown;
   headers?: Record<string, string>;
   signal?: AbortSignal;
+  /** Waits for as long as it takes, as for all jobs of a long backlog. */
+  isLong?: true;
   /** Reads the answer, instead of `JSON.parse`. */
   parse?: (text: string) => unknown;
 }
 
 /** The answer's JSON. Throws Refusal, Unreachable, or the signal's AbortError. */
 export async function call<T>(path: string, request: Request = {}): Promise<T> {
-  const timeout = AbortSignal.timeout(TIMEOUT_MS);
-  const signal = request.signal ? AbortSignal.any([request.signal, timeout]) : timeout;
+  const signals = [request.signal, request.isLong ? undefined : AbortSignal.timeout(TIMEOUT_MS)];
+  const signal = AbortSignal.any(signals.filter((each) => each !== undefined));
   const response = await open(path, { ...request, signal });
   try {
     return (response.status === 204 ? undefined : (request.parse ?? JSON.parse)(await response.text())) as T;
@@ -126,6 +128,11 @@ export function isMissing(error: unknown): boolean {
 /** Whether the broker may have carried out the request although it failed: no answer came, or a proxy or the cluster gave up. */
 export function isOutcomeUnknown(error: unknown): boolean {
   return error instanceof Unreachable || (error instanceof Refusal && error.status >= 500 && error.status <= 504);
+}
+
+/** Whether the error ends by itself, once the broker is back or the user has logged in. */
+export function isPassing(error: unknown): boolean {
+  return error instanceof Unreachable || (error instanceof Refusal && [UNAUTHORIZED, 502, 503, 504].includes(error.status));
 }
 
 /** The error as a sentence for a person. */

@@ -18,9 +18,9 @@ export function copyTopic(
   return follow(`/topics/${segment(topic)}/copies`, copy, signal, onProgress);
 }
 
-/** Converts a plain topic to the batch format. Throws as `copyTopic`. */
-export function convertTopic(topic: string, signal: AbortSignal, onProgress: (progress: Progress) => void): Promise<Progress> {
-  return follow(`/topics/${segment(topic)}/conversion`, undefined, signal, onProgress);
+/** Converts a plain topic to the batch format. Throws Refusal or Unreachable. */
+export function convertTopic(topic: string, onProgress: (progress: Progress) => void): Promise<Progress> {
+  return follow(`/topics/${segment(topic)}/conversion`, undefined, new AbortController().signal, onProgress);
 }
 
 async function follow<T>(path: string, body: unknown, signal: AbortSignal, onProgress: (progress: T) => void): Promise<T> {

@@ -2,9 +2,9 @@
 
 import { isUuid, queueName } from "../logic/jobs";
 import { newsOf, type Prospect } from "../logic/prospects";
-import { getJob, getJobs, getQueue, getQueues, getQueuesOf, type JobWithTexts, type QueueName } from "./queues";
+import { getJob, getQueue, getQueues, getQueuesOf, type JobWithTexts, type QueueName } from "./queues";
 import { BY_ATTEMPTS, findJob, searchJobs, type JobFilter, type TaskState } from "./tasks";
-import type { ListedState, StoredAt } from "./types";
+import type { StoredAt } from "./types";
 
 /** How many retried jobs are looked at, for each queue and state. */
 const SAMPLE_SIZE = 5;
@@ -18,12 +18,8 @@ export interface JobRef {
 /** The results of some lookups, or none if they fail or take long. */
 const orNone = <T>(look: (signal: AbortSignal) => Promise<T[]>) => look(AbortSignal.timeout(TIMEOUT_MS)).catch((): T[] => []);
 
-/** The first of `ids`, or if that is null the first jobs in a state. Call it before a retry changes their state. */
-export const sampleOfQueue = (queue: QueueName, state: ListedState, ids: string[] | null) =>
-  orNone<JobRef>(async (signal) => {
-    const chosen = ids ?? (await getJobs(queue, { state, after: "", limit: SAMPLE_SIZE }, signal)).jobs.map((job) => job.id);
-    return chosen.slice(0, SAMPLE_SIZE).map((id) => ({ topic: queue.topic, id }));
-  });
+/** The first of some jobs of a queue. */
+export const sampleOf = ({ topic }: QueueName, ids: string[]): JobRef[] => ids.slice(0, SAMPLE_SIZE).map((id) => ({ topic, id }));
 
 /** Some of the jobs that match a filter, from each queue. Call it before a retry changes their state. */
 export const sampleOfSearch = (filter: JobFilter, states: TaskState[]) =>

@@ -23,7 +23,7 @@ export const getQueues = async (signal: AbortSignal, topic?: string) =>
 export const getQueuesOf = async (group: string, signal: AbortSignal) =>
   (await call<Schemas["QueuesAnswer"]>(`/groups/${segment(group)}/queues`, { signal })).queues;
 
-export const getQueue = (queue: QueueName, signal: AbortSignal) => call<Queue>(pathOf(queue), { signal });
+export const getQueue = (queue: QueueName, signal?: AbortSignal) => call<Queue>(pathOf(queue), signal ? { signal } : {});
 
 export const getHistory = (queue: QueueName, signal: AbortSignal) => call<QueueHistory>(`${pathOf(queue)}/history`, { signal });
 
@@ -74,7 +74,7 @@ export type JobAction = "retry" | "cancel";
 export const newIdempotencyKey = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
 
 /** With `running`, jobs are cancelled even if they are running. With `fresh`, they are retried without their bookmarks. */
-export type ChosenJobs = { ids: string[]; running?: true; fresh?: true } | { states: ListedState[] };
+export type ChosenJobs = { ids: string[]; running?: true; fresh?: true };
 
 /** Returns the number of jobs that were changed. A call that is repeated with the same `key` acts only once. */
 export const changeJobs = async (queue: QueueName, action: JobAction, body: ChosenJobs, key: string) =>

@@ -22,16 +22,19 @@ export async function getSchedules(signal: AbortSignal, topic?: string, messages
 export const runSchedule = ({ topic, name }: Pick<Schedule, "topic" | "name">) =>
   call<Schemas["Placed"]>(`/topics/${segment(topic)}/schedules/${segment(name)}/run`, { method: "POST" });
 
-/** Those of the topics that have neither a running queue with a worker, nor a consumer group with a member. */
-export async function getUnattended(topics: readonly string[], signal: AbortSignal): Promise<Set<string>> {
-  const unattended = new Set(topics);
-  for (const queue of await getQueues(signal)) {
-    if (queue.worker_count > 0 && !queue.paused) unattended.delete(queue.topic);
+export type Neglect = "paused" | "no worker";
+
+/** Those of the topics that have neither a running queue with a worker, nor a consumer group with a member, each with the reason. */
+export async function getUnattended(topics: readonly string[], signal: AbortSignal): Promise<Map<string, Neglect>> {
+  const unattended = new Map<string, Neglect>(topics.map((topic) => [topic, "no worker"]));
+  for (const { topic, paused, worker_count } of await getQueues(signal)) {
+    if (paused && unattended.has(topic)) unattended.set(topic, "paused");
+    if (!paused && worker_count > 0) unattended.delete(topic);
   }
 
   const hasConsumers = async (topic?: string) => (await getGroups(signal, topic)).some((group) => group.type !== "share" && group.member_count > 0);
   if (unattended.size === 0 || !(await hasConsumers())) return unattended; // saves a request for each topic
-  for (const topic of unattended) {
+  for (const topic of unattended.keys()) {
     if (await hasConsumers(topic)) unattended.delete(topic);
   }
   return unattended;

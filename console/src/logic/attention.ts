@@ -39,6 +39,12 @@ export function isUnattended(queue: QueueRow, now_ms: number): boolean {
   return !queue.paused && queue.worker_count === 0 && now_ms - (queue.oldest_ready_ms ?? now_ms) >= UNATTENDED_MS;
 }
 
+/** Since when the job that has waited longest for a worker or for its key has been due. Null if no job waits. */
+export function waitingSince({ oldest_ready_ms, oldest_key_wait_ms }: QueueRow): number | null {
+  const times = [oldest_ready_ms, oldest_key_wait_ms].filter((time_ms) => time_ms !== null);
+  return times.length === 0 ? null : Math.min(...times);
+}
+
 /** The concerns of one queue and of its tasks. */
 function ofQueue(queue: QueueRow, now_ms: number): Concern[] {
   const concerns: Concern[] = [];

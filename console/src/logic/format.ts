@@ -14,6 +14,11 @@ export function plural(value: number, one: string, many = `${one}s`): string {
   return `${count(value)} ${value === 1 ? one : many}`;
 }
 
+/** `a, b and c`. */
+export function listed(items: readonly string[], joint = "and"): string {
+  return items.length < 2 ? items.join("") : `${items.slice(0, -1).join(", ")} ${joint} ${items.at(-1)}`;
+}
+
 /** Three digits that count: `9800` -> `9,800`, `12345` -> `12.3k`, `0.42` -> `0.4`. */
 export function compact(value: number): string {
   const size = Math.abs(value);

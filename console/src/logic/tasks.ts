@@ -3,7 +3,7 @@
 import type { QueueName } from "../api/queues";
 import type { Job, Message } from "../api/types";
 import { headerOf, isTaskQueue } from "./jobs";
-import { hideMarks, jsonOf, readable } from "./json";
+import { hideMarks, isJson, jsonOf, readable } from "./json";
 
 export interface Task {
   name: string;
@@ -15,7 +15,7 @@ export interface Task {
 /** Each argument is cut at this length, so that a large one does not hide those behind it. */
 const ARGUMENT_LENGTH = 200;
 const IMPORT_PATH = /^[\p{ID_Continue}]+(\.[\p{ID_Continue}]+)+$/u;
-const CALL_FIELDS = ["task", "args", "kwargs", "id", "secrets"];
+const CALL_FIELDS = ["task", "args", "kwargs", "names", "id", "secrets"];
 
 /** Null for any other message. `isTask` says that the broker has found a task in it, and that its queue is one of tasks. */
 export function taskOf(message: Message, isTask = false): Task | null {
@@ -34,6 +34,24 @@ export function canRunAgain(queue: QueueName, { state, in_queue, task, record }:
   if (!hasEnded || !task || !record || !isTaskQueue(queue) || headerOf(record, "celery") !== null) return false;
   const fields = typeof record.value === "string" ? fieldsOf(record.value) : null;
   return fields !== null && !fields.has("queue_name");
+}
+
+/** The filter for the first argument of these calls that is exactly a word, such as `customer="initech"`. Empty if there is none. */
+export function exactArgument(calls: readonly string[], word: string): string {
+  for (const call of calls) {
+    for (const [position, item] of (itemsOf(`(${call})`) ?? []).entries()) {
+      const [, name = String(position), written = ""] = /^(?:(\w+)=)?(.*)$/s.exec(item)!;
+      const text = /^(["'])(.*)\1$/s.exec(written)?.[2];
+      if ((text ?? written).toLowerCase() === word.toLowerCase()) return `${name}=${text === undefined ? written : JSON.stringify(text)}`;
+    }
+  }
+  return "";
+}
+
+/** `id=7` as `id="7"`, since the filter takes 7 for a number. Empty if the value already is a string. */
+export function asStringArgument(argument: string): string {
+  const [, name, value = ""] = /^([^=]+)=\s*(.*?)\s*$/s.exec(argument) ?? [];
+  return /^[^"[{]/.test(value) && isJson(value) ? `${name!.trim()}="${value}"` : "";
 }
 
 /** What to tell a person whose request for a new job of a task got no answer. */

@@ -2,13 +2,12 @@
 
 import { useSignal } from "@preact/signals";
 import { createTopic, getSettings, type NewTopic } from "../api/broker";
-import { Refusal, words } from "../api/client";
 import type { Format } from "../api/types";
+import { quantityProblem } from "../logic/quantities";
 import { useResource } from "../resource";
 import { go, link } from "../router";
-import { Button, Field, Segmented } from "../ui/controls";
-import { Dialog } from "../ui/dialog";
-import { say } from "../ui/toast";
+import { Segmented, TextField } from "../ui/controls";
+import { FormDialog } from "../ui/form-dialog";
 
 const NAME = /^[A-Za-z0-9._-]{1,249}$/;
 
@@ -22,116 +21,84 @@ export function CreateTopic({ name: proposed = "", onClose }: CreateProps) {
   const partitions = useSignal("");
   const format = useSignal<Format>("batch");
   const retention = useSignal("");
-  const failure = useSignal<unknown>(null);
-  const busy = useSignal(false);
   const defaults = useResource("settings", getSettings).data.value;
   const byDefault = (setting: string) => defaults?.find((each) => each.name === setting)?.value ?? "";
   const wrongName = name.value !== "" && !isTopicName(name.value);
+  const retentionProblem = quantityProblem("retention.ms", retention.value);
 
-  const create = async () => {
-    busy.value = true;
-    failure.value = null;
+  const create = () => {
     const topic: NewTopic = { name: name.value, format: format.value };
     if (partitions.value) topic.partitions = Number(partitions.value);
-    if (retention.value) topic.settings = { "retention.ms": retention.value };
-    try {
-      await createTopic(topic);
-      say(`Topic ${topic.name} created`);
-      onClose();
-      go(link("topics", topic.name));
-    } catch (error) {
-      failure.value = error;
-    }
-    busy.value = false;
+    if (retention.value.trim()) topic.settings = { "retention.ms": retention.value.trim() };
+    return createTopic(topic);
   };
-  const field = failure.value instanceof Refusal ? failure.value.field : null;
-  const errorOf = (which: string) => (field?.includes(which) ? words(failure.value) : null);
-  const elsewhere = failure.value !== null && !["name", "partitions", "retention.ms"].some((each) => field?.includes(each));
+  const created = name.value;
 
   return (
-    <Dialog
+    <FormDialog
       title="Create a topic"
+      action="Create"
+      disabled={!isTopicName(name.value) || retentionProblem !== null}
+      submit={create}
+      done={`Topic ${created} created`}
+      fields={["name", "partitions", "retention.ms"]}
+      onDone={() => go(link("topics", created))}
       onClose={onClose}
-      onSubmit={() => void create()}
-      actions={
-        <>
-          <Button onClick={onClose}>Cancel</Button>
-          <Button look="primary" type="submit" disabled={!isTopicName(name.value) || busy.value}>
-            Create
-          </Button>
-        </>
-      }
     >
-      <Field
-        label="Name"
-        hint="Letters, digits, dots, underscores and hyphens"
-        error={wrongName ? "Use 1 to 249 letters, digits, dots, underscores and hyphens." : errorOf("name")}
-      >
-        {(attributes) => (
-          <input
-            {...attributes}
-            class="input mono"
-            data-first
-            autocomplete="off"
-            spellcheck={false}
+      {(errorOf) => (
+        <>
+          <TextField
+            label="Name"
+            hint="Letters, digits, dots, underscores and hyphens"
+            error={wrongName ? "Use 1 to 249 letters, digits, dots, underscores and hyphens." : errorOf("name")}
+            isFirst
             value={name.value}
-            onInput={(event) => (name.value = event.currentTarget.value)}
+            onInput={(value) => (name.value = value)}
+            attributes={{ class: "input mono" }}
           />
-        )}
-      </Field>
-      <div class="fields">
-        <Field label="Partitions" hint={`${byDefault("partition_count") || 1} if left empty`} error={errorOf("partitions")}>
-          {(attributes) => (
-            <input
-              {...attributes}
-              class="input"
-              type="number"
-              min="1"
-              max="10000"
+          <div class="fields">
+            <TextField
+              label="Partitions"
+              hint={`${byDefault("partition_count") || 1} if left empty`}
+              error={errorOf("partitions")}
               value={partitions.value}
-              onInput={(event) => (partitions.value = event.currentTarget.value)}
+              onInput={(value) => (partitions.value = value)}
+              attributes={{ type: "number", min: 1, max: 10_000 }}
             />
-          )}
-        </Field>
-        <Field
-          label="Keep messages for"
-          hint={`Such as 12h or 7d; ${byDefault("retention_ms") || "none"} if left empty`}
-          error={errorOf("retention.ms")}
-        >
-          {(attributes) => (
-            <input
-              {...attributes}
-              class="input"
-              autocomplete="off"
+            <TextField
+              label="Keep messages for"
+              hint={`Such as 12h or 7d; ${byDefault("retention_ms") || "none"} if left empty`}
+              error={retentionProblem ?? errorOf("retention.ms")}
               value={retention.value}
-              onInput={(event) => (retention.value = event.currentTarget.value)}
+              onInput={(value) => (retention.value = value)}
             />
-          )}
-        </Field>
-      </div>
-      <div class="field">
-        <span class="label">Format</span>
-        <Segmented<Format>
-          label="Format"
-          options={[
-            ["batch", "batch"],
-            ["plain", "plain"],
-          ]}
-          value={format.value}
-          onChange={(value) => (format.value = value)}
-        />
-        <p class="field-note">
-          {format.value === "batch"
-            ? "Keys, headers and times beside the values, as Kafka has them. Offsets count messages."
-            : "Values only, in a file that holds nothing else. Offsets are positions in that file."}
-        </p>
-      </div>
-      {elsewhere && (
-        <p class="notice notice-bad" role="alert">
-          {words(failure.value)}
-        </p>
+          </div>
+          <FormatField format={format.value} onChange={(value) => (format.value = value)} />
+        </>
       )}
-    </Dialog>
+    </FormDialog>
+  );
+}
+
+function FormatField({ format, onChange }: { format: Format; onChange: (format: Format) => void }) {
+  return (
+    <div class="field">
+      <span class="label">Format</span>
+      <Segmented<Format>
+        label="Format"
+        options={[
+          ["batch", "batch"],
+          ["plain", "plain"],
+        ]}
+        value={format}
+        onChange={onChange}
+      />
+      <p class="field-note">
+        {format === "batch"
+          ? "Keys, headers and times beside the values, as Kafka has them. Offsets count messages."
+          : "Values only, in a file that holds nothing else. Offsets are positions in that file."}
+      </p>
+    </div>
   );
 }
 

@@ -19,6 +19,9 @@ import { Badge, Empty, Page, Problem, Waiting, type Tone } from "../ui/page";
 
 const REFRESH_MS = 5000;
 
+/** A consumer group's protocol is that of its members. Without members, the broker's word for it says nothing. */
+const typeOf = ({ type, member_count }: GroupRow) => (type === "share" || member_count > 0 ? type : "");
+
 const TOPICS: Column<GroupRow> = { title: "Topics", name: "topics", end: true, sortable: true, cell: (row) => count(row.topic_count) };
 const COLUMNS: Column<GroupRow>[] = [
   {
@@ -32,7 +35,7 @@ const COLUMNS: Column<GroupRow>[] = [
     ),
   },
   { title: "State", name: "state", sortable: true, cell: (row) => <StateBadge state={row.state} /> },
-  { title: "Type", name: "type", sortable: true, cell: (row) => row.type },
+  { title: "Type", name: "type", sortable: true, cell: (row) => typeOf(row) || <span class="none">–</span> },
   { title: "Members", name: "members", end: true, sortable: true, cell: (row) => count(row.member_count) },
   TOPICS,
   {
@@ -48,7 +51,7 @@ const COLUMNS: Column<GroupRow>[] = [
 const SORT_KEYS: Record<string, (row: GroupRow) => string | number> = {
   name: (row) => row.group,
   state: (row) => row.state,
-  type: (row) => row.type,
+  type: typeOf,
   members: (row) => row.member_count,
   topics: (row) => row.topic_count,
   lag: (row) => row.lag_records ?? -1,

@@ -3,19 +3,20 @@
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { prospectsInAllQueues } from "../api/prospects";
-import { getSchedules, getUnattended, runSchedule, type Schedule } from "../api/schedules";
+import { getSchedules, getUnattended, runSchedule, type Neglect, type Schedule } from "../api/schedules";
 import { duration, plural, timestamp } from "../logic/format";
 import { withProspects } from "../logic/prospects";
 import { taskOf } from "../logic/tasks";
 import { useResource } from "../resource";
 import { link } from "../router";
-import { none, useMayUseTopic, who } from "../session";
+import { mayMissSome, none, useMayUseTopic } from "../session";
 import { Button, SearchBox } from "../ui/controls";
 import { Dialog } from "../ui/dialog";
 import { FormDialog } from "../ui/form-dialog";
 import { Grid, type Column } from "../ui/grid";
 import { onDemand } from "../ui/on-demand";
 import { Badge, Empty, Facts, Notice, Page, Problem, Waiting } from "../ui/page";
+import { TaskName } from "../ui/task-name";
 import { Summary, summaryFacts } from "./queue/summary";
 import { Contents } from "./topic/message";
 
@@ -25,6 +26,8 @@ const REFRESH_MS = 5000;
 const TOPICS_NAMED = 3;
 
 const keyOf = (row: Schedule) => `${row.topic}/${row.name}`;
+
+const sendsTasks = ({ topic }: Schedule) => topic.includes(".queue.");
 
 const tick = (time_ms: number | null) => (time_ms === null ? <span class="none">–</span> : timestamp(time_ms).replace(/\.\d+$/, ""));
 
@@ -46,7 +49,7 @@ export function Schedules({ topic }: { topic?: string }) {
 
 function ScheduleList({ rows }: { rows: Schedule[] }) {
   const topics = [...new Set(rows.map((row) => row.topic))];
-  const unattended = useResource(topics.join(), (signal) => getUnattended(topics, signal), REFRESH_MS).data.value ?? new Set<string>();
+  const unattended = useResource(topics.join(), (signal) => getUnattended(topics, signal), REFRESH_MS).data.value ?? new Map<string, Neglect>();
   const search = useSignal("");
   const openKey = useSignal<string | null>(null);
 
@@ -63,7 +66,8 @@ function ScheduleList({ rows }: { rows: Schedule[] }) {
           </p>
         </Notice>
       )}
-      {unattended.size > 0 && <Unattended topics={[...unattended]} />}
+      <Unattended unattended={unattended} reason="paused" />
+      <Unattended unattended={unattended} reason="no worker" />
       <div class="toolbar">
         <SearchBox label="Search schedules" hint="Search by name or topic" value={search.value} onInput={(value) => (search.value = value)} />
       </div>
@@ -89,28 +93,32 @@ function ScheduleList({ rows }: { rows: Schedule[] }) {
   );
 }
 
-function Unattended({ topics }: { topics: string[] }) {
+function Unattended({ unattended, reason }: { unattended: ReadonlyMap<string, Neglect>; reason: Neglect }) {
+  const topics = [...unattended.keys()].filter((topic) => unattended.get(topic) === reason);
+  if (topics.length === 0) return null;
   const others = topics.length - TOPICS_NAMED;
   return (
     <Notice tone="warn">
       <p>
-        No worker or consumer group is working on <b>{topics.slice(0, TOPICS_NAMED).join(", ")}</b>
-        {others > 0 && ` and ${plural(others, "more topic")}`}. Start a worker, or resume the queue if it is paused.
-        {who.value?.method && " Only the groups that you may see were checked."}
+        {reason === "paused" ? "The queue is paused for" : "No worker or consumer group is working on"} <b>{topics.slice(0, TOPICS_NAMED).join(", ")}</b>
+        {others > 0 && ` and ${plural(others, "more topic")}`}. {reason === "paused" ? "Scheduled jobs wait until you resume it." : "Start a worker."}
+        {mayMissSome() && " Only the groups that you may see were checked."}
       </p>
     </Notice>
   );
 }
 
-function columnsOf(unattended: ReadonlySet<string>): Column<Schedule>[] {
+function columnsOf(unattended: ReadonlyMap<string, Neglect>): Column<Schedule>[] {
   const name = (row: Schedule) => (
     <>
       <div class="two-lines">
-        <span class="name">{row.name}</span>
+        <span class="name">
+          <TaskName>{row.name}</TaskName>
+        </span>
         <span class="quiet">{row.topic}</span>
       </div>
       {row.problem !== null && <Badge tone="warn">problem</Badge>}
-      {row.problem === null && unattended.has(row.topic) && <Badge tone="warn">no worker</Badge>}
+      {row.problem === null && unattended.has(row.topic) && <Badge tone="warn">{unattended.get(row.topic)}</Badge>}
     </>
   );
   const ticks = (row: Schedule) => (
@@ -121,7 +129,7 @@ function columnsOf(unattended: ReadonlySet<string>): Column<Schedule>[] {
   );
   return [
     { title: "Schedule", name: "name", cell: name },
-    { title: "Message", name: "message", cell: ({ message }) => (message ? <Summary message={message} /> : <span class="none">not shown</span>) },
+    { title: "Message", name: "message", cell: (row) => (row.message ? <Summary message={row.message} isTask={sendsTasks(row)} /> : <span class="none">not shown</span>) },
     { title: "When", name: "when", cell: (row) => <div class="two-lines">{timingOf(row)}</div> },
     { title: "Next tick", name: "next", end: true, cell: ticks },
   ];
@@ -148,6 +156,7 @@ function ScheduleDialog({ schedule, onClose }: { schedule: Schedule; onClose: ()
         action="Run now"
         submit={async () => prospectsInAllQueues(topic, await runSchedule(schedule))}
         done={(prospects) => withProspects(`Sent the message of ${name}`, prospects)}
+        isUnrepeatable
         ifUnknown={`The message may already have been sent. Before you try again, look at the newest messages of ${topic}.`}
         onClose={onClose}
       >
@@ -158,7 +167,7 @@ function ScheduleDialog({ schedule, onClose }: { schedule: Schedule; onClose: ()
 
   const facts: [string, ComponentChildren][] = [
     ["Topic", <a href={link("topics", topic)}>{topic}</a>],
-    ...(message ? summaryFacts(message) : []),
+    ...(message ? summaryFacts(message, sendsTasks(schedule)) : []),
     ["When", timingOf(schedule)],
     ["Next tick", tick(schedule.next_tick_ms)],
     ["Last tick", tick(schedule.last_tick_ms)],
@@ -169,7 +178,7 @@ function ScheduleDialog({ schedule, onClose }: { schedule: Schedule; onClose: ()
     <Dialog title={`Schedule ${name}`} look="wide" actions={mayRun && <Button onClick={() => (isAsking.value = true)}>Run now…</Button>} onClose={onClose}>
       <div class="message job">
         <Facts facts={facts.filter(([, value]) => value)} />
-        {message && <ScheduleRuns schedule={schedule} task={taskOf(message)?.name ?? ""} />}
+        {message && <ScheduleRuns schedule={schedule} task={taskOf(message, sendsTasks(schedule))?.name ?? ""} />}
         {message ? (
           <Contents key={JSON.stringify(message)} record={message} fileName={`schedule-${name}`} />
         ) : (

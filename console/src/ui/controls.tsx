@@ -16,7 +16,11 @@ interface ButtonProps {
   onClick?: (event: MouseEvent) => void;
 }
 
-export function Button({ children, icon, label, look = "plain", type = "button", pressed, ...rest }: ButtonProps) {
+export function Button({ children, icon, label, look = "plain", type = "button", pressed, onClick, ...rest }: ButtonProps) {
+  const click = (event: MouseEvent) => {
+    if (type === "button") event.preventDefault(); // the click may turn this very element into a submit button
+    onClick?.(event);
+  };
   return (
     <button
       class={`button button-${look}${children ? "" : " button-icon"}`}
@@ -24,6 +28,7 @@ export function Button({ children, icon, label, look = "plain", type = "button",
       aria-label={label}
       title={label}
       aria-pressed={pressed}
+      onClick={click}
       {...rest}
     >
       {icon && <Icon name={icon} />}

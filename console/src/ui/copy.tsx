@@ -2,7 +2,7 @@
 
 import { useSignal } from "@preact/signals";
 import { Button, Segmented } from "./controls";
-import { say } from "./toast";
+import { say, warn } from "./toast";
 
 /** Browsers give the clipboard to https and localhost only; elsewhere the selection has to do. */
 export async function copyText(text: string): Promise<boolean> {
@@ -31,7 +31,7 @@ interface CopyProps {
 }
 
 export function CopyButton({ text, what, title, label = `Copy ${what.toLowerCase()}` }: CopyProps) {
-  const copy = async () => say((await copyText(text())) ? `${what} copied` : "The browser does not allow copying here");
+  const copy = async () => ((await copyText(text())) ? say(`${what} copied`) : warn("The browser does not allow copying here"));
   return (
     <Button icon="copy" label={label} look="quiet" onClick={() => void copy()}>
       {title}

@@ -1,8 +1,7 @@
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
-import { words } from "../api/client";
-import { ConfirmDialog } from "./dialog";
-import { say } from "./toast";
+import { useId } from "preact/hooks";
+import { FormDialog } from "./form-dialog";
 
 interface Props {
   /** What is deleted, as in "topic". */
@@ -21,29 +20,26 @@ interface Props {
 /** Asks for the name of what is to be deleted, deletes it, and says so. */
 export function DeleteDialog({ what, name, remove, done, onDeleted, children, onClose }: Props) {
   const text = useSignal("");
-  const error = useSignal<string | null>(null);
-  const confirm = async () => {
-    try {
-      await remove(name);
-      say(done);
-      onClose();
-      onDeleted();
-    } catch (failure) {
-      error.value = words(failure);
-    }
-  };
+  const id = useId();
   return (
-    <ConfirmDialog
+    <FormDialog
       title={`Delete the ${what}?`}
       action={`Delete ${what}`}
-      typed={name}
-      text={text.value}
-      onText={(value) => (text.value = value)}
-      error={error.value}
-      onConfirm={() => void confirm()}
+      danger
+      disabled={text.value !== name}
+      submit={() => remove(name)}
+      done={done}
+      isUnrepeatable
+      onDone={onDeleted}
       onClose={onClose}
     >
       {children}
-    </ConfirmDialog>
+      <div class="field">
+        <label for={id}>
+          Type <strong class="mono">{name}</strong> to confirm
+        </label>
+        <input id={id} class="input mono" data-first autocomplete="off" spellcheck={false} value={text.value} onInput={(event) => (text.value = event.currentTarget.value)} />
+      </div>
+    </FormDialog>
   );
 }

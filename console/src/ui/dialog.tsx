@@ -11,12 +11,14 @@ interface DialogProps {
   actions?: ComponentChildren;
   /** `sheet` fills the height: for content rather than a question. */
   look?: "usual" | "wide" | "sheet";
+  /** Whether its action is under way. A click beside the dialog then does nothing. */
+  isBusy?: boolean;
   onClose: () => void;
   /** With it the dialog is a form. */
   onSubmit?: () => void;
 }
 
-export function Dialog({ title, children, actions, look = "usual", onClose, onSubmit }: DialogProps) {
+export function Dialog({ title, children, actions, look = "usual", isBusy = false, onClose, onSubmit }: DialogProps) {
   const dialog = useRef<HTMLDialogElement>(null);
   const heading = useId();
   // Before the next key: it is meant for the dialog.
@@ -40,7 +42,8 @@ export function Dialog({ title, children, actions, look = "usual", onClose, onSu
         event.preventDefault();
         onClose();
       }}
-      onPointerDown={(event) => event.target === dialog.current && onClose()}
+      // The second click of a double click on the button that opens the dialog lands beside it.
+      onMouseDown={(event) => event.target === dialog.current && event.detail < 2 && !isBusy && onClose()}
     >
       <Body
         class="dialog-body"
@@ -57,61 +60,5 @@ export function Dialog({ title, children, actions, look = "usual", onClose, onSu
         {actions && <footer class="dialog-foot">{actions}</footer>}
       </Body>
     </dialog>
-  );
-}
-
-interface ConfirmProps {
-  title: string;
-  /** What is lost. */
-  children: ComponentChildren;
-  action: string;
-  /** What has to be typed before it is done. */
-  typed: string;
-  text: string;
-  onText: (text: string) => void;
-  error: string | null;
-  onConfirm: () => void;
-  onClose: () => void;
-}
-
-/** Asks before something is destroyed: its name has to be typed. */
-export function ConfirmDialog(props: ConfirmProps) {
-  const id = useId();
-  const agreed = props.text === props.typed;
-  return (
-    <Dialog
-      title={props.title}
-      onClose={props.onClose}
-      onSubmit={() => agreed && props.onConfirm()}
-      actions={
-        <>
-          <Button onClick={props.onClose}>Cancel</Button>
-          <Button look="danger" type="submit" disabled={!agreed}>
-            {props.action}
-          </Button>
-        </>
-      }
-    >
-      {props.children}
-      <div class="field">
-        <label for={id}>
-          Type <strong class="mono">{props.typed}</strong> to confirm
-        </label>
-        <input
-          id={id}
-          class="input mono"
-          data-first
-          autocomplete="off"
-          spellcheck={false}
-          value={props.text}
-          onInput={(event) => props.onText(event.currentTarget.value)}
-        />
-      </div>
-      {props.error && (
-        <p class="notice notice-bad" role="alert">
-          {props.error}
-        </p>
-      )}
-    </Dialog>
   );
 }

@@ -1,8 +1,9 @@
 /** The parts that every screen is made of. */
 
 import type { ComponentChildren } from "preact";
-import { useEffect } from "preact/hooks";
-import { words } from "../api/client";
+import { useEffect, useMemo } from "preact/hooks";
+import { isPassing, words } from "../api/client";
+import { answeredLooks } from "../link";
 import { compact } from "../logic/format";
 import { Button } from "./controls";
 import { Icon, type IconName } from "./icon";
@@ -53,8 +54,12 @@ export function Badge({ tone = "plain", children, title }: { tone?: Tone; childr
   );
 }
 
-/** What went wrong, and a way on. */
+/** What went wrong, and a way on. After an outage or a login, it takes that way by itself, so `onRetry` must only read. */
 export function Problem({ error, onRetry }: { error: unknown; onRetry?: () => void }) {
+  const looks = answeredLooks.value;
+  const looksBefore = useMemo(() => looks, [error]);
+  const isOver = isPassing(error) && looks > looksBefore;
+  useEffect(() => void (isOver && onRetry?.()), [isOver]);
   return (
     <div class="notice notice-bad" role="alert">
       <Icon name="warning" />

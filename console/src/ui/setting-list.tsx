@@ -1,12 +1,12 @@
 /** The settings of a topic or a group, each with the dialog that changes it. */
 
 import { useSignal } from "@preact/signals";
-import { words } from "../api/client";
 import type { GroupSetting, TopicSetting } from "../api/types";
-import { Button, Field } from "./controls";
-import { Dialog } from "./dialog";
-import { Badge } from "./page";
-import { say } from "./toast";
+import type { SettingChange } from "../logic/losses";
+import { quantityProblem } from "../logic/quantities";
+import { Button, TextField } from "./controls";
+import { FormDialog } from "./form-dialog";
+import { Badge, Notice } from "./page";
 
 type Setting = TopicSetting | GroupSetting;
 
@@ -18,19 +18,17 @@ interface ListProps {
   /** What a value is called that has not been set. */
   fallback: string;
   mayChange: boolean;
+  /** What a change would delete, or null. The user is then asked first. */
+  lossOf: (change: SettingChange) => string | null;
   /** Null resets the setting. */
   save: (name: string, value: string | null) => Promise<unknown>;
   onChange: () => void;
 }
 
-export function SettingList({ settings, fallback, mayChange, save, onChange }: ListProps) {
-  const editing = useSignal<Setting | null>(null);
-  const change = async (name: string, value: string | null) => {
-    await save(name, value);
-    const reset = isOfQueue(name) ? "removed" : `reset to the ${fallback}`;
-    say(value === null ? `${name} was ${reset}` : `${name} is ${value} now`);
-    onChange();
-  };
+export function SettingList(props: ListProps) {
+  const { settings, fallback, mayChange } = props;
+  const editing = useSignal<string | null>(null);
+  const edited = settings.find(({ name }) => name === editing.value);
   return (
     <>
       <ul class="settings">
@@ -45,62 +43,73 @@ export function SettingList({ settings, fallback, mayChange, save, onChange }: L
               {setting.source === "default" ? <span>{fallback}</span> : <Badge tone="accent">set for this {isOfQueue(setting.name) ? "queue" : setting.source}</Badge>}
             </div>
             <div class="setting-ways setting-actions">
-              {mayChange && <Button onClick={() => (editing.value = setting)}>Change</Button>}
+              {mayChange && <Button onClick={() => (editing.value = setting.name)}>Change</Button>}
             </div>
           </li>
         ))}
       </ul>
-      {editing.value && (
-        <EditSetting setting={editing.value} change={change} onClose={() => (editing.value = null)} />
-      )}
+      {edited && <EditSetting {...props} setting={edited} onClose={() => (editing.value = null)} />}
     </>
   );
 }
 
-interface EditProps {
-  setting: Setting;
-  change: (name: string, value: string | null) => Promise<void>;
-  onClose: () => void;
-}
+/** The broker shows some sizes as a number of bytes, which the field would refuse. */
+const withUnit = ({ name, value }: Setting) => (name.endsWith(".bytes") && /^[1-9]\d*$/.test(value) ? `${value}B` : value);
 
-function EditSetting({ setting, change, onClose }: EditProps) {
-  const value = useSignal(setting.value);
-  const error = useSignal<string | null>(null);
-  const apply = async (text: string | null) => {
-    try {
-      await change(setting.name, text);
-      onClose();
-    } catch (failure) {
-      error.value = words(failure);
-    }
+function EditSetting({ setting, fallback, lossOf, save, onChange, onClose }: ListProps & { setting: Setting; onClose: () => void }) {
+  const { name } = setting;
+  const text = useSignal(withUnit(setting));
+  /** The value, or null for a reset, about which the dialog asks. */
+  const asking = useSignal<{ value: string | null } | null>(null);
+  const lossBy = (value: string | null) => lossOf({ name, before: setting.value, after: value ?? setting.default ?? setting.value });
+  const apply = async (value: string | null) => {
+    await save(name, value);
+    return value === null ? `${name} was ${isOfQueue(name) ? "removed" : `reset to the ${fallback}`}` : `${name} is ${value} now`;
+  };
+  const reset = isOfQueue(name) ? "Remove" : "Reset to default";
+
+  if (asking.value) {
+    const { value } = asking.value;
+    const loss = lossBy(value);
+    const after = value ?? (isOfQueue(name) ? "the limit of the group" : `the ${fallback}${setting.default ? `, ${setting.default}` : ""}`);
+    return (
+      <FormDialog
+        key="question"
+        title={`Change ${name}?`}
+        action={loss ? "Change and delete" : value === null ? reset : "Change"}
+        danger={loss !== null}
+        submit={() => apply(value)}
+        done={(report) => report}
+        onDone={onChange}
+        onClose={onClose}
+      >
+        <p>
+          From {setting.value} to {after}.
+        </p>
+        {loss && <Notice tone="warn">{loss} This cannot be undone.</Notice>}
+      </FormDialog>
+    );
+  }
+
+  const value = text.value.trim();
+  const problem = quantityProblem(name, value);
+  const submit = async () => {
+    if (lossBy(value) === null) return apply(value);
+    asking.value = { value };
+    return null;
   };
   return (
-    <Dialog
-      title={setting.name}
+    <FormDialog
+      title={name}
+      action="Change"
+      disabled={value === "" || problem !== null}
+      submit={submit}
+      done={(report) => report}
+      onDone={onChange}
       onClose={onClose}
-      onSubmit={() => void apply(value.value.trim())}
-      actions={
-        <>
-          {setting.source !== "default" && <Button onClick={() => void apply(null)}>{isOfQueue(setting.name) ? "Remove" : "Reset to default"}</Button>}
-          <Button look="primary" type="submit" disabled={value.value.trim() === ""}>
-            Change
-          </Button>
-        </>
-      }
+      instead={setting.source !== "default" && <Button onClick={() => (asking.value = { value: null })}>{reset}…</Button>}
     >
-      <Field label="Value" hint={setting.meaning} error={error.value}>
-        {(attributes) => (
-          <input
-            {...attributes}
-            class="input mono"
-            data-first
-            autocomplete="off"
-            spellcheck={false}
-            value={value.value}
-            onInput={(event) => (value.value = event.currentTarget.value)}
-          />
-        )}
-      </Field>
-    </Dialog>
+      <TextField label="Value" hint={setting.meaning} error={problem} isFirst value={text.value} onInput={(typed) => (text.value = typed)} attributes={{ class: "input mono" }} />
+    </FormDialog>
   );
 }

@@ -1,15 +1,8 @@
-import { spawn } from "node:child_process";
-import { once } from "node:events";
-import { existsSync, mkdtempSync, rmSync } from "node:fs";
-import { type AddressInfo, connect, createServer } from "node:net";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { expect, test } from "vitest";
 import { Broker } from "./support/broker";
 import { pretendCluster } from "./support/cluster";
 import { DESKTOP, openConsole, PHONE } from "./support/console";
-
-const ETCD = ["/usr/bin/etcd", "/usr/local/bin/etcd"].find((place) => existsSync(place));
+import { ETCD, startEtcd } from "./support/etcd";
 
 test("a broker on local files has no cluster, and its page says so", async () => {
   const view = await openConsole();
@@ -49,29 +42,11 @@ test("lanes whose leader has died are told", async () => {
   expect(await view.complaints()).toEqual([]);
 });
 
-/** The side of a connection that closes first keeps its port in TIME_WAIT, so the system gives it to nobody else. */
-async function freePort(): Promise<number> {
-  const server = createServer((socket) => socket.end()).listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const { port } = server.address() as AddressInfo;
-  await once(connect(port, "127.0.0.1").resume(), "close");
-  await once(server.close(), "close");
-  return port;
-}
-
 test.skipIf(!ETCD)("a real cluster is shown, and its overview has no disk", async () => {
-  const directory = mkdtempSync(join(tmpdir(), "logmq-console-"));
-  const [client, peer] = [await freePort(), await freePort()];
-  const [clients, peers] = [`http://127.0.0.1:${client}`, `http://127.0.0.1:${peer}`];
-  const etcd = spawn(
-    ETCD!,
-    ["--data-dir", join(directory, "etcd"), "--listen-client-urls", clients, "--advertise-client-urls", clients, "--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers, "--initial-cluster", `default=${peers}`],
-    { stdio: "ignore" },
-  );
+  const etcd = await startEtcd();
   let broker: Broker | null = null;
   try {
-    await expect.poll(() => fetch(`${clients}/health`).then((answer) => answer.ok, () => false)).toBe(true);
-    broker = await Broker.start(0, [`--cluster=etcd://127.0.0.1:${client}/console`, `--objects=file://${directory}/objects`]);
+    broker = await Broker.start(0, etcd.flags);
     await broker.call("POST", "/topics/orders/records", { records: [{ value: "x" }] });
     const view = await openConsole({ url: broker.url });
     await view.goto("#/");
@@ -83,7 +58,6 @@ test.skipIf(!ETCD)("a real cluster is shown, and its overview has no disk", asyn
     expect(await view.complaints()).toEqual([]);
   } finally {
     await broker?.remove();
-    etcd.kill();
-    rmSync(directory, { recursive: true, force: true });
+    await etcd.remove();
   }
 });

@@ -163,9 +163,10 @@ test("cancelling all jobs again after a lost response spares the jobs that came 
   await broker.call("PUT", queue);
   const view = await openConsole({ url: broker.url });
   const { page } = view;
-  await page.route("**/jobs/cancel", (route) => route.fetch().then(() => route.abort()), { times: 1 });
   await view.goto("#/queues/printers/labels");
   await click(view, "Cancel all…");
+  await page.getByRole("button", { name: "Cancel 2 jobs" }).waitFor();
+  await page.route("**/jobs/cancel", (route) => route.fetch().then(() => route.abort()), { times: 1 });
   await click(view, "Cancel 2 jobs");
   await page.getByRole("dialog").getByRole("alert").waitFor();
   await broker.call("POST", "/topics/labels/records", { records: [{ value: "later" }] });

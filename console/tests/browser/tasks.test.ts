@@ -83,6 +83,7 @@ test("jobs are cancelled and retried by task, and users' text stays text", async
   await view.page.getByRole("link", { name: "all its jobs" }).click();
 
   await click(view, "Cancel matches…");
+  await view.page.getByRole("checkbox", { name: "Failed" }).check();
   await view.page.getByRole("button", { name: "Cancel 2 jobs" }).waitFor();
   await view.page.getByRole("checkbox", { name: "Failed" }).uncheck();
   await click(view, "Cancel 1 job");

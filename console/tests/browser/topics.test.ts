@@ -25,12 +25,13 @@ test("a topic is created, changed and deleted", async () => {
   await page.getByRole("button", { name: "Change" }).first().click();
   await page.getByLabel("Value").fill("soon");
   await page.keyboard.press("Enter");
-  await page.getByText("'soon' is not allowed; expected a time").waitFor();
+  await page.getByText("Use a time such as").waitFor();
   await page.getByLabel("Value").fill("7d");
   await page.keyboard.press("Enter");
   await page.getByText("retention.ms is 7d now").waitFor();
   await page.getByRole("button", { name: "Change" }).first().click();
-  await page.getByRole("button", { name: "Reset to default" }).click();
+  await page.getByRole("button", { name: "Reset to default…" }).click();
+  await page.getByRole("button", { name: "Reset to default", exact: true }).click();
   await expect.poll(() => page.getByText("set for this topic").count()).toBe(0);
 
   await page.getByRole("link", { name: "Partitions" }).click();

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import type { AccessRule } from "../../src/api/access";
 import { formOf, ruleOf, sentenceOf, type RuleForm } from "../../src/logic/access-rules";
-import { parseSize, sizeText } from "../../src/logic/size";
+import { parseSize, sizeText } from "../../src/logic/quantities";
 
 const FORM: RuleForm = { permission: "allow", user: "alice", operation: "read", type: "topic", name: "orders", host: "" };
 const RULE: AccessRule = {
@@ -31,7 +31,7 @@ test.each<[Partial<RuleForm>, Partial<AccessRule>, string]>([
 });
 
 test("sizes are read and written as in the settings", () => {
-  expect(["4096", "64MB", "1.5 GiB", "10mib"].map(parseSize)).toEqual([4096, 64_000_000, 1_610_612_736, 10_485_760]);
-  expect(["", "ten", "5 parsecs", "-1"].map(parseSize)).toEqual([null, null, null, null]);
+  expect(["4096B", "64MB", "1.5 GiB", "10mib"].map(parseSize)).toEqual([4096, 64_000_000, 1_610_612_736, 10_485_760]);
+  expect(["", "ten", "5 parsecs", "-1", "4096"].map(parseSize)).toEqual([null, null, null, null, null]);
   for (const size of [0, 1, 1024, 10_485_760, 1_500_000]) expect(parseSize(sizeText(size))).toBe(size);
 });

@@ -13,11 +13,13 @@ import sys
 from pathlib import Path
 
 import pytest
+from tests.needs import DJANGO_ENVIRONMENT, HAS_DJANGO_6
 
 ROOT = Path(__file__).parents[3]
 SOURCES = ROOT / "console"
 BUILT = ROOT / "src" / "logmq" / "protocols" / "http" / "console"
 PROGRAMS = SOURCES / "node_modules" / ".bin"
+DJANGO_PYTHON = sys.executable if HAS_DJANGO_6 else str(DJANGO_ENVIRONMENT / "venv" / "bin" / "python")
 PROXY = "proxy.test.ts"
 QUICK = (
     "screens.test.ts",
@@ -29,18 +31,21 @@ QUICK = (
     "application.test.ts",
 )
 """The files of console/tests/browser that `make test-extra` runs."""
-SIZE_MAX = 76_000
+CONSEQUENCES = ("actions.test.ts", "statements.test.ts", "frameworks.test.ts")
+"""The files that check that buttons do what their dialogs say, and that screens say what is true."""
+SIZE_MAX = 67_000
 """Bytes that a browser loads for the first page, compressed. Readers on a slow line wait for each of them."""
-ON_DEMAND_SIZE_MAX = 37_000
+ON_DEMAND_SIZE_MAX = 57_000
 """The same for all screens together that are loaded when they are first shown."""
 
 
 def run(program: str, *arguments: str, timeout_s: float = 110) -> None:
     """Run a program of the console's packages; its output is what a failing test shows."""
+    pythons = {"LOGMQ_TEST_PYTHON": sys.executable, "LOGMQ_TEST_DJANGO_PYTHON": DJANGO_PYTHON}
     done = subprocess.run(
         [PROGRAMS / program, *arguments],
         cwd=SOURCES,
-        env=os.environ | {"LOGMQ_TEST_PYTHON": sys.executable, "NO_COLOR": "1", "TZ": "Europe/Lisbon"},
+        env=os.environ | pythons | {"NO_COLOR": "1", "TZ": "Europe/Lisbon"},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -81,6 +86,14 @@ def test_screens() -> None:
     run("vitest", "run", "--project", "browser", *QUICK, timeout_s=580)
 
 
+@pytest.mark.needs("console-packages", "chromium", "django-6", "etcd")
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_actions_and_statements() -> None:
+    """What a dialog shows is what happens, also to the jobs of Celery and Django, and on a cluster."""
+    run("vitest", "run", "--project", "browser", *CONSEQUENCES, timeout_s=580)
+
+
 @pytest.mark.needs("console-packages", "chromium", "nginx")
 @pytest.mark.alone
 def test_behind_a_proxy() -> None:
@@ -93,7 +106,8 @@ def test_behind_a_proxy() -> None:
 @pytest.mark.timeout(600)
 def test_user_actions_in_the_browser() -> None:
     """The other browser tests."""
-    others = sorted({path.name for path in (SOURCES / "tests" / "browser").glob("*.test.ts")} - {*QUICK, PROXY})
+    names = {path.name for path in (SOURCES / "tests" / "browser").glob("*.test.ts")}
+    others = sorted(names - {*QUICK, *CONSEQUENCES, PROXY})
     run("vitest", "run", "--project", "browser", *others, timeout_s=580)
 
 

@@ -2,6 +2,7 @@
 
 import { useSignal } from "@preact/signals";
 import { addRule, removeRule, type AccessRule, type ResourceType } from "../../api/access";
+import { words } from "../../api/client";
 import { formOf, OPERATIONS, ruleOf, sentenceOf, type RuleForm } from "../../logic/access-rules";
 import { Button, Field, Segmented, Select, TextField } from "../../ui/controls";
 import { FormDialog } from "../../ui/form-dialog";
@@ -28,17 +29,23 @@ export function EditRule({ rule, onDone, onRemove, onClose }: EditProps) {
   const { user, type, name } = form.value;
   const complete = user.trim() !== "" && (type === "cluster" || name !== "");
   const next = ruleOf(form.value);
-  const isChanged = rule === null || JSON.stringify(formOf(rule)) !== JSON.stringify(formOf(next));
+  const isOld = (other: AccessRule) => rule !== null && JSON.stringify(formOf(rule)) === JSON.stringify(formOf(other));
   /** The new one first: nobody loses for a moment what both allow. */
   const submit = async () => {
-    await addRule(next);
-    if (rule) await removeRule(rule);
+    const added = await addRule(next);
+    if (isOld(added)) throw new Error("This is the same rule in another spelling, so nothing was changed.");
+    try {
+      if (rule) await removeRule(rule);
+    } catch (error) {
+      onDone();
+      throw new Error(`The new rule was added, but the old rule may still apply. ${words(error)}`);
+    }
   };
   return (
     <FormDialog
       title={rule ? "Change the rule" : "Add a rule"}
       action={rule ? "Change" : "Add"}
-      disabled={!complete || !isChanged}
+      disabled={!complete || isOld(next)}
       submit={submit}
       done={rule ? "Rule changed" : "Rule added"}
       onDone={onDone}

@@ -3,7 +3,7 @@
 import { useSignal } from "@preact/signals";
 import { getQuotas, setQuota, type Rates } from "../../api/access";
 import { bytes } from "../../logic/format";
-import { parseSize, sizeText } from "../../logic/size";
+import { parseSize, sizeText } from "../../logic/quantities";
 import { useResource } from "../../resource";
 import { mayCluster } from "../../session";
 import { Button, TextField } from "../../ui/controls";
@@ -72,30 +72,35 @@ function EditQuota({ quota, ...props }: EditProps) {
   const produce = useSignal(textOf(quota.produce));
   const fetch = useSignal(textOf(quota.fetch));
   const name = quota.user === null ? "everybody else" : user.value;
-  const submit = () =>
-    setQuota(quota.user === null ? null : user.value, { produce: parseSize(produce.value), fetch: parseSize(fetch.value) });
+  const rates = { produce: parseSize(produce.value), fetch: parseSize(fetch.value) };
+  const isEmpty = produce.value.trim() === "" && fetch.value.trim() === "";
+  const submit = async () => {
+    const exists = isNew && (await getQuotas()).users.some((each) => each.user === name);
+    if (exists) throw new Error(`${name} already has a quota. To change that quota, click it in the list.`);
+    await setQuota(quota.user === null ? null : name, rates);
+  };
   return (
     <FormDialog
       {...props}
       title={isNew ? "Add a quota" : `Quota of ${name}`}
-      action={isNew ? "Add" : "Change"}
-      disabled={name === "" || isWrong(produce.value) || isWrong(fetch.value)}
+      action={isNew ? "Add" : isEmpty ? "Remove the quota" : "Change"}
+      disabled={name === "" || (isNew && isEmpty) || isWrong(produce.value) || isWrong(fetch.value)}
       submit={submit}
-      done={`Quota of ${name} ${isNew ? "added" : "changed"}`}
+      done={`Quota of ${name} ${isNew ? "added" : isEmpty ? "removed" : "changed"}`}
     >
       {isNew && <TextField label="User" hint="Clients that did not log in are ANONYMOUS" value={user.value} onInput={(value) => (user.value = value)} isFirst />}
       <div class="fields">
         <TextField
           label="Produce rate per second"
           hint="Such as 10MiB; the default if left empty"
-          error={isWrong(produce.value) ? "Use a size such as 10MiB." : null}
+          error={isWrong(produce.value) ? "Use a size with a unit, such as 10MiB." : null}
           value={produce.value} onInput={(value) => (produce.value = value)}
           isFirst={!isNew}
         />
         <TextField
           label="Read rate per second"
           hint="The default if left empty"
-          error={isWrong(fetch.value) ? "Use a size such as 10MiB." : null}
+          error={isWrong(fetch.value) ? "Use a size with a unit, such as 10MiB." : null}
           value={fetch.value} onInput={(value) => (fetch.value = value)}
         />
       </div>

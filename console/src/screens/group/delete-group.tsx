@@ -1,8 +1,12 @@
 import { deleteGroup } from "../../api/broker";
+import type { Queue } from "../../api/types";
+import { plural } from "../../logic/format";
+import { failedCount, unfinishedCount } from "../../logic/losses";
 import { go, link } from "../../router";
 import { DeleteDialog } from "../../ui/delete-dialog";
 
-export function DeleteGroup({ name, isShare, onClose }: { name: string; isShare: boolean; onClose: () => void }) {
+/** `queues` is null for a consumer group. */
+export function DeleteGroup({ name, queues, onClose }: { name: string; queues: Queue[] | null; onClose: () => void }) {
   return (
     <DeleteDialog
       what="group"
@@ -13,8 +17,8 @@ export function DeleteGroup({ name, isShare, onClose }: { name: string; isShare:
       onClose={onClose}
     >
       <p>
-        {isShare
-          ? "Its queues are deleted with their unfinished jobs, so its next worker starts over."
+        {queues
+          ? `Its queues are deleted with ${plural(unfinishedCount(queues), "unfinished job")} and ${plural(failedCount(queues), "failed job")}. Its next worker starts over, so finished jobs may run again.`
           : "Its committed offsets are deleted, so its next consumer starts over."}{" "}
         No messages are deleted.
       </p>

@@ -72,7 +72,7 @@ export function GroupScreen({ name, tab }: { name: string; tab: string | undefin
           {group.damage !== null && <Notice tone="warn">Committed offsets may be lost or outdated, because {group.damage}.</Notice>}
           <OpenTransactions transactions={group.open_transactions} />
           {inUse && <Notice>The group has active {isShare ? "workers" : "members"}. Stop them before you reset its offsets or delete it.</Notice>}
-          {group.type !== "classic" && group.operations.includes("describe_configs") && (
+          {(group.type !== "classic" || group.members.length === 0) && group.operations.includes("describe_configs") && (
             <Tabs
               label="Parts of the group"
               tabs={[
@@ -92,9 +92,9 @@ export function GroupScreen({ name, tab }: { name: string; tab: string | undefin
         </>
       )}
       {resetting.value && group && (
-        <ResetOffsets group={name} partitions={partitions} onReset={reload} onClose={() => (resetting.value = false)} />
+        <ResetOffsets group={name} hasQueues={isShare} partitions={partitions} onReset={reload} onClose={() => (resetting.value = false)} />
       )}
-      {deleting.value && <DeleteGroup name={name} isShare={isShare} onClose={() => (deleting.value = false)} />}
+      {deleting.value && <DeleteGroup name={name} queues={isShare ? group.queues : null} onClose={() => (deleting.value = false)} />}
     </Page>
   );
 }
@@ -111,7 +111,7 @@ function GroupFacts({ group }: { group: Group }) {
   return (
     <>
       <StateBadge state={group.state} />
-      <span>{group.type}</span>
+      {group.members.length > 0 && <span>{group.type}</span>}
       {group.protocol && <span title="How partitions are assigned">{group.protocol}</span>}
       <span>generation {count(group.generation)}</span>
       <span title="Partitions without a committed offset count from their start">lag {lagText(group)}</span>

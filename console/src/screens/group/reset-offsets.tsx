@@ -1,14 +1,16 @@
-/** The dialog that moves a group elsewhere: first it shows from where to where, then it does it. */
+/** The dialog that moves a group elsewhere: first it shows from where to where, then it sets exactly those offsets. */
 
 import { useSignal } from "@preact/signals";
-import { resetOffsets, type Reset } from "../../api/broker";
-import { words } from "../../api/client";
-import type { OffsetMove } from "../../api/types";
+import { useMemo } from "preact/hooks";
+import { previewReset, setOffsets } from "../../api/broker";
+import { brokerNow } from "../../api/clock";
+import { getQueue } from "../../api/queues";
+import type { OffsetMove, Queue } from "../../api/types";
 import { count, plural } from "../../logic/format";
-import { parseTime } from "../../logic/time";
-import { Button, Field, Segmented, Select } from "../../ui/controls";
-import { Dialog } from "../../ui/dialog";
-import { say } from "../../ui/toast";
+import { parseTime, readingOf, TIME_ADVICE } from "../../logic/time";
+import { Field, Segmented, Select } from "../../ui/controls";
+import { FormDialog } from "../../ui/form-dialog";
+import { Notice } from "../../ui/page";
 
 type Target = "earliest" | "latest" | "time" | "offset";
 
@@ -23,124 +25,118 @@ const MOVES_SHOWN = 200;
 
 interface ResetProps {
   group: string;
+  hasQueues: boolean;
   /** Those that the group reads, or has a queue for. */
   partitions: readonly { topic: string; partition: number }[];
   onReset: () => void;
   onClose: () => void;
 }
 
-export function ResetOffsets({ group, partitions, onReset, onClose }: ResetProps) {
-  const topics = [...new Set(partitions.map((each) => each.topic))].sort();
-  const topic = useSignal(topics[0]!);
-  const partition = useSignal("");
-  const target = useSignal<Target>("earliest");
-  const text = useSignal("");
-  const moves = useSignal<OffsetMove[] | null>(null);
-  const error = useSignal<string | null>(null);
-  const to = destination(target.value, text.value);
-  const numbers = partitions.filter((each) => each.topic === topic.value).map((each) => String(each.partition));
+interface ResetForm {
+  topic: string;
+  /** Empty for all. */
+  partition: string;
+  target: Target;
+  text: string;
+}
 
-  const ask = async (dry_run: boolean) => {
-    if (to === null) return;
-    error.value = null;
-    const reset: Reset = { topic: topic.value, to, dry_run };
-    if (partition.value !== "") reset.partition = Number(partition.value);
-    try {
-      moves.value = await resetOffsets(group, reset);
-      if (dry_run) return;
-      say(`${plural(moves.value.length, "offset")} of ${topic.value} reset`);
-      onReset();
-      onClose();
-    } catch (failure) {
-      error.value = words(failure);
-    }
+interface Preview {
+  /** The form for which it was made. Its answer may arrive after the form has changed. */
+  form: ResetForm;
+  moves: OffsetMove[];
+  queue: Queue | null;
+}
+
+export function ResetOffsets({ group, hasQueues, partitions, onReset, onClose }: ResetProps) {
+  const topics = [...new Set(partitions.map((each) => each.topic))].sort();
+  const typed = useSignal<ResetForm>({ topic: topics[0]!, partition: "", target: "earliest", text: "" });
+  const latest = useSignal<Preview | null>(null);
+  const change = (part: Partial<ResetForm>) => (typed.value = { ...typed.value, ...part });
+
+  const form = typed.value;
+  const { topic, partition, target, text } = form;
+  const preview = latest.value?.form === form ? latest.value : null;
+  const time_ms = useMemo(() => parseTime(text, brokerNow()), [form]);
+  const to = destination(form, time_ms);
+  const numbers = partitions.filter((each) => each.topic === topic).map((each) => String(each.partition));
+
+  const look = async () => {
+    const moves = await previewReset(group, { topic, to: to!, partition: partition === "" ? null : Number(partition) });
+    latest.value = { form, moves, queue: hasQueues ? await getQueue({ group, topic }) : null };
+    return null;
   };
-  /** Whatever is changed makes the preview one of something else. */
-  const changing = (change: () => void) => {
-    change();
-    moves.value = null;
-    error.value = null;
+  const reset = async ({ moves }: Preview) => {
+    await setOffsets(group, moves);
+    return `${plural(moves.length, "offset")} of ${topic} reset`;
   };
 
   return (
-    <Dialog
+    <FormDialog
       title="Reset offsets"
       look="wide"
+      action={preview ? `Reset ${plural(preview.moves.length, "offset")}` : "Preview"}
+      danger={preview !== null}
+      disabled={preview ? preview.moves.length === 0 : to === null}
+      submit={() => (preview ? reset(preview) : look())}
+      done={(report) => report}
+      ifUnknown={preview ? "The offsets may have been reset anyway, so check before you try again." : "Nothing was changed."}
+      onDone={onReset}
       onClose={onClose}
-      onSubmit={() => void ask(moves.value === null)}
-      actions={
-        <>
-          <Button onClick={onClose}>Cancel</Button>
-          {moves.value === null ? (
-            <Button look="primary" type="submit" disabled={to === null}>
-              Preview
-            </Button>
-          ) : (
-            <Button look="danger" type="submit" disabled={moves.value.length === 0}>
-              {`Reset ${plural(moves.value.length, "offset")}`}
-            </Button>
-          )}
-        </>
-      }
     >
       <div class="fields">
         <Field label="Topic">
-          {({ id }) => (
-            <Select
-              id={id}
-              label="Topic"
-              options={topics.map((each): [string, string] => [each, each])}
-              value={topic.value}
-              onChange={(value) => changing(() => ((topic.value = value), (partition.value = "")))}
-            />
-          )}
+          {({ id }) => <Select id={id} label="Topic" options={topics.map((each) => [each, each] as const)} value={topic} onChange={(value) => change({ topic: value, partition: "" })} />}
         </Field>
         <Field label="Partition">
           {({ id }) => (
-            <Select
-              id={id}
-              label="Partition"
-              options={[["", "All"], ...numbers.map((each): [string, string] => [each, each])]}
-              value={partition.value}
-              onChange={(value) => changing(() => (partition.value = value))}
-            />
+            <Select id={id} label="Partition" options={[["", "All"], ...numbers.map((each) => [each, each] as const)]} value={partition} onChange={(value) => change({ partition: value })} />
           )}
         </Field>
       </div>
       <div class="field">
         <span class="label">To</span>
         <div class="reset-to">
-          <Segmented label="To" options={TARGETS} value={target.value} onChange={(value) => changing(() => (target.value = value))} />
-          {(target.value === "time" || target.value === "offset") && (
+          <Segmented label="To" options={TARGETS} value={target} onChange={(value) => change({ target: value })} />
+          {(target === "time" || target === "offset") && (
             <input
               class="input"
-              aria-label={target.value === "time" ? "Time" : "Offset"}
-              placeholder={target.value === "time" ? "10m ago, 14:30, 2026-01-31 14:30" : "offset"}
+              aria-label={target === "time" ? "Time" : "Offset"}
+              placeholder={target === "time" ? "10m ago, 14:30, 2026-01-31 14:30" : "offset"}
               autocomplete="off"
-              value={text.value}
-              onInput={(event) => {
-                const { value } = event.currentTarget;
-                changing(() => (text.value = value));
-              }}
+              value={text}
+              onInput={(event) => change({ text: event.currentTarget.value })}
             />
           )}
         </div>
+        {target === "time" && text.trim() !== "" && <p class="field-note">{time_ms === null ? TIME_ADVICE : readingOf(time_ms)}</p>}
       </div>
-      {error.value && (
-        <p class="notice notice-bad" role="alert">
-          {error.value}
-        </p>
-      )}
-      {moves.value && <Moves moves={moves.value} />}
-    </Dialog>
+      {preview && <Moves moves={preview.moves} />}
+      {preview?.queue && <QueueEffects queue={preview.queue} moves={preview.moves} />}
+    </FormDialog>
   );
 }
 
-function destination(target: Target, text: string): string | number | null {
+function destination({ target, text }: ResetForm, time_ms: number | null): string | number | null {
   if (target === "earliest" || target === "latest") return target;
   if (target === "offset") return /^\d+$/.test(text.trim()) ? Number(text.trim()) : null;
-  const time = parseTime(text, Date.now());
-  return time === null ? null : `@${time}`;
+  return time_ms === null ? null : `@${time_ms}`;
+}
+
+/** A queue forgets its jobs in each partition that is reset, and reads that partition again from the new offset. */
+function QueueEffects({ queue, moves }: { queue: Queue; moves: OffsetMove[] }) {
+  const unfinished = new Map(queue.partitions.map((each) => [each.partition, each.unfinished]));
+  const droppedBy = ({ partition, from, to }: OffsetMove) => Math.min(unfinished.get(partition) ?? 0, Math.max(0, to - (from ?? 0)));
+  const dropped = moves.reduce((sum, move) => sum + droppedBy(move), 0);
+  return (
+    <Notice tone="warn">
+      <p>
+        <b>{dropped === 0 ? "No unfinished job is dropped." : `Up to ${plural(dropped, "unfinished job is", "unfinished jobs are")} dropped, and will never run.`}</b>
+      </p>
+      <p>
+        Every message from the new offset on becomes a new job, so <b>jobs that were done, failed or cancelled run again</b>. That also holds for a partition whose offset stays.
+      </p>
+    </Notice>
+  );
 }
 
 function Moves({ moves }: { moves: OffsetMove[] }) {

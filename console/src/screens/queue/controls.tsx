@@ -1,14 +1,16 @@
 /** The buttons that pause and resume a queue and set its limits. */
 
 import { useSignal } from "@preact/signals";
+import { useEffect } from "preact/hooks";
 import { words } from "../../api/client";
 import { changeGroupSetting, getGroupSettings, setPaused } from "../../api/queues";
 import type { GroupSetting, Queue } from "../../api/types";
 import { go, link } from "../../router";
+import { useAction } from "../../ui/action";
 import { Button, TextField } from "../../ui/controls";
 import { FormDialog } from "../../ui/form-dialog";
 import { Menu } from "../../ui/menu";
-import { say } from "../../ui/toast";
+import { say, warn } from "../../ui/toast";
 
 /** Settings of a group. With a colon and a topic after its name, each applies to that queue only. */
 const LIMITS = [
@@ -44,27 +46,24 @@ export function QueueControls({ queue, operations, onChange }: ControlsProps) {
     try {
       editing.value = { limit, settings: await getGroupSettings(queue.group) };
     } catch (failure) {
-      say(words(failure));
+      warn(words(failure));
     }
   };
   const items = [
     ...(operations.includes("alter_configs") ? LIMITS.map((limit) => ({ title: `${limit.title}…`, onChoose: () => void edit(limit) })) : []),
     ...(operations.includes("describe_configs") ? [{ title: "Group settings", onChoose: () => go(link("groups", queue.group, "settings")) }] : []),
   ];
+  const { run, problem } = useAction();
+  useEffect(() => void (problem && warn(problem)), [problem]);
   const toggle = async () => {
-    try {
-      await setPaused(queue, !queue.paused);
-      say(queue.paused ? "Queue resumed" : "Queue paused");
-    } catch (failure) {
-      say(words(failure));
-    }
-    onChange();
+    await setPaused(queue, !queue.paused).finally(onChange);
+    say(queue.paused ? "Queue resumed" : "Queue paused");
   };
   return (
     <>
       {items.length > 0 && <Menu label="More actions" items={items} />}
       {operations.includes("read") && (
-        <Button icon={queue.paused ? "play" : "pause"} look={queue.paused ? "primary" : "plain"} onClick={() => void toggle()}>
+        <Button icon={queue.paused ? "play" : "pause"} look={queue.paused ? "primary" : "plain"} onClick={() => void run(toggle)}>
           {queue.paused ? "Resume" : "Pause"}
         </Button>
       )}

@@ -1,10 +1,12 @@
 /** Retrying and cancelling jobs: what each state allows, and the question that comes first. */
 
-import { useRef, useState } from "preact/hooks";
-import { prospectsOf, sampleOfQueue } from "../../api/prospects";
+import { useState } from "preact/hooks";
+import { prospectsOf, sampleOf } from "../../api/prospects";
 import { changeJobs, changeRemainingJobs, newIdempotencyKey, type JobAction, type QueueName } from "../../api/queues";
 import type { Job, JobState, ListedState } from "../../api/types";
 import { plural } from "../../logic/format";
+import { isTaskQueue } from "../../logic/jobs";
+import { erasedLetters } from "../../logic/losses";
 import { retriedText, withProspects, type Prospect } from "../../logic/prospects";
 import { FormDialog } from "../../ui/form-dialog";
 
@@ -32,15 +34,13 @@ export function verbOf(action: JobAction, state: JobState): string {
 export interface Question {
   action: JobAction;
   state: ListedState;
-  /** Null for all jobs in the state. */
-  ids: string[] | null;
+  ids: string[];
   /** The text by which these jobs were found, or "". */
   search: string;
 }
 
 interface ConfirmProps extends Question {
-  /** The counts are needed if the question is about all jobs in a state. */
-  queue: QueueName & Partial<Record<ListedState, number>>;
+  queue: QueueName;
   /** Whether the jobs lose their bookmarks. */
   fresh?: true;
   onDone: () => void;
@@ -48,47 +48,47 @@ interface ConfirmProps extends Question {
 }
 
 export function Confirm({ action, state, ids, search, queue, fresh, onDone, onClose }: ConfirmProps) {
-  const isOne = ids?.length === 1;
-  const what = ids === null ? `all ${state} jobs` : isOne ? `job ${ids[0]}` : plural(ids.length, "job");
+  const isOne = ids.length === 1;
+  const what = isOne ? `job ${ids[0]}` : plural(ids.length, "job");
   const verb = fresh ? "Restart" : verbOf(action, state);
-  // After a lost response, the button repeats the same request, and keeps its label.
-  const [key] = useState(newIdempotencyKey);
-  const submittedCount = useRef<number | null>(null);
+  const [key] = useState(newIdempotencyKey); // after a lost response, the button repeats the same request
   const change = () => {
-    if (ids === null) return changeJobs(queue, action, { states: [state] }, key);
     if (state === "running") return changeJobs(queue, action, { ids, running: true }, key);
     if (fresh) return changeJobs(queue, action, { ids, fresh }, key);
     return isOne ? changeJobs(queue, action, { ids }, key) : changeRemainingJobs(queue, action, ids, key);
   };
   const submit = async () => {
-    submittedCount.current ??= queue[state] ?? 0;
-    const sample = action === "retry" ? await sampleOfQueue(queue, state, ids) : [];
     const changed = await change();
-    return { changed, prospects: changed > 0 ? await prospectsOf(queue.group, sample) : [] };
+    return { changed, prospects: action === "retry" && changed > 0 ? await prospectsOf(queue.group, sampleOf(queue, ids)) : [] };
   };
   const outcome = ({ changed, prospects }: { changed: number; prospects: Prospect[] }) => {
     const jobs = isOne && changed === 1 ? what : plural(changed, "job");
-    const skipped = (ids?.length ?? changed) - changed;
+    const skipped = ids.length - changed;
     const done = action === "cancel" ? `Cancelled ${jobs}` : retriedText(jobs, prospects);
-    return withProspects(skipped > 0 ? `${done}; ${plural(skipped, "job was", "jobs were")} no longer ${state}` : done, prospects);
+    if (skipped <= 0) return withProspects(done, prospects);
+    return { warning: withProspects(`${done}; ${plural(skipped, "job was", "jobs were")} no longer ${state}`, prospects) };
   };
   return (
     <FormDialog
       title={`${verb} ${what}?`}
-      action={`${verb} ${ids ? what : plural(submittedCount.current ?? queue[state] ?? 0, "job")}`}
+      action={`${verb} ${what}`}
       dismiss="Close"
       danger={action === "cancel"}
       submit={submit}
       done={outcome}
+      ifUnknown="The request may have been carried out. You can send it again, since it acts only once."
       onDone={onDone}
       onClose={onClose}
     >
-      {search !== "" && <p class="sentence">Found by searching for “{search}”.</p>}
+      {search !== "" && <p class="sentence">Found by searching for “{search}”, which also matches parts of values.</p>}
       {fresh && <p>Its bookmark is deleted, so it repeats all its work.</p>}
       {state === "running" ? (
         <p>Its worker is told to stop it, and it will not be retried. What it has done so far is not undone.</p>
       ) : action === "cancel" ? (
-        <p>The workers of this group will never get {isOne ? "it" : "them"}. No messages are deleted, and other groups are not affected.</p>
+        <p>
+          The workers of this group will never get {isOne ? "it" : "them"}, and other groups are not affected.{" "}
+          {isTaskQueue(queue) ? erasedLetters(state === "failed" ? ids.length : 0) : "No messages are deleted."}
+        </p>
       ) : (
         <p>
           {isOne ? "It becomes" : "They become"} ready now{state === "failed" && ", starting again with the first attempt"}. A job with a key or a parent may still have to wait

@@ -3,20 +3,22 @@
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
-import { words } from "../../api/client";
 import { brokerNow } from "../../api/clock";
 import { prospectsOf } from "../../api/prospects";
 import { changeJobs, newIdempotencyKey, type JobAction } from "../../api/queues";
+import { NO_FILTER } from "../../api/tasks";
 import type { Job, ListedState, Queue } from "../../api/types";
 import { ago, compact, count, plural, timestamp } from "../../logic/format";
-import { isBeingCancelled, isTaskQueue, namesJob, partsOfError } from "../../logic/jobs";
+import { isBeingCancelled, isTaskQueue, namesJob, partsOfError, queueName } from "../../logic/jobs";
 import { areReady, withProspects } from "../../logic/prospects";
 import { useRested } from "../../resource";
 import { remember } from "../../router";
+import { useAction } from "../../ui/action";
 import { Button, SearchBox } from "../../ui/controls";
 import { Grid, type Column } from "../../ui/grid";
 import { Empty, Notice, Problem, Waiting } from "../../ui/page";
-import { say } from "../../ui/toast";
+import { say, warn } from "../../ui/toast";
+import { ChangeJobs } from "../tasks/change-jobs";
 import { Marked } from "../topic/payload-view";
 import { JobDialog, TIMES } from "./job";
 import { ACTIONS, actionsOf, Confirm, verbOf, type Question } from "./job-actions";
@@ -164,26 +166,24 @@ interface JobListProps extends ListProps {
 
 function JobList({ queue, state, search, isTyping, jobs, status, mayChange, open, onOpen, onChanged, children }: JobListProps) {
   const asking = useSignal<Question | null>(null);
-  const failure = useSignal<unknown>(null);
+  const changingAll = useSignal<JobAction | null>(null);
+  const { run, isBusy, problem } = useAction();
 
-  const act = async (action: JobAction, state: ListedState, ids: string[] | null, search = "") => {
-    onOpen(null);
-    failure.value = null;
-    if (action === "cancel" || ids?.length !== 1) return void (asking.value = { action, state, ids, search });
-    try {
-      const changed = await changeJobs(queue, action, { ids }, newIdempotencyKey());
-      const prospects = changed ? await prospectsOf(queue.group, ids.map((id) => ({ topic: queue.topic, id }))) : [];
-      const retried = `Job ${ids[0]} ${areReady(prospects) ? "is ready" : "was retried"}`;
-      say(changed ? withProspects(retried, prospects) : `Job ${ids[0]} is no longer ${state}`);
-      onChanged(ids);
-    } catch (refusal) {
-      failure.value = words(refusal);
-    }
+  const retry = async (state: ListedState, id: string) => {
+    const changed = await changeJobs(queue, "retry", { ids: [id] }, newIdempotencyKey());
+    const prospects = changed ? await prospectsOf(queue.group, [{ topic: queue.topic, id }]) : [];
+    if (changed) say(withProspects(`Job ${id} ${areReady(prospects) ? "is ready" : "was retried"}`, prospects));
+    else warn(`Job ${id} is no longer ${state}`);
+    onChanged([id]);
   };
-  // The second click of a double click would hit the next job, which has moved up by then.
+  const act = (action: JobAction, state: ListedState, ids: string[], search = "") => {
+    onOpen(null);
+    if (action === "retry" && ids.length === 1 && search === "") void run(() => retry(state, ids[0]!));
+    else asking.value = { action, state, ids, search };
+  };
   const buttons = (job: Job, look: "plain" | "quiet") =>
     (mayChange ? actionsOf(job) : []).map((action) => (
-      <Button key={action} look={look} onClick={(event) => event.detail < 2 && void act(action, job.state as ListedState, [job.id])}>
+      <Button key={action} look={look} disabled={isBusy} onClick={() => act(action, job.state as ListedState, [job.id])}>
         {verbOf(action, job.state)}
         <span class={look === "quiet" ? "unseen" : undefined}> job {job.id}</span>
       </Button>
@@ -192,20 +192,19 @@ function JobList({ queue, state, search, isTyping, jobs, status, mayChange, open
     const ids = jobs.filter((job) => actionsOf(job).includes(action)).map((job) => job.id);
     if (ids.length === 0) return null;
     return (
-      <Button key={action} disabled={isTyping} onClick={() => void act(action, state, search ? ids : null, search)}>
+      <Button key={action} disabled={isTyping} onClick={() => (search ? act(action, state, ids, search) : (changingAll.value = action))}>
         {verbOf(action, state)} {search ? plural(ids.length, "job") : "all"}…
       </Button>
     );
   };
   const question = asking.value;
-  const closing = { onDone: () => onChanged(question?.ids ?? null), onClose: () => (asking.value = null) };
 
   return (
     <>
       <div class="jobs-status">{status}</div>
       <div class="actions">{mayChange && jobs.length > 0 && ACTIONS[state].map(buttonForMany)}</div>
       <div class="jobs-list">
-        {failure.value !== null && <Problem error={failure.value} />}
+        {problem && <Problem error={problem} />}
         {jobs.length > 0 && (
           <Grid
             name={`jobs grid-${state}`}
@@ -223,7 +222,17 @@ function JobList({ queue, state, search, isTyping, jobs, status, mayChange, open
       {open !== null && namesJob(open) && (
         <JobDialog key={open} queue={queue} id={open} listed={jobs.find((job) => job.id === open)} buttons={(job) => buttons(job, "plain")} onClose={() => onOpen(null)} />
       )}
-      {question && <Confirm {...question} queue={queue} {...closing} />}
+      {question && <Confirm {...question} queue={queue} onDone={() => onChanged(question.ids)} onClose={() => (asking.value = null)} />}
+      {changingAll.value && (
+        <ChangeJobs
+          filter={{ ...NO_FILTER, group: queue.group, queue: queueName(queue), state }}
+          topic={queue.topic}
+          action={changingAll.value}
+          verb={verbOf(changingAll.value, state)}
+          onDone={() => onChanged(null)}
+          onClose={() => (changingAll.value = null)}
+        />
+      )}
     </>
   );
 }

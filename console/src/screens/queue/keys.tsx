@@ -9,6 +9,7 @@ import { go } from "../../router";
 import { Figure } from "../../ui/figure";
 import { Grid, type Column } from "../../ui/grid";
 import { Empty, Problem, Waiting } from "../../ui/page";
+import { TaskName } from "../../ui/task-name";
 import { queueLink } from "./queue-table";
 
 /** For each request, the broker goes through all waiting jobs. */
@@ -22,7 +23,10 @@ const COLUMNS: Column<BusyKey>[] = [
     cell: (key) => (
       <div class="job-summary">
         <div class="task">
-          <b>{key.task ?? `job ${key.first_job}`}</b> <span>{key.arguments}</span>
+          <b>
+            <TaskName>{key.task ?? `job ${key.first_job}`}</TaskName>
+          </b>{" "}
+          <span>{key.arguments}</span>
         </div>
       </div>
     ),

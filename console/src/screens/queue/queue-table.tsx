@@ -4,7 +4,7 @@ import { useSignal } from "@preact/signals";
 import { brokerNow } from "../../api/clock";
 import type { QueueName } from "../../api/queues";
 import type { ListedState, QueueRow } from "../../api/types";
-import { isUnattended } from "../../logic/attention";
+import { isUnattended, waitingSince } from "../../logic/attention";
 import { compact, count, duration } from "../../logic/format";
 import { rateText } from "../../logic/jobs";
 import { sorted } from "../../logic/sorting";
@@ -56,7 +56,7 @@ const COLUMNS: Column<QueueRow>[] = [
     name: "wait",
     end: true,
     sortable: true,
-    cell: (row) => (row.oldest_ready_ms === null ? <span class="none">–</span> : duration(brokerNow() - row.oldest_ready_ms)),
+    cell: (row) => (waitingSince(row) === null ? <span class="none">–</span> : duration(brokerNow() - waitingSince(row)!)),
   },
   { title: "Workers", name: "workers", end: true, sortable: true, cell: (row) => <Figure value={row.worker_count} show={count} /> },
 ];
@@ -66,7 +66,7 @@ const keyOf = (row: QueueRow) => `${row.topic} ${row.group}`;
 const SORT_KEYS: Record<string, (row: QueueRow) => string | number> = {
   name: keyOf,
   ...Object.fromEntries(JOB_STATES.map((state) => [state, (row: QueueRow) => row[state]])),
-  wait: (row) => -(row.oldest_ready_ms ?? Number.MAX_SAFE_INTEGER),
+  wait: (row) => -(waitingSince(row) ?? Number.MAX_SAFE_INTEGER),
   workers: (row) => row.worker_count,
 };
 

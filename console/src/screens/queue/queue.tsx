@@ -111,7 +111,7 @@ function QueueFacts({ queue }: { queue: Queue }) {
       {queue.paused && <Badge tone="warn">paused</Badge>}
       <a href={link("groups", queue.group)}>group {queue.group}</a>
       {queue.rate_limit !== null && <span>limited to {rateText(queue.rate_limit)}</span>}
-      {queue.oldest_ready_ms !== null && <span>longest wait {duration(brokerNow() - queue.oldest_ready_ms)}</span>}
+      {queue.oldest_ready_ms !== null && <span>longest wait {queue.oldest_key_wait_ms !== null && "for a worker "}{duration(brokerNow() - queue.oldest_ready_ms)}</span>}
       {queue.oldest_key_wait_ms !== null && <a href={queueLink(queue, "keys")}>longest wait for a key {duration(brokerNow() - queue.oldest_key_wait_ms)}</a>}
       {isTaskQueue(queue) && <a href={tasksLink("jobs", { group: queue.group, queue: queueName(queue) })}>all jobs</a>}
       <a href={link("topics", queue.topic)}>topic</a>

@@ -31,7 +31,7 @@ export function RunAgain({ queue, job, onEnqueued, onClose }: Props) {
     onEnqueued({ id, prospect });
   };
   return (
-    <FormDialog title={`Run ${job.task} again?`} action="Run again" submit={submit} done="Enqueued a new job" ifUnknown={lostJobAdvice(job.task!)} onClose={onClose}>
+    <FormDialog title={`Run ${job.task} again?`} action="Run again" submit={submit} done="Enqueued a new job" isUnrepeatable ifUnknown={lostJobAdvice(job.task!)} onClose={onClose}>
       <p>A new job with the same arguments is enqueued now. The arguments cannot be edited.</p>
       {hasParents(job) && (
         <Notice tone="warn">

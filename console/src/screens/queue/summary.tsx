@@ -7,6 +7,7 @@ import { headerOf, priorityOf } from "../../logic/jobs";
 import { excerpt } from "../../logic/payload";
 import { taskOf } from "../../logic/tasks";
 import { Badge } from "../../ui/page";
+import { TaskName } from "../../ui/task-name";
 import { Value } from "../topic/message-list";
 import { Marked } from "../topic/payload-view";
 
@@ -26,7 +27,9 @@ export function Summary({ message, isTask, search = "" }: { message: Message; is
       ) : (
         <div class="task">
           <b>
-            <Marked text={task.name.slice(0, LINE_LENGTH)} found={search} />
+            <TaskName>
+              <Marked text={task.name.slice(0, LINE_LENGTH)} found={search} />
+            </TaskName>
           </b>{" "}
           <span>{task.arguments === null ? value : <Marked text={excerpt(task.arguments, search, LINE_LENGTH)} found={search} />}</span>
         </div>

@@ -17,7 +17,14 @@ export const outcomeLines = (series: Series): Line[] => [
   { name: "failed", tone: "bad", points: series.failed },
 ];
 
-export function Activity({ history, withDurations }: { history: TaskHistory; withDurations: boolean }) {
+interface Props {
+  history: TaskHistory;
+  withDurations: boolean;
+  /** Whether all jobs that have failed were retried or cancelled since. */
+  isResolved: boolean;
+}
+
+export function Activity({ history, withDurations, isResolved }: Props) {
   const isQuiet = total([...history.hour.done, ...history.hour.retried, ...history.hour.failed]) === 0;
   const choice = useSignal<SpanName | null>(null);
   const name = choice.value ?? (isQuiet ? "Day" : "Hour");
@@ -26,6 +33,7 @@ export function Activity({ history, withDurations }: { history: TaskHistory; wit
   const times = timesOf(series);
   const marks = history.releases.map(({ release, first_ms }) => ({ time_ms: first_ms, label: release }));
 
+  const failed = total(series.failed);
   const outcomes = outcomeLines(series);
   const durations: Line[] = [
     { name: "mean duration", tone: "two", points: series.mean_ms },
@@ -34,11 +42,16 @@ export function Activity({ history, withDurations }: { history: TaskHistory; wit
   return (
     <section class="panel history" aria-label="History">
       <header>
-        {outcomes.map(({ name, points }) => (
-          <p key={name} class={`figure${name === "failed" && points.some(Boolean) ? " figure-bad" : ""}`}>
-            <b>{count(total(points as number[]))}</b> {name}
-          </p>
-        ))}
+        <p class="figure">
+          <b>{count(total(series.done))}</b> done
+        </p>
+        <p class="figure">
+          <b>{count(total(series.retried))}</b> retried
+        </p>
+        <p class={`figure${failed > 0 && !isResolved ? " figure-bad" : ""}`}>
+          <b>{count(failed)}</b> failed in the last {name.toLowerCase()}
+          {failed > 0 && isResolved && ", none left"}
+        </p>
         {history.is_counting && <p class="quiet">Still counting the records from before the restart…</p>}
         <Segmented label="Time span" options={(Object.keys(SPANS) as SpanName[]).map((each) => [each, each] as const)} value={name} onChange={(each) => (choice.value = each)} />
       </header>

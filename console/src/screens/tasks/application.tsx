@@ -9,8 +9,8 @@ import { isTaskQueue, queueName, TASK_GROUP } from "../../logic/jobs";
 import { useResource } from "../../resource";
 import { go } from "../../router";
 import { Select } from "../../ui/controls";
-import { Page, Problem, Waiting } from "../../ui/page";
-import { JOB_STATES } from "../queue/queue-table";
+import { Notice, Page, Problem, Waiting } from "../../ui/page";
+import { JOB_STATES, queueLink } from "../queue/queue-table";
 import { JobSearch } from "./job-search";
 import { tasksLink } from "./links";
 import { outboxCount, OutboxSection } from "./outboxes";
@@ -59,6 +59,13 @@ export function ApplicationScreen({ tab, query }: { tab: string | undefined; que
   const facts = task === "" ? counts : <a href={tasksLink("jobs", scope, { task })}>all its jobs</a>;
   return (
     <Page title={task || TITLES[shown]} {...above} facts={facts} actions={actions}>
+      {chosen
+        .filter((queue) => queue.paused)
+        .map((queue) => (
+          <Notice key={queue.topic} tone="warn">
+            The queue {queueName(queue)} is paused, so none of its jobs starts. <a href={queueLink(queue)}>Open the queue</a>
+          </Notice>
+        ))}
       {shown === "" && <TaskOverview key={`${key} ${task}`} scope={scope} task={task} release={query.get("release") ?? ""} />}
       {shown === "jobs" && <JobSearch key={key} scope={scope} query={query} />}
       {shown === "workers" && outboxes.map((outbox) => <OutboxSection key={`${key} ${outbox.name}`} outbox={outbox} onChange={allOutboxes.reload} />)}

@@ -4,6 +4,7 @@ import { getTaskHistory } from "../../api/application";
 import { query, words } from "../../api/client";
 import { brokerNow } from "../../api/clock";
 import type { ListedState, QueueRow } from "../../api/types";
+import { waitingSince } from "../../logic/attention";
 import { compact, count, duration, plural } from "../../logic/format";
 import { useResource } from "../../resource";
 import { link } from "../../router";
@@ -35,7 +36,7 @@ function Summary({ group, queues, withChart }: { group: string; queues: QueueRow
   const { data, error } = useResource(group, (signal) => getTaskHistory({ group, queue: "" }, "", signal), REFRESH_MS);
   const hour = data.value?.hour;
   const now_ms = brokerNow();
-  const wait_ms = now_ms - Math.min(...queues.map((queue) => queue.oldest_ready_ms ?? now_ms));
+  const wait_ms = now_ms - Math.min(...queues.map((queue) => waitingSince(queue) ?? now_ms));
   const sum = (state: ListedState) => count(total(queues.map((queue) => queue[state])));
   return (
     <section class="panel jobs-summary" aria-label={`Jobs of ${group}`}>

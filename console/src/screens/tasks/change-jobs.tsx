@@ -1,74 +1,100 @@
 /** Retries or cancels the jobs that match a filter, after counting them. Jobs that come later are left alone. */
 
 import { useSignal } from "@preact/signals";
+import { useState } from "preact/hooks";
+import { changeJobs, countJobs } from "../../api/application";
 import { getGroup } from "../../api/broker";
+import { isOutcomeUnknown } from "../../api/client";
 import { prospectsOf, sampleOfSearch } from "../../api/prospects";
 import type { JobAction } from "../../api/queues";
-import { changeJobs, countJobs } from "../../api/application";
-import { BY_ATTEMPTS, type JobFilter, type TaskState } from "../../api/tasks";
-import { plural, timestamp } from "../../logic/format";
+import { BY_ATTEMPTS, type JobFilter } from "../../api/tasks";
+import type { ListedState } from "../../api/types";
+import { count, listed, plural } from "../../logic/format";
+import { isTaskQueue } from "../../logic/jobs";
+import { erasedLetters } from "../../logic/losses";
 import { retriedText, withProspects } from "../../logic/prospects";
+import { readingOf } from "../../logic/time";
 import { useResource } from "../../resource";
-import { FormDialog } from "../../ui/form-dialog";
-import { Facts, Problem } from "../../ui/page";
+import { Button } from "../../ui/controls";
+import { FormDialog, type Report } from "../../ui/form-dialog";
+import { Facts, Notice, Problem } from "../../ui/page";
+import { JOB_STATES, STATES } from "../queue/queue-table";
 
-const OFFERED: Record<JobAction, TaskState[]> = { retry: ["failed", "delayed", "waiting"], cancel: ["ready", "delayed", "waiting", "running", "failed"] };
-const USUAL: Record<JobAction, TaskState[]> = { retry: ["failed"], cancel: ["ready", "delayed", "waiting"] };
-
-const labelOf = (state: TaskState) => state.charAt(0).toUpperCase() + state.slice(1);
+const OFFERED: Record<JobAction, ListedState[]> = { retry: ["failed", "delayed", "waiting"], cancel: JOB_STATES };
+/** As in the commands. */
+const USUAL: Record<JobAction, ListedState[]> = { retry: ["failed"], cancel: ["ready", "delayed", "waiting"] };
 
 /** Empty if the filter allows several. A release or a failure means the failed jobs, unless the retrying ones are chosen. */
-const stateOf = ({ state, release, failure }: JobFilter) => BY_ATTEMPTS[state]?.state ?? (state || (release || failure ? "failed" : ""));
+const stateOf = ({ state, release, failure }: JobFilter) => (BY_ATTEMPTS[state]?.state ?? (state || (release || failure ? "failed" : ""))) as ListedState | "";
 
-/** The states of the jobs that are shown. Delayed jobs are often not meant to run yet, so a retry prefers failed ones. */
-function firstStates(action: JobAction, shown: TaskState[]): TaskState[] {
-  const offered = OFFERED[action].filter((state) => shown.includes(state));
-  return offered.length === 0 || (action === "retry" && offered.includes("failed")) ? USUAL[action] : offered;
+/** The states that a filter can find in the queues, and those of them that an action begins with. */
+function statesOf(action: JobAction, filter: JobFilter): { possible: ListedState[]; first: ListedState[] } {
+  const only = stateOf(filter);
+  if (only !== "") return { possible: [only], first: [only] };
+  if (filter.state !== "retrying") return { possible: JOB_STATES, first: USUAL[action] };
+  return { possible: JOB_STATES.filter((state) => state !== "failed"), first: action === "retry" ? ["delayed"] : USUAL.cancel };
 }
 
 /** Whether an action applies to any of the jobs that a filter can find. */
-export const applies = (action: JobAction, filter: JobFilter) => stateOf(filter) === "" || OFFERED[action].includes(stateOf(filter) as TaskState);
+export const applies = (action: JobAction, filter: JobFilter) => statesOf(action, filter).possible.some((state) => OFFERED[action].includes(state));
 
 export const useMayChange = (group: string) => useResource(group, (signal) => getGroup(group, signal)).data.value?.operations.includes("read") ?? false;
 
 interface Props {
   filter: JobFilter;
+  /** Limits the change to the queue of this topic. */
+  topic?: string;
   /** Stands for the id of the filter's failure. */
   failureName?: string;
-  /** The states of the jobs that the search has found so far. */
-  shown?: TaskState[];
   action: JobAction;
+  /** Takes the place of "Retry" or "Cancel". */
+  verb?: string;
+  /** The offer to search for an exact argument instead of words. `argument` is empty if none could be guessed. */
+  exact?: { argument: string; onChoose: () => void };
   onDone: () => void;
   onClose: () => void;
 }
 
-export function ChangeJobs({ filter, failureName, shown = [], action, onDone, onClose }: Props) {
-  const onlyState = stateOf(filter) as TaskState | "";
-  const isRetrying = filter.state === "retrying";
-  const states = useSignal(onlyState ? [onlyState] : firstStates(action, isRetrying ? ["ready", "delayed"] : shown));
-  const offered = OFFERED[action].filter((state) => !isRetrying || state !== "failed");
-  const toggle = (state: TaskState) => (states.value = states.value.includes(state) ? states.value.filter((each) => each !== state) : [...states.value, state]);
+export function ChangeJobs({ topic, failureName, action, verb = action === "retry" ? "Retry" : "Cancel", exact, onDone, onClose, ...props }: Props) {
+  const [filter] = useState(props.filter); // the page behind the dialog may move on
+  const { possible, first } = statesOf(action, filter);
+  const states = useSignal(first);
+  const toggle = (state: ListedState) => (states.value = states.value.includes(state) ? states.value.filter((each) => each !== state) : [...states.value, state]);
 
   // A count is only ever used with the states for which it was made.
   const chosen = states.value;
-  const { data, error, reload } = useResource(chosen.join(), async (signal) => ({ chosen, ...(await countJobs(filter, action, chosen, signal)) }));
-  const counted = data.value?.chosen === chosen ? data.value : null;
+  const change = { filter, topic, action, states: chosen };
+  const { data, error, reload } = useResource(chosen.join(), async (signal) => ({ chosen, ...(await countJobs(change, possible, signal)) }));
+  const counted = data.value?.chosen === chosen && error.value === null ? data.value : null;
+  const matchesIn = (state: ListedState) => data.value?.by_state?.[state] ?? 0;
+  const left = listed(possible.filter((state) => !chosen.includes(state) && matchesIn(state) > 0).map((state) => plural(matchesIn(state), `${state} job`)));
 
-  const submit = async () => {
+  const send = async () => {
     try {
-      const sample = action === "retry" ? await sampleOfSearch(filter, chosen) : [];
-      const changed = await changeJobs(filter, action, chosen, counted!.preview!);
-      if (action === "cancel") return `Cancelled ${plural(changed, "job")}`;
-      const prospects = changed > 0 ? await prospectsOf(filter.group, sample) : [];
-      return withProspects(retriedText(plural(changed, "job"), prospects), prospects);
+      return await changeJobs(change, counted!.preview!);
     } catch (failure) {
-      reload();
+      // After a lost answer the same preview is sent again, which spares the jobs that came later.
+      if (!isOutcomeUnknown(failure)) reload();
       throw failure;
     }
   };
+  const submit = async (): Promise<Report> => {
+    const sample = action === "retry" ? await sampleOfSearch(filter, chosen) : [];
+    const changed = await send();
+    const prospects = changed > 0 ? await prospectsOf(filter.group, sample) : [];
 
-  const verb = action === "retry" ? "Retry" : "Cancel";
+    const missed = counted!.count - changed;
+    const parts = [
+      action === "cancel" ? `Cancelled ${plural(changed, "job")}` : retriedText(plural(changed, "job"), prospects),
+      missed > 0 && `${plural(missed, "job was", "jobs were")} no longer ${listed(chosen, "or")}`,
+      left && `left ${left}`,
+    ];
+    const text = withProspects(parts.filter(Boolean).join("; "), prospects);
+    return missed > 0 ? { warning: text } : text;
+  };
+
   const jobs = counted === null ? "jobs" : plural(counted.count, "job");
+  const erasesLetters = action === "cancel" && (topic === undefined || isTaskQueue({ group: filter.group, topic }));
   return (
     <FormDialog
       title={`${verb} ${jobs}?`}
@@ -77,31 +103,64 @@ export function ChangeJobs({ filter, failureName, shown = [], action, onDone, on
       danger={action === "cancel"}
       disabled={!counted?.count}
       submit={submit}
-      done={(text) => text}
+      done={(report) => report}
+      ifUnknown="Some or all of these jobs may have been changed. You can send the request again, which covers only the jobs that were counted."
       onDone={onDone}
       onClose={onClose}
     >
-      <Facts facts={factsOf(filter, failureName ?? filter.failure, filter.state || onlyState)} />
-      {onlyState === "" && (
+      <Facts facts={factsOf(filter, failureName ?? filter.failure, filter.state || stateOf(filter))} />
+      {filter.search.trim() !== "" && exact && <PartialWords word={filter.search.trim().split(/\s+/)[0]!} {...exact} />}
+      {possible.length > 1 && (
         <fieldset class="task-states">
           <legend class="unseen">States</legend>
-          {offered.map((state) => (
-            <label key={state}>
-              <input type="checkbox" checked={chosen.includes(state)} onChange={() => toggle(state)} /> {labelOf(state)}
-            </label>
-          ))}
+          {OFFERED[action]
+            .filter((state) => possible.includes(state))
+            .map((state) => (
+              <label key={state}>
+                <input type="checkbox" checked={chosen.includes(state)} onChange={() => toggle(state)} /> {STATES[state]}{" "}
+                {data.value && <span class="quiet">({count(matchesIn(state))})</span>}
+              </label>
+            ))}
         </fieldset>
       )}
-      {error.value !== null ? <Problem error={error.value} onRetry={reload} /> : <p role="status">{effectOf(action, counted?.count)}</p>}
-      {action === "retry" && !isRetrying && (filter.release || filter.failure) && (
+      {error.value !== null && <Problem error={error.value} onRetry={reload} />}
+      {error.value === null && (
+        <div role="status" class="effects">
+          {counted === null && (
+            <p class="result">
+              <progress aria-label="Count" /> Counting…
+            </p>
+          )}
+          {counted?.count === 0 && <p>{chosen.length === 0 ? "Choose a state." : `The queues hold no ${listed(chosen, "or")} job that matches.`}</p>}
+          {!!counted?.count && <p>{effectOf(action, chosen, matchesIn)}</p>}
+          {!!counted?.count && erasesLetters && <p>{erasedLetters(chosen.includes("failed") ? matchesIn("failed") : 0)}</p>}
+          {counted && left && (
+            <p>
+              <b>Left alone: {left}.</b>
+            </p>
+          )}
+        </div>
+      )}
+      {action === "retry" && filter.state !== "retrying" && (filter.release || filter.failure) && (
         <p class="field-note">A job that has failed because of its parent has no release, and is in a group of its own. Retry that group after the parents.</p>
       )}
     </FormDialog>
   );
 }
 
+function PartialWords({ word, argument, onChoose }: { word: string; argument: string; onChoose: () => void }) {
+  return (
+    <Notice tone="warn">
+      <p>
+        Words also match parts of values, errors and task names. “{word}” includes a job with “{word}-eu”, even if that job is not among the rows that you have seen.
+      </p>
+      <Button onClick={onChoose}>{argument ? `Use Exact: ${argument}` : "Use Exact…"}</Button>
+    </Notice>
+  );
+}
+
 function factsOf(filter: JobFilter, failure: string, state: string): [string, string][] {
-  const time = (time_ms: number | null) => (time_ms === null ? "" : timestamp(time_ms).slice(0, -4));
+  const time = (time_ms: number | null) => (time_ms === null ? "" : readingOf(time_ms));
   const facts: [string, string][] = [
     ["Task", filter.task || "any"],
     ["Queue", filter.queue || "any"],
@@ -117,9 +176,17 @@ function factsOf(filter: JobFilter, failure: string, state: string): [string, st
   return facts.filter(([, value]) => value !== "");
 }
 
-function effectOf(action: JobAction, count: number | undefined): string {
-  if (count === undefined) return "Counting…";
-  if (count === 0) return "The queues hold no such job.";
-  const effect = action === "retry" ? "They become ready now, unless they wait for a key or a parent. Failed ones start again with their first attempt." : "They will not run, and running ones are told to stop.";
-  return `${effect} Jobs that arrive or fail after this count are left alone.`;
+/** Speaks only of the chosen states that have matches. */
+function effectOf(action: JobAction, chosen: ListedState[], matchesIn: (state: ListedState) => number): string {
+  const jobsIn = (state: ListedState) => chosen.includes(state) && matchesIn(state) > 0 && plural(matchesIn(state), `${state} job`);
+  const [failed, delayed, running] = [jobsIn("failed"), jobsIn("delayed"), jobsIn("running")];
+  const sentences =
+    action === "cancel"
+      ? ["The jobs will not run.", running && `The workers are told to stop ${running}.`]
+      : [
+          "The jobs become ready now, unless they wait for a key or a parent.",
+          failed && "Failed jobs start again with their first attempt.",
+          delayed && `That runs ${delayed} ahead of time.`,
+        ];
+  return [...sentences, "Jobs that arrive or fail after this count are left alone."].filter(Boolean).join(" ");
 }

@@ -11,6 +11,7 @@ import { Button } from "../../ui/controls";
 import { Dialog } from "../../ui/dialog";
 import { Grid, type Column } from "../../ui/grid";
 import { Badge, Facts, Notice } from "../../ui/page";
+import { TaskName } from "../../ui/task-name";
 import { ChangeJobs } from "./change-jobs";
 import { keyOf } from "./found-jobs";
 import { tasksLink } from "./links";
@@ -94,6 +95,7 @@ export function Failures({ scope, task, release, failures, allGroups, mayChange,
         {release && <a href={tasksLink("", scope, { task })}>Show all releases</a>}
         <div class="actions">{buttons()}</div>
       </header>
+      {job_count === 0 && total > 0 && <p class="field-note">The list has the failed attempts of the last 24 hours. None of their jobs is failed now.</p>}
       {total > 0 && (
         <Grid
           name="failures"
@@ -134,7 +136,7 @@ export function Failures({ scope, task, release, failures, allGroups, mayChange,
 
 function titleOf(failed: number, retrying: number): string {
   const parts = [retrying > 0 && plural(retrying, "retrying job"), failed > 0 && plural(failed, "failed job")];
-  return parts.filter(Boolean).join(" and ") || "No failed jobs";
+  return parts.filter(Boolean).join(" and ") || "No failed jobs left";
 }
 
 const nameOf = ({ exception, place }: FailureGroup) => (exception || "No reason given") + (place === null ? "" : ` at ${place}`);
@@ -162,8 +164,9 @@ const COLUMNS: Column<FailureGroup>[] = [
         <span>
           <span class="name">{group.exception || "No reason given"}</span> <span class="quiet">{detailOf(group)}</span>
         </span>
-        <span class="quiet">
-          {group.new_in !== null && <Badge tone="bad">new in {group.new_in}</Badge>} {[group.task, group.place].filter(Boolean).join(" · ")}
+        <span class="quiet failure-place">
+          {group.new_in !== null && <Badge tone="bad">new in {group.new_in}</Badge>} {group.task && <TaskName>{group.task}</TaskName>}
+          {group.place && <span>{`${group.task ? " · " : ""}${group.place}`}</span>}
         </span>
       </div>
     ),

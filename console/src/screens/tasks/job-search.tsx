@@ -9,12 +9,14 @@ import { BY_ATTEMPTS, findJob, type FoundJob, type JobFilter, type Scope } from 
 import type { Job, ListedState } from "../../api/types";
 import { ago, count, span, timestamp } from "../../logic/format";
 import { isUuid, OTHER_TASKS, partsOfError } from "../../logic/jobs";
-import { parseTime } from "../../logic/time";
+import { asStringArgument, exactArgument } from "../../logic/tasks";
+import { parsePeriod, readingOf } from "../../logic/time";
 import { useResource, useRested } from "../../resource";
 import { remember } from "../../router";
 import { Button, SearchBox, Select } from "../../ui/controls";
 import { Grid, type Column } from "../../ui/grid";
 import { Empty, Notice, Problem } from "../../ui/page";
+import { TaskName } from "../../ui/task-name";
 import { JobDialog } from "../queue/job";
 import { actionsOf, Confirm, verbOf, type Question } from "../queue/job-actions";
 import { StateBadge } from "../queue/state-badge";
@@ -33,10 +35,8 @@ const fieldsIn = (query: URLSearchParams) => Object.fromEntries(FIELDS.map((name
 
 /** Null if a time cannot be understood. */
 function filterOf(scope: Scope, { task, release, since, until, ...others }: Fields): JobFilter | null {
-  const timeOf = (text: string) => (text.trim() === "" ? null : (parseTime(text, brokerNow()) ?? undefined));
-  const since_ms = timeOf(since);
-  const until_ms = timeOf(until);
-  return since_ms === undefined || until_ms === undefined ? null : { ...scope, ...others, task: task.trim(), release: release.trim(), since_ms, until_ms };
+  const { since_ms, until_ms, sinceProblem, untilProblem } = parsePeriod(since, until, brokerNow());
+  return sinceProblem || untilProblem ? null : { ...scope, ...others, task: task.trim(), release: release.trim(), since_ms, until_ms };
 }
 
 export function JobSearch({ scope, query }: { scope: Scope; query: URLSearchParams }) {
@@ -51,14 +51,28 @@ export function JobSearch({ scope, query }: { scope: Scope; query: URLSearchPara
   useEffect(() => remember({ ...scope, ...fields, job: open.value ?? "" }), [question, open.value]);
 
   const { filter, jobs, after, searched_to_ms, isRunning, error, stop, resume, restart } = useFoundJobs(question, () => filterOf(scope, fields));
-  const isValid = filterOf(scope, fields) !== null;
+  const { sinceProblem, untilProblem } = parsePeriod(fields.since, fields.until, brokerNow());
+  const isValid = !sinceProblem && !untilProblem;
   const mayChange = useMayChange(scope.group);
   const changing = useSignal<JobAction | null>(null);
+  const change = (changes: Partial<Fields>) => (typed.value = { ...typed.value, ...changes });
+
+  const asString = asStringArgument(fields.argument);
+  const searchExactly = (argument: string) => {
+    changing.value = null;
+    change(argument ? { search: "", argument } : {});
+    setTimeout(() => document.querySelector<HTMLElement>(".filter-argument")?.focus()); // once the dialog has given the focus back
+  };
+  const exactOffer = ({ search }: JobFilter) => {
+    const argument = exactArgument(jobs.map((job) => job.arguments ?? ""), search.trim());
+    return { argument, onChoose: () => searchExactly(argument) };
+  };
 
   return (
     <div class="job-search">
-      <Filters scope={scope} fields={typed.value} onChange={(changes) => (typed.value = { ...typed.value, ...changes })} />
-      {!isValid && <Notice tone="warn">Write a time as in 10m ago, 14:30 or 2026-01-31 14:30.</Notice>}
+      <Filters scope={scope} fields={typed.value} onChange={change} />
+      {!isValid && <Notice tone="warn">{sinceProblem ? `From: ${sinceProblem}` : `Until: ${untilProblem}`}</Notice>}
+      {isValid && filter && <PeriodNote filter={filter} />}
       {isValid && (
         <div class="toolbar">
           <span role="status" class="quiet">
@@ -87,6 +101,12 @@ export function JobSearch({ scope, query }: { scope: Scope; query: URLSearchPara
       {jobs.length === 0 && after === null && (
         <Empty icon="search" title="No matching jobs.">
           <p>Every word must occur in a job's arguments, its error or the name of its task. Jobs that have ended are found for as long as their records are kept.</p>
+          {asString && (
+            <>
+              <p>Exact tells numbers and other JSON values from strings.</p>
+              <Button onClick={() => change({ argument: asString })}>Search for {asString}</Button>
+            </>
+          )}
         </Empty>
       )}
       {isValid && after !== null && !isRunning && (
@@ -95,9 +115,15 @@ export function JobSearch({ scope, query }: { scope: Scope; query: URLSearchPara
         </div>
       )}
       {open.value !== null && <OpenJob key={open.value} group={scope.group} place={open.value} mayChange={mayChange} onChange={restart} onClose={() => (open.value = null)} />}
-      {changing.value && filter && <ChangeJobs filter={filter} shown={jobs.map(({ state }) => state)} action={changing.value} onDone={restart} onClose={() => (changing.value = null)} />}
+      {changing.value && filter && <ChangeJobs filter={filter} exact={exactOffer(filter)} action={changing.value} onDone={restart} onClose={() => (changing.value = null)} />}
     </div>
   );
+}
+
+/** How the fields From and Until were read. */
+function PeriodNote({ filter: { since_ms, until_ms } }: { filter: JobFilter }) {
+  const parts = [since_ms !== null && `from ${readingOf(since_ms)}`, until_ms !== null && `until ${readingOf(until_ms)}`].filter(Boolean);
+  return parts.length === 0 ? null : <p class="field-note sentence period-note">{parts.join(" ")}</p>;
 }
 
 function Filters({ scope, fields, onChange }: { scope: Scope; fields: Fields; onChange: (changes: Partial<Fields>) => void }) {
@@ -171,7 +197,10 @@ function columnsOf(search: string): Column<FoundJob>[] {
   const call = (job: FoundJob) => (
     <div class="job-summary">
       <div class="task">
-        <b>{marked(job.task ?? `job ${job.id}`)}</b> <span>{job.arguments === null ? <i>its message is no longer stored</i> : marked(job.arguments)}</span>
+        <b>
+          <TaskName>{marked(job.task ?? `job ${job.id}`)}</TaskName>
+        </b>{" "}
+        <span>{job.arguments === null ? <i>its message is no longer stored</i> : marked(job.arguments)}</span>
       </div>
     </div>
   );

@@ -39,7 +39,7 @@ export function RunNow({ scope, task }: { scope: Scope; task: string }) {
         Run now…
       </Button>
       {isAsking.value && (
-        <FormDialog title={`Run ${task} now?`} action="Run now" submit={submit} done={(text) => text} ifUnknown={lostJobAdvice(task)} onClose={() => (isAsking.value = false)}>
+        <FormDialog title={`Run ${task} now?`} action="Run now" submit={submit} done={(text) => text} isUnrepeatable ifUnknown={lostJobAdvice(task)} onClose={() => (isAsking.value = false)}>
           <p>One more job of this task is enqueued, unless the task is unique and already has a job that has not started. The next scheduled run stays as it is.</p>
         </FormDialog>
       )}

@@ -46,7 +46,7 @@ export function TaskOverview({ scope, task, release }: Props) {
   return (
     <>
       {history.error.value !== null && <Problem error={history.error.value} onRetry={history.reload} />}
-      {hasRun && <Activity history={activity} withDurations={task !== ""} />}
+      {hasRun && <Activity history={activity} withDurations={task !== ""} isResolved={failed?.all.job_count === 0 && unreadable.length === 0} />}
       {hasRun && activity.releases.length > 0 && <Releases releases={activity.releases} failed={failed?.all.releases ?? null} chosen={release} linkOf={releaseLink} />}
       {isForbidden && <Notice tone="warn">You may not read these queues, so their failed jobs are not shown.</Notice>}
       {unreadable.length > 0 && <Notice tone="warn">You may not read these queues, so their failed jobs are missing: {unreadable.join(", ")}</Notice>}

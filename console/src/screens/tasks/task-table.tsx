@@ -13,6 +13,7 @@ import { SearchBox } from "../../ui/controls";
 import { Figure } from "../../ui/figure";
 import { Grid, type Column, type Sorting } from "../../ui/grid";
 import { Badge, Empty, Problem, Waiting } from "../../ui/page";
+import { TaskName } from "../../ui/task-name";
 import { tasksLink } from "./links";
 
 const REFRESH_MS = 3000;
@@ -92,7 +93,7 @@ function columnsOf(linkOf: (row: TaskRow) => string): Column<TaskRow>[] {
     <div class="two-lines">
       <span class="task-name">
         <a class="name" href={linkOf(row)} title={row.task} tabIndex={-1}>
-          {row.task}
+          <TaskName>{row.task}</TaskName>
         </a>
         {row.lacks_worker && <Badge tone="warn">no worker</Badge>}
       </span>

@@ -2,10 +2,11 @@
 
 import { deleteTopic, emptyTopic, getGroups } from "../../api/broker";
 import type { GroupRow, Topic } from "../../api/types";
-import { bytes } from "../../logic/format";
+import { bytes, listed } from "../../logic/format";
 import { isBehind, lagText, messageCount } from "../../logic/lag";
 import { useResource } from "../../resource";
 import { go, link } from "../../router";
+import { mayMissSome } from "../../session";
 import { DeleteDialog } from "../../ui/delete-dialog";
 
 interface DeleteProps {
@@ -26,17 +27,17 @@ export function DeleteTopic({ topic, onClose }: DeleteProps) {
     >
       <p>
         With it go its settings and {messagesOf(topic)}
-        {readers.length > 0 && `, and the offsets that ${listed(readers.map((each) => each.group))} committed`}. This cannot
+        {!!readers?.length && `, and the offsets that ${firstOf(readers.map((each) => each.group))} committed`}. This cannot
         be undone.
       </p>
-      {unknown && <ReadersUnknown />}
+      <OtherReaders readers={readers} isUnknown={unknown} />
     </DeleteDialog>
   );
 }
 
 export function EmptyTopic({ topic, onClose, onEmptied }: DeleteProps & { onEmptied: () => void }) {
   const { readers, unknown } = useReaders(topic);
-  const behind = readers.filter(isBehind);
+  const behind = readers?.filter(isBehind) ?? [];
   return (
     <DeleteDialog
       what="messages"
@@ -47,24 +48,28 @@ export function EmptyTopic({ topic, onClose, onEmptied }: DeleteProps & { onEmpt
       onClose={onClose}
     >
       <p>This deletes {messagesOf(topic)}. This cannot be undone. The topic stays, with its settings.</p>
-      {unknown && <ReadersUnknown />}
+      <OtherReaders readers={readers} isUnknown={unknown} />
       {behind.length > 0 && (
         <p class="notice notice-warn">
-          Not all of them have been read: {listed(behind.map((each) => `${each.group} is ${lagText(each)} behind`))}.
+          Not all of them have been read: {firstOf(behind.map((each) => `${each.group} is ${lagText(each)} behind`))}.
         </p>
       )}
     </DeleteDialog>
   );
 }
 
-/** The groups that read the topic; none until the broker has answered, and `unknown` if it could not. */
-function useReaders(topic: Topic): { readers: GroupRow[]; unknown: boolean } {
+/** The groups that read the topic; null until the broker has answered, and `unknown` if it could not. */
+function useReaders(topic: Topic): { readers: GroupRow[] | null; unknown: boolean } {
   const { data, error } = useResource(topic.name, (signal) => getGroups(signal, topic.name));
-  return { readers: data.value ?? [], unknown: error.value !== null };
+  return { readers: data.value, unknown: error.value !== null };
 }
 
-function ReadersUnknown() {
-  return <p class="notice notice-warn">The broker could not say which groups read this topic. Some may not have read everything.</p>;
+/** Says the same whether or not a hidden group exists. */
+function OtherReaders({ readers, isUnknown }: { readers: GroupRow[] | null; isUnknown: boolean }) {
+  if (isUnknown) return <p class="notice notice-warn">The broker could not say which groups read this topic. Some may not have read everything.</p>;
+  if (readers === null || !mayMissSome()) return null;
+  const seen = readers.length === 0 ? "No group that you may see has read this topic." : "Only the groups that you may see were checked.";
+  return <p class="quiet">{seen} Other groups may not have read everything.</p>;
 }
 
 function messagesOf(topic: Topic): string {
@@ -75,8 +80,6 @@ function messagesOf(topic: Topic): string {
 const LISTED_MAX = 4;
 
 /** `a, b and 3 more`. */
-function listed(items: readonly string[]): string {
-  const shown = items.slice(0, items.length > LISTED_MAX + 1 ? LISTED_MAX : undefined);
-  const last = shown.length < items.length ? `${items.length - shown.length} more` : shown.pop()!;
-  return shown.length ? `${shown.join(", ")} and ${last}` : last;
+function firstOf(items: readonly string[]): string {
+  return listed(items.length > LISTED_MAX + 1 ? [...items.slice(0, LISTED_MAX), `${items.length - LISTED_MAX} more`] : items);
 }

@@ -6,7 +6,7 @@ import type { Message, StreamRecord, Topic } from "../../api/types";
 import { consumeCommands, produceCommands } from "../../commands";
 import { decodedOf } from "../../logic/decoded";
 import { bytes, timestamp } from "../../logic/format";
-import { parseCondition, textWithin } from "../../logic/condition";
+import { markedText, parseCondition } from "../../logic/condition";
 import { hideMarks, readable, seemsJson } from "../../logic/json";
 import { excerpt, payloadPreview } from "../../logic/payload";
 import { Commands } from "../../ui/copy";
@@ -27,7 +27,7 @@ const DAY_MS = 86_400_000;
 /** The text that is marked in the messages. */
 export function soughtIn(view: View): string {
   const condition = parseCondition(view.where);
-  return condition ? textWithin(condition) : view.search;
+  return condition ? markedText(condition) : view.search;
 }
 
 export function messageKey(record: StreamRecord): string {
@@ -135,7 +135,7 @@ function previewOf(value: string, search: string): string {
 
 function nothingFound(cancelled: boolean, view: View): string {
   if (cancelled) return "Nothing found before it was cancelled.";
-  return view.where ? "No JSON value has such a field." : "No message contains this text.";
+  return view.where ? "No message meets this condition." : "No message contains this text.";
 }
 
 function NoMessages({ topic, feed, view }: Omit<ListProps, "open">) {
@@ -144,6 +144,7 @@ function NoMessages({ topic, feed, view }: Omit<ListProps, "open">) {
     return (
       <Empty icon="search" title={nothingFound(status.cancelled, view)}>
         <p class="mono">{view.where || view.search}</p>
+        {(view.partition !== "" || !["latest", "earliest"].includes(view.from)) && <p>Only the chosen part of the topic was searched.</p>}
       </Empty>
     );
   }

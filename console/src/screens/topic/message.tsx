@@ -15,7 +15,7 @@ import { CopyButton } from "../../ui/copy";
 import { Icon } from "../../ui/icon";
 import { Facts } from "../../ui/page";
 import { save } from "../../ui/save";
-import { say } from "../../ui/toast";
+import { warn } from "../../ui/toast";
 import { PayloadView, type Look } from "./payload-view";
 import type { Draft } from "./produce";
 
@@ -141,7 +141,7 @@ async function openNewest(topic: Topic, key: string, onOpen: MessageProps["onOpe
   try {
     onOpen(await getNewest(topic.name, key));
   } catch (error) {
-    say(words(error));
+    warn(words(error));
   }
 }
 

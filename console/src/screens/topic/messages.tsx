@@ -4,19 +4,19 @@ import { useSignal, type Signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useMemo } from "preact/hooks";
 import { historyPath, recordsPath } from "../../api/broker";
+import { brokerNow } from "../../api/clock";
 import type { StreamRecord, Topic } from "../../api/types";
 import { curlCommand } from "../../commands";
-import { meets, parseCondition, textWithin } from "../../logic/condition";
+import { meets, parseCondition, parseExactly, textWithin } from "../../logic/condition";
 import { decodedOf } from "../../logic/decoded";
 import { count } from "../../logic/format";
-import { jsonOf } from "../../logic/json";
 import { startOf } from "../../logic/time";
 import { remember } from "../../router";
 import { Button } from "../../ui/controls";
 import { Dialog } from "../../ui/dialog";
 import { wide } from "../../ui/screen";
 import { FeedStatus } from "./feed-status";
-import type { Feed, Scope } from "./feeds/feed";
+import { failedFeed, type Feed, type Scope } from "./feeds/feed";
 import { historyFeed, pagesFeed } from "./feeds/pages";
 import { searchFeed } from "./feeds/search";
 import { tailFeed } from "./feeds/tail";
@@ -29,13 +29,16 @@ import { queryOf, viewOf, type View } from "./view";
 interface MessagesProps {
   topic: Topic;
   query: URLSearchParams;
+  /** Grows when this page has produced messages. */
+  produced: number;
   onDraft: (draft: Draft) => void;
 }
 
-export function Messages({ topic, query, onDraft }: MessagesProps) {
+export function Messages({ topic, query, produced, onDraft }: MessagesProps) {
   const view = useSignal(viewOf(query, topic));
   const refreshes = useSignal(0);
   const feed = useFeed(topic, view.value, refreshes.value);
+  useNewMessages(topic, view.value, feed, produced, () => (refreshes.value += 1));
   const open = useSignal<StreamRecord | null>(null);
   const showHistory = (key: string) => (view.value = { ...view.value, key });
 
@@ -136,18 +139,35 @@ function useFeed(topic: Topic, view: View, refreshes: number): Feed {
   return feed;
 }
 
+/** Loads a page again if it is empty although the topic has grown, or if it has the newest messages and the user has produced more. */
+function useNewMessages(topic: Topic, view: View, feed: Feed, produced: number, refresh: () => void): void {
+  const end = topic.partitions.reduce((sum, each) => sum + each.last_stable_offset, 0);
+  const before = useMemo(() => ({ end, produced }), [feed]);
+  const isPage = feed.status.value.kind === "page";
+  const missesSome = isPage && feed.records.value.length === 0 && end !== before.end;
+  const missesOwn = isPage && view.from === "latest" && produced !== before.produced;
+  useEffect(() => void ((missesSome || missesOwn) && refresh()), [missesSome, missesOwn, feed]);
+}
+
+/** The value of a record as JSON, with all digits of its numbers. */
+function exactValueOf(record: StreamRecord, json: string): unknown {
+  if (decodedOf(record, "value")) return (parseExactly(json) as StreamRecord).decoded?.value;
+  return typeof record.value === "string" ? parseExactly(record.value) : undefined;
+}
+
 function feedOf(topic: Topic, view: View): Feed {
   if (view.key) return historyFeed(topic.name, view.key);
   const scope: Scope = { topic: topic.name, partition: view.partition === "" ? null : Number(view.partition) };
-  const from = view.from === "latest" || view.from === "live" ? "earliest" : startOf(view.from, topic);
+  const from = view.from === "latest" || view.from === "live" ? "earliest" : startOf(view.from, topic, brokerNow());
   const condition = parseCondition(view.where);
+  if (condition?.problem) return failedFeed(condition.problem);
   if (condition) {
     const partitions = scope.partition === null ? topic.partitions.map(({ partition }) => partition) : [scope.partition];
-    const accepts = (record: StreamRecord) => meets(decodedOf(record, "value") ? record.decoded?.value : jsonOf(record.value), condition);
+    const accepts = (record: StreamRecord, json: string) => meets(exactValueOf(record, json), condition);
     return searchFeed(topic.name, partitions, { text: textWithin(condition), parts: ["value"], from, accepts });
   }
   if (view.search) return searchFeed(topic.name, [scope.partition], { text: view.search, parts: view.parts, from });
-  return view.from === "live" ? tailFeed(scope) : pagesFeed(scope, startOf(view.from, topic));
+  return view.from === "live" ? tailFeed(scope) : pagesFeed(scope, startOf(view.from, topic, brokerNow()));
 }
 
 /** The request that returns the same messages; null where there is none. */
@@ -160,6 +180,6 @@ function curlOf(topic: Topic, view: View): string | null {
     return curlCommand(`/topics/${topic.name}/search?${query}`);
   }
   if (view.from === "live") return curlCommand(`/topics/${topic.name}/stream?offset=latest`);
-  const offset = view.from === "latest" ? "-100" : startOf(view.from, topic);
+  const offset = view.from === "latest" ? "-100" : startOf(view.from, topic, brokerNow());
   return curlCommand(recordsPath(topic.name, { partition, offset, count: 100 }));
 }

@@ -1,16 +1,18 @@
 /** The dialog that sends messages. It stays open, so that one can be followed by the next. */
 
-import { useSignal, type Signal } from "@preact/signals";
-import { useEffect, useRef } from "preact/hooks";
+import { useSignal } from "@preact/signals";
+import { useRef } from "preact/hooks";
 import { produce } from "../../api/broker";
-import { isAbort, Refusal, words } from "../../api/client";
+import { isOutcomeUnknown, words } from "../../api/client";
 import type { Payload, StoredAt, StreamRecord, Topic } from "../../api/types";
 import { count, plural } from "../../logic/format";
 import { batches, formOf, problemOf, recordOf, type Encoding, type MessageForm } from "../../logic/message-form";
 import { payloadPreview } from "../../logic/payload";
+import { useAction } from "../../ui/action";
 import { Button, Field, Segmented, Select } from "../../ui/controls";
 import { Dialog } from "../../ui/dialog";
 import { Icon } from "../../ui/icon";
+import { say, warn } from "../../ui/toast";
 
 /** What the dialog begins with. */
 export interface Draft {
@@ -34,55 +36,61 @@ interface ProduceProps {
   onClose: () => void;
 }
 
-type Outcome =
-  | { kind: "idle" }
-  | { kind: "sending"; sent: number }
-  | { kind: "stored"; sent: number; last: StoredAt | null }
-  | { kind: "failed"; sent: number; error: unknown };
+interface Outcome {
+  kind: "idle" | "sending" | "stored" | "stopped" | "failed";
+  text: string;
+  sent: number;
+  total: number;
+}
 
 export function Produce({ topic, draft, onStored, onClose }: ProduceProps) {
   const form = useSignal<MessageForm>(formOf(draft.record ?? null));
-  const outcome = useSignal<Outcome>({ kind: "idle" });
-  const giveUp = useRef(new AbortController());
-  useEffect(() => () => giveUp.current.abort(), []);
+  const outcome = useSignal<Outcome>({ kind: "idle", text: "Ctrl + Enter sends", sent: 0, total: 0 });
+  const { run, isBusy: sending, isShown } = useAction();
+  const isStopped = useRef(false);
   const plain = topic.format === "plain";
   const problem = problemOf(form.value);
-  const sending = outcome.value.kind === "sending";
 
-  const send = async () => {
-    if (problem || sending) return;
-    giveUp.current = new AbortController();
+  /** A stop waits for the request that is under way, so that the number of stored messages is known. */
+  const sendAll = async () => {
+    const total = form.value.repeat;
     let sent = 0;
-    let last: StoredAt | null = null;
-    outcome.value = { kind: "sending", sent };
+    let last: StoredAt | undefined;
+    const report = (kind: Outcome["kind"], text: string) => (outcome.value = { kind, text, sent, total });
+    isStopped.current = false;
     try {
-      const record = recordOf(form.value, plain);
-      for (const batch of batches(record, form.value.repeat)) {
-        const offsets = await produce(topic.name, batch, giveUp.current.signal);
+      for (const batch of batches(recordOf(form.value, plain), total)) {
+        if (isStopped.current || !isShown()) break;
+        report("sending", `${count(sent)} of ${count(total)}`);
+        const offsets = await produce(topic.name, batch);
         sent += offsets.length;
-        last = offsets.at(-1) ?? null;
-        outcome.value = { kind: "sending", sent };
+        last = offsets.at(-1);
       }
-      outcome.value = { kind: "stored", sent, last };
+      if (sent < total) report("stopped", `Stopped: ${count(sent)} of ${plural(total, "message")} stored`);
+      else report("stored", total === 1 ? storedAt(topic, last!) : `${plural(sent, "message")} stored`);
     } catch (error) {
-      if (!isAbort(error)) outcome.value = { kind: "failed", sent, error };
-      else outcome.value = { kind: "stored", sent, last };
+      report("failed", failure(error, sent, total));
     }
+
+    const { kind, text } = outcome.peek();
+    if (!isShown()) (kind === "stored" ? say : warn)(text);
     onStored();
   };
+  const send = () => problem === null && run(sendAll);
   const change = (part: Partial<MessageForm>) => (form.value = { ...form.value, ...part });
 
   return (
     <Dialog
       title={`Produce to ${topic.name}`}
       look="wide"
+      isBusy={sending}
       onClose={onClose}
       onSubmit={() => void send()}
       actions={
         <>
-          <Result outcome={outcome} repeat={form.value.repeat} topic={topic} />
+          <Result {...outcome.value} />
           {sending ? (
-            <Button icon="close" onClick={() => giveUp.current.abort()}>
+            <Button icon="close" onClick={() => (isStopped.current = true)}>
               Stop
             </Button>
           ) : (
@@ -233,36 +241,20 @@ function shown(payload: Payload): string {
   return typeof payload === "string" ? payload : payloadPreview(payload, BYTES_LENGTH);
 }
 
-function Result({ outcome, repeat, topic }: { outcome: Signal<Outcome>; repeat: number; topic: Topic }) {
-  const now = outcome.value;
+function Result({ kind, text, sent, total }: Outcome) {
   return (
-    <p class={`result result-${now.kind}`} role="status">
-      {now.kind === "idle" && <span class="quiet">{topic.name && "Ctrl + Enter sends"}</span>}
-      {now.kind === "sending" && (
-        <>
-          <progress aria-label="Sent" value={now.sent} max={repeat} />
-          {count(now.sent)} of {count(repeat)}
-        </>
-      )}
-      {now.kind === "stored" && now.last && (
-        <>
-          <Icon name="check" />
-          {now.sent === 1
-            ? `Stored at ${topic.partitions.length > 1 ? `partition ${now.last.partition}, ` : ""}offset ${count(now.last.offset)}`
-            : `${plural(now.sent, "message")} stored`}
-        </>
-      )}
-      {now.kind === "failed" && (
-        <>
-          <Icon name="warning" />
-          {failure(now)}
-        </>
-      )}
+    <p class={`result result-${kind}`} role="status">
+      {kind === "sending" && <progress aria-label="Sent" value={sent} max={total} />}
+      {kind === "stored" && <Icon name="check" />}
+      {(kind === "stopped" || kind === "failed") && <Icon name="warning" />}
+      {kind === "idle" ? <span class="quiet">{text}</span> : text}
     </p>
   );
 }
 
-function failure({ error, sent }: Extract<Outcome, { kind: "failed" }>): string {
-  const reason = error instanceof Refusal || sent === 0 ? words(error) : `${words(error)} The last messages may or may not have been stored.`;
-  return sent > 0 ? `After ${plural(sent, "message")}: ${reason}` : reason;
+const storedAt = (topic: Topic, { partition, offset }: StoredAt) => `Stored at ${topic.partitions.length > 1 ? `partition ${partition}, ` : ""}offset ${count(offset)}`;
+
+function failure(error: unknown, sent: number, total: number): string {
+  const unknown = total === 1 ? " The message may have been stored anyway." : " The messages of the last request may have been stored anyway.";
+  return `${sent > 0 ? `After ${plural(sent, "message")}: ` : ""}${words(error)}${isOutcomeUnknown(error) ? unknown : ""}`;
 }

@@ -5,6 +5,7 @@ import { getQueues } from "../../api/queues";
 import type { Topic } from "../../api/types";
 import { groupCommands } from "../../commands";
 import { useResource } from "../../resource";
+import { mayMissSome } from "../../session";
 import { Commands } from "../../ui/copy";
 import { Empty, Problem, Waiting } from "../../ui/page";
 import { GroupTable } from "../groups";
@@ -27,7 +28,7 @@ export function Readers({ topic }: { topic: Topic }) {
   const { queues, groups } = data.value;
   if (queues.length + groups.length === 0) {
     return (
-      <Empty icon="groups" title="No group has read this topic">
+      <Empty icon="groups" title={`No group ${mayMissSome() ? "that you may see " : ""}has read this topic`}>
         <p>Groups are listed here once they have committed an offset, taken a job, or have a member that reads it.</p>
         <Commands commands={groupCommands(topic.name, "readers")} />
       </Empty>

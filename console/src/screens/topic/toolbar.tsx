@@ -2,15 +2,14 @@
 
 import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
+import { brokerNow } from "../../api/clock";
 import type { Topic } from "../../api/types";
-import { ago, clock, timestamp } from "../../logic/format";
 import { parseCondition } from "../../logic/condition";
 import { payloadPreview } from "../../logic/payload";
-import { parseTime, startOf } from "../../logic/time";
+import { readingOf, startOf } from "../../logic/time";
 import { Button, SearchBox, Segmented, Select } from "../../ui/controls";
 import { READERS_MAX, PARTS, type View } from "./view";
 
-const DAY_MS = 86_400_000;
 const KEY_LENGTH = 40;
 
 type Mode = "latest" | "earliest" | "from" | "live";
@@ -42,14 +41,17 @@ export function Toolbar({ topic, view, onView, onRefresh }: ToolbarProps) {
 
   const choose = (chosen: Mode) => {
     asking.value = chosen === "from";
-    if (chosen !== "from") onView({ ...view, from: chosen });
+    if (chosen === "live") onView({ ...view, from: chosen, search: "", where: "" }); // a search covers only what is stored
+    else if (chosen !== "from") onView({ ...view, from: chosen });
   };
   const find = (text: string) => {
     search.value = text;
     if (text === "" && isSearch(view)) onView({ ...view, search: "", where: "" });
   };
   const condition = parseCondition(search.value);
+  const problem = asText.value ? null : (condition?.problem ?? null);
   const submit = () => {
+    if (problem) return;
     const text = search.value;
     const sought = condition && !asText.value ? { search: "", where: text } : { search: text, where: "" };
     if (sought.search === view.search && sought.where === view.where) onRefresh();
@@ -79,14 +81,19 @@ export function Toolbar({ topic, view, onView, onRefresh }: ToolbarProps) {
         {condition && (
           <label class="check">
             <input type="checkbox" checked={!asText.value} onChange={(event) => (asText.value = !event.currentTarget.checked)} />
-            field {condition.path.join(".")}
+            {condition.comparisons.length === 1 && !condition.problem ? `field ${condition.comparisons[0]!.path.join(".")}` : "condition"}
           </label>
         )}
         {search.value !== "" && (!condition || asText.value) && <Parts view={view} onView={onView} plain={topic.format === "plain"} />}
         {search.value !== "" && (
-          <Button type="submit" look="primary">
+          <Button type="submit" look="primary" disabled={problem !== null}>
             Search
           </Button>
+        )}
+        {problem && (
+          <p class="field-note field-bad find-problem" role="status">
+            {problem}
+          </p>
         )}
       </form>
       <Button icon="refresh" label="Refresh" disabled={!isSearch(view) && view.from === "live"} onClick={onRefresh} />
@@ -121,7 +128,7 @@ interface PartProps {
 /** An offset or a time, and what the text means before it is asked for. */
 function From({ view, onView, topic }: PartProps & { topic: Topic }) {
   const text = useSignal(modeOf(view.from) === "from" ? view.from : "");
-  const start = text.value.trim() === "" ? "" : startOf(text.value.trim(), topic);
+  const start = text.value.trim() === "" ? "" : startOf(text.value.trim(), topic, brokerNow());
   const understood = /^(\d+|@\d+)$/.test(start);
   return (
     <form
@@ -154,10 +161,7 @@ function From({ view, onView, topic }: PartProps & { topic: Topic }) {
 
 function meaningOf(text: string, start: string): string {
   if (text === "" || /^\d+$/.test(start)) return "";
-  const now = Date.now();
-  const time = parseTime(text, now);
-  if (time === null) return "an offset, or a time such as 10m ago, 14:30 or 2026-01-31 14:30";
-  return time > now - DAY_MS ? `${clock(time)}, ${ago(time, now)}` : timestamp(time).slice(0, 19);
+  return /^@\d+$/.test(start) ? readingOf(Number(start.slice(1))) : "an offset, or a time such as 10m ago, 14:30 or 2026-01-31 14:30";
 }
 
 function Parts({ view, onView, plain }: PartProps & { plain: boolean }) {

@@ -2,6 +2,7 @@
 
 import { changeTopic } from "../../api/broker";
 import type { Topic } from "../../api/types";
+import { topicLoss } from "../../logic/losses";
 import { Notice } from "../../ui/page";
 import { SettingList } from "../../ui/setting-list";
 
@@ -12,6 +13,7 @@ export function TopicSettings({ topic, onChange }: { topic: Topic; onChange: () 
       settings={topic.settings}
       fallback="broker default"
       mayChange={!topic.internal && topic.operations.includes("alter_configs")}
+      lossOf={(change) => topicLoss(topic, change)}
       save={(name, value) => changeTopic(topic.name, { settings: { [name]: value } })}
       onChange={onChange}
     />

@@ -41,6 +41,7 @@ export function TopicScreen({ name, tab, query }: TopicProps) {
   const draft = useSignal<Draft | null>(null);
   const asking = useSignal<Asking | null>(null);
   const emptied = useSignal(0);
+  const produced = useSignal(0);
   const topic = data.value;
   const missing = isMissing(error.value);
   const close = () => (asking.value = null);
@@ -86,7 +87,7 @@ export function TopicScreen({ name, tab, query }: TopicProps) {
               { href: link("topics", name, "settings"), title: "Settings", current: tab === "settings" },
             ]}
           />
-          {tab === "messages" && <Messages key={`${visit} ${emptied.value}`} topic={topic} query={query} onDraft={(value) => (draft.value = value)} />}
+          {tab === "messages" && <Messages key={`${visit} ${emptied.value}`} topic={topic} query={query} produced={produced.value} onDraft={(value) => (draft.value = value)} />}
           {tab === "partitions" && <Partitions topic={topic} onChange={reload} />}
           {tab === "groups" && <Readers topic={topic} />}
           {tab === "schedules" && <Schedules topic={name} />}
@@ -95,7 +96,7 @@ export function TopicScreen({ name, tab, query }: TopicProps) {
         </>
       )}
       {draft.value && topic && (
-        <Produce topic={topic} draft={draft.value} onStored={reload} onClose={() => (draft.value = null)} />
+        <Produce topic={topic} draft={draft.value} onStored={() => ((produced.value += 1), reload())} onClose={() => (draft.value = null)} />
       )}
       {topic && asking.value === "copy" && <CopyTopic topic={topic} onClose={close} />}
       {topic && asking.value === "convert" && <ConvertTopic topic={topic} onClose={close} onConverted={reload} />}

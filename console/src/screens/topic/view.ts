@@ -24,8 +24,10 @@ export const READERS_MAX = 64;
 export function viewOf(query: URLSearchParams, topic: Topic): View {
   const many = topic.partitions.length > READERS_MAX;
   const parts = (query.get("in") ?? PARTS.join(",")).split(",").filter((part) => (PARTS as readonly string[]).includes(part));
+  const isSearch = query.get("search") || query.get("where");
+  const from = query.get("from") ?? "latest";
   return {
-    from: query.get("from") ?? "latest",
+    from: from === "live" && isSearch ? "latest" : from,
     partition: query.get("partition") ?? (many ? "0" : ""),
     search: query.get("search") ?? "",
     where: query.get("where") ?? "",

@@ -55,11 +55,11 @@ export class Broker {
     });
   }
 
-  async stop(): Promise<void> {
+  async stop(signal: NodeJS.Signals = "SIGTERM"): Promise<void> {
     const broker = this.#process;
     this.#process = null;
     if (!broker || broker.exitCode !== null) return;
-    broker.kill("SIGTERM");
+    broker.kill(signal);
     await once(broker, "exit");
   }
 

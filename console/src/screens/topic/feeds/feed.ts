@@ -1,6 +1,6 @@
 /** Where the messages on the screen come from: pages of the log, a live tail, or a search. */
 
-import type { ReadonlySignal } from "@preact/signals";
+import { signal, type ReadonlySignal } from "@preact/signals";
 import type { SearchProgress, StreamRecord } from "../../../api/types";
 
 export type Status =
@@ -31,3 +31,6 @@ export interface Scope {
   topic: string;
   partition: number | null;
 }
+
+/** For a view that cannot be shown. */
+export const failedFeed = (error: unknown): Feed => ({ records: signal([]), status: signal({ kind: "failed", error }), prepended: signal(0), stop: () => undefined });

@@ -1,7 +1,7 @@
 /** A search through a topic by the broker: matches as they are found, and how far it has come. */
 
 import { batch, signal } from "@preact/signals";
-import { isAbort, query, segment } from "../../../api/client";
+import { isAbort, query, refusalOf, segment, Unreachable } from "../../../api/client";
 import { readEvents } from "../../../api/events";
 import type { SearchProgress, StreamRecord } from "../../../api/types";
 import { withoutRepetition } from "../../../logic/decoded";
@@ -16,8 +16,8 @@ export interface SearchTerms {
   parts: readonly string[];
   /** Where it begins. */
   from: string;
-  /** Whether a message that holds the text counts, for what the broker cannot tell. */
-  accepts?: (record: StreamRecord) => boolean;
+  /** Whether a message that holds the text counts, for what the broker cannot tell. `json` is the record as the broker sent it. */
+  accepts?: (record: StreamRecord, json: string) => boolean;
 }
 
 /** Matches in one answer of the broker, if `accepts` may leave few of them. */
@@ -31,9 +31,10 @@ export function searchFeed(topic: string, partitions: readonly (number | null)[]
   const found: StreamRecord[] = [];
   let scanned = 0;
   let undecoded = 0;
+  let problem: string | null = null;
 
   const finish = (limited: boolean, cancelled: boolean) => {
-    status.value = { kind: "searched", scanned, undecoded, limited, cancelled };
+    status.value = problem === null ? { kind: "searched", scanned, undecoded, limited, cancelled } : { kind: "failed", error: problem };
     giveUp.abort();
   };
 
@@ -44,8 +45,8 @@ export function searchFeed(topic: string, partitions: readonly (number | null)[]
     let end: string | undefined;
     const take = ({ event, data }: ServerEvent) => {
       const said = JSON.parse(data);
-      if (event === "match" && found.length < MATCHES_MAX && (terms.accepts?.(said) ?? true)) found.push(withoutRepetition(said));
-      if (event === "problem") status.value = { kind: "failed", error: said.detail };
+      if (event === "match" && found.length < MATCHES_MAX && (terms.accepts?.(said, data) ?? true)) found.push(withoutRepetition(said));
+      if (event === "problem") problem ??= `A part of the topic could not be searched. ${refusalOf(said).message}`;
       if (event === "end") end = said.reason;
       if (event !== "progress") return;
       at = said as SearchProgress;
@@ -60,7 +61,7 @@ export function searchFeed(topic: string, partitions: readonly (number | null)[]
         if (found.length > records.peek().length) records.value = [...found];
       }),
     );
-    if (end === undefined) throw new Error("The search was cut off before its end.");
+    if (end === undefined || end === "stopping") throw new Unreachable("The search was cut off before its end.");
     return end === "matches_max" ? String(at!.offset) : null;
   };
 

@@ -5,13 +5,13 @@
  */
 
 import { batch, signal } from "@preact/signals";
-import { isAbort, query, Refusal, segment } from "../../../api/client";
+import { isAbort, isPassing, loginNeeded, query, Refusal, segment } from "../../../api/client";
 import { readEvents } from "../../../api/events";
 import type { StreamRecord } from "../../../api/types";
 import { withoutRepetition } from "../../../logic/decoded";
 import type { ServerEvent } from "../../../logic/sse";
 import { prepended as withPrepended, TAIL_RATE_MAX, TailRates } from "../../../logic/tail";
-import { say } from "../../../ui/toast";
+import { warn } from "../../../ui/toast";
 import type { Feed, Scope, Status } from "./feed";
 
 /** The screen changes so often at most, however fast messages come. */
@@ -36,7 +36,7 @@ export function tailFeed({ topic, partition }: Scope): Feed {
     for (const event of events) {
       if (event.event === "skipped") skipped += (JSON.parse(event.data) as { count: number }).count;
       else if (event.event === "message") arrived.push(withoutRepetition(JSON.parse(event.data)));
-      else if (event.event === "problem") say((JSON.parse(event.data) as { detail: string }).detail);
+      else if (event.event === "problem") warn((JSON.parse(event.data) as { detail: string }).detail);
     }
     position = lastEventId ?? position;
     rates.add(Date.now(), arrived.length - before, skipped);
@@ -47,9 +47,9 @@ export function tailFeed({ topic, partition }: Scope): Feed {
     state = "on";
     while (!gone.aborted) {
       try {
-        await readEvents(path, { signal: gone }, take, position);
+        if (!loginNeeded.peek()) await readEvents(path, { signal: gone }, take, position);
       } catch (error) {
-        if (error instanceof Refusal) return fail(error);
+        if (error instanceof Refusal && !isPassing(error)) return fail(error);
         if (isAbort(error)) return;
       }
       if (gone.aborted) return;

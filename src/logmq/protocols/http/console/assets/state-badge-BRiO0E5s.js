@@ -1,1 +1,0 @@
-import{Lt as e,Zt as t,in as n,wn as r}from"./index-C3WKtPue.js";function i(e,t,i={}){return n(`tasks`,...e?[e]:[])+r({...i,...t})}var a={delayed:`warn`,waiting:`warn`,running:`accent`,done:`good`,retried:`warn`,failed:`bad`,expired:`warn`};function o({state:n}){return t(e,{tone:a[n]??`plain`,children:n})}export{i as n,o as t};

@@ -6,7 +6,6 @@ SUCCESSFUL, which is then not run again. The exception is a job whose bookmark a
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import inspect
 import threading
@@ -16,7 +15,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
 from math import inf
-from typing import Any, TypeVar
+from typing import Any, NoReturn, TypeVar
 
 from asgiref.sync import iscoroutinefunction
 from django.db import connections
@@ -24,7 +23,7 @@ from django.tasks import TaskContext, task_backends
 from django.tasks.signals import task_finished, task_started
 from django.utils import timezone, translation
 from django.utils.json import normalize_json
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 import logmq
 from logmq.api.jobs import observing
@@ -142,16 +141,30 @@ def _has_lost_saves(success: Result, job: logmq.Job[bytes]) -> bool:
     return success.job_id == job.id and success.bookmark_hash not in {None, _bookmark_hash(job)}
 
 
-class _AsyncView(CurrentJob, eq=False):
-    """The blocking job of an async task."""
+def _refuse_outcome(*_: object, **__: object) -> NoReturn:
+    raise RuntimeError("Django's result would not show this outcome; end the task by returning, or raise an exception")
 
-    async def _confirm(self) -> None:
-        await asyncio.to_thread(self._original._confirm)
+
+class _BlockingView(logmq.Job[bytes], eq=False):
+    """The job of a task, as that task sees it. Only the worker gives the job its outcome."""
+
+    _original: Any = None
+    done = retry = reject = snooze = release = _refuse_outcome
+
+    def __del__(self) -> None:
+        """The attempt ends with the original job, not with this view."""
+
+
+class _AsyncView(CurrentJob, eq=False):
+    """The blocking job of an async task. Only the worker gives the job its outcome."""
+
+    done = retry = reject = snooze = release = _refuse_outcome
 
 
 def _make_current(job: logmq.Job[bytes], *, is_async: bool) -> None:
     """Let `logmq.current_job` return the job. Each job has its own context, so this need not be undone."""
-    current.foreign_job.set(_AsyncView._of(job) if is_async else job)
+    view: Any = _AsyncView if is_async else _BlockingView
+    current.foreign_job.set(view(*astuple(job), _original=job))
 
 
 def _returns_none(function: Callable[..., object]) -> bool:

@@ -46,7 +46,7 @@ def test_the_backend_and_its_worker(python: str, tmp_path: Path) -> None:
 
 
 def test_resumable_tasks(python: str, tmp_path: Path) -> None:
-    assert run_django_tests(python, PROJECT, "resumable_cases", tmp_path) == 3
+    assert run_django_tests(python, PROJECT, "resumable_cases", tmp_path) == 4
 
 
 @pytest.mark.slow

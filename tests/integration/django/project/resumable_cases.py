@@ -40,6 +40,24 @@ def order_quietly() -> None:
     return enqueue_elsewhere()
 
 
+@task
+def put_off():
+    logmq.current_job().snooze(60)
+
+
+@task
+async def turn_down():
+    await logmq.current_job().reject("no")
+
+
+class Outcomes(WithBroker, TransactionTestCase):
+    def test_a_task_cannot_give_its_job_an_outcome_that_its_result_would_not_show(self):
+        for one in (put_off, turn_down):
+            result = finished(one.enqueue())
+            self.assertEqual(result.status, "FAILED")
+            self.assertIn("end the task by returning", result.errors[0].traceback)
+
+
 class ReturnedJobs(WithBroker, TransactionTestCase):
     def test_a_returned_job_is_stored_as_its_uuid_unless_the_task_returns_none(self):
         self.assertEqual([finished(one.enqueue()).return_value for one in (order, order_quietly)], [SHIPMENT, None])

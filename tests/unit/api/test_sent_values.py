@@ -1,8 +1,8 @@
-"""A value arrives unchanged in another process, or is refused, or its change is logged and a strict task refuses it."""
+"""A value arrives unchanged in another process, or is refused. Only with `strict=False` may it change."""
 
 import json
-import logging
 import random
+import re
 import subprocess
 import sys
 from collections import Counter
@@ -34,25 +34,27 @@ def through_pydantic(kind, seed):
         return described(adapter.validate_json(stored, by_name=True))
 
 
-def send(kind, seed, caplog):
+def with_allowed_changes(description):
+    """A tuple may arrive as a list, and a `datetime` without the name of its zone."""
+    return re.sub(r"\w+/\w+(?=['\"]+\])", "", description).replace("tuple [", "list [")
+
+
+def send(kind, seed):
     """The outcome, the message, and what the task should get."""
     value, expected = made_twice(kind, seed)
-    caplog.clear()
     try:
-        message = messages.encode(signature(kind.annotation, keep_result=False).call_of([value], {}))
+        message = messages.encode(signature(kind.annotation, keep_result=False, strict=False).call_of([value], {}))
     except TypeError:
         if through_pydantic(kind, seed) == expected:
             raise
         return "refused", None, None
 
-    strict = signature(kind.annotation, keep_result=False, strict=True)
-    again = kind.make(random.Random(seed))
-    if any(record.levelno == logging.WARNING for record in caplog.records):
-        with pytest.raises(TypeError):
-            strict.call_of([again], {})
-        return "logged", message, None
+    try:
+        visible = shown(signature(kind.annotation, keep_result=False), kind.make(random.Random(seed)))
+    except TypeError:
+        return "changed", message, None
 
-    assert PASSWORD not in shown(strict, again)
+    assert PASSWORD not in visible
     return "unchanged", message, expected
 
 
@@ -60,7 +62,7 @@ def send(kind, seed, caplog):
 @pytest.mark.timeout(1800)
 @pytest.mark.filterwarnings("ignore")  # of pydantic, about the generated classes
 @pytest.mark.parametrize("seeds", [range(400), pytest.param(range(400, 8000), marks=pytest.mark.long)], ids=str)
-def test_no_value_changes_silently(seeds, caplog):
+def test_no_value_changes_silently(seeds):
     outcomes = Counter()
     sent = []
     for seed in seeds:
@@ -72,7 +74,7 @@ def test_no_value_changes_silently(seeds, caplog):
             continue
         for number in range(VALUES_PER_TYPE):
             print(f"seed {seed}, value {number}")
-            outcome, message, expected = send(kind, number, caplog)
+            outcome, message, expected = send(kind, number)
             outcomes[outcome] += 1
             if message is not None:
                 sent.append((seed, message.decode(), expected))
@@ -84,8 +86,11 @@ def test_no_value_changes_silently(seeds, caplog):
 
     wrong = []
     for (seed, message, expected), arrived in zip(sent, map(json.loads, answers), strict=True):
-        if arrived.startswith("raised") or expected not in (None, arrived):
+        if expected not in (None, arrived) and with_allowed_changes(expected) == with_allowed_changes(arrived):
+            outcomes["allowed"] += 1
+            assert arrived.count("tuple [") <= expected.count("tuple [")
+        elif arrived.startswith("raised") or expected not in (None, arrived):
             wrong.append(f"seed {seed}: {message}\nsent    {expected}\narrived {arrived}")
     assert not wrong, "\n".join(wrong)
-    assert outcomes["unchanged"] > outcomes["logged"] + outcomes["refused"]
-    assert min(outcomes["logged"], outcomes["refused"]) > 0
+    assert outcomes["unchanged"] > outcomes["changed"] + outcomes["refused"] + 10 * outcomes["allowed"]
+    assert min(outcomes["changed"], outcomes["refused"]) > 0

@@ -359,6 +359,9 @@ DEAD_LETTERS_AT_ONCE = 1_000
 DEAD_LETTER_HEADROOM_SIZE = 16 * KIB
 """By how much a dead letter may be larger than its message, for the headers that say why it has failed."""
 
+QUEUE_SECRET_PARAMETERS_SIZE_MAX = 64 * KIB
+"""The names of the secret parameters that a queue remembers, with those of their tasks. Every broker has them."""
+
 DEAD_LETTER_RETRY_S = 5.0
 """Time after which a queue tries again to store dead letters that their topic did not take."""
 

@@ -364,7 +364,14 @@ class BrokerCore(TopicLogs):
 
         owners = self._users()
         assert owners is not None
-        services = ScheduleServices(self, self._clock, owners, lambda: self.key_placement, self.producer_ids.next)
+        services = ScheduleServices(
+            self,
+            self._clock,
+            owners,
+            lambda: self.key_placement,
+            self.producer_ids.next,
+            self.queue_registry.secret_parameters,
+        )
         return Schedules(services, self._own_store)
 
     # -- the schema registry -----------------------------------------------------------------------------------------

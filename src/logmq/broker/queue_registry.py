@@ -20,6 +20,7 @@ from logmq.broker.queue_topics import automatic_letter_topic, results_topic
 from logmq.diagnostics.callbacks import call_each
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.storage.engine import Meta
+from logmq.wire.masking import SecretParameters
 
 KIND = "queue"
 
@@ -44,6 +45,8 @@ class Registration(msgspec.Struct, frozen=True, omit_defaults=True):
     """Whether another queue has the usual name of its dead-letter topic. See `queues/letters/letter_topics.py`."""
     is_paused: bool = False
     """A copy of what the state has, so that a queue whose state is lost does not start its jobs."""
+    secret_parameters: frozenset[tuple[str, str]] = frozenset()
+    """All that workers have ever announced in `WorkerProfile.secret_parameters`, since old jobs stay after them."""
 
 
 def automatic_topics(group: str, topic: str, entry: Registration) -> set[str]:
@@ -68,6 +71,8 @@ class QueueRegistry:
         """By group, the `version` of the last change to any of its entries."""
         self._limits: dict[str, tuple[int, Mapping[int, int]]] = {}
         """By topic, its id and the offsets before which limited queues hold nothing back."""
+        self._secrets: dict[str, SecretParameters] = {}
+        """By topic, what `secret_parameters` has returned since the last change."""
         self._changing = asyncio.Lock()
         self.version = 0
         """Grows with every change."""
@@ -106,6 +111,16 @@ class QueueRegistry:
         entry = self.of_group(group).get(topic)
         return entry is not None and entry.is_limited
 
+    def secret_parameters(self, topic: str) -> SecretParameters:
+        """The secret parameters of the tasks of a topic's groups. A worker of any of their queues may announce them."""
+        if topic not in self._secrets and topic in self._by_topic:
+            by_task: dict[str, set[str]] = {}
+            for entry in [entry for group in self._by_topic[topic] for entry in self._by_group[group].values()]:
+                for task, parameter in entry.secret_parameters:
+                    by_task.setdefault(task, set()).add(parameter)
+            self._secrets[topic] = by_task
+        return self._secrets.get(topic, {})
+
     async def reload(self) -> None:
         """Read the entries, as another broker may have changed some. Raises: Unavailable."""
         async with self._changing:
@@ -137,6 +152,7 @@ class QueueRegistry:
         if self.of_group(group).get(topic) == registration:
             return
         self._note_written(group, topic, registration)
+        self._secrets.clear()
         self.version += 1
         self._changed[group] = self.version
         for index, outer, inner in ((self._by_group, group, topic), (self._by_topic, topic, group)):

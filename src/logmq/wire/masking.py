@@ -1,12 +1,16 @@
 """A job's message as it may be shown or searched: without its secret arguments.
 
 The call of a task lists the paths of its secrets, as in `"secrets": [["args", 0], ["kwargs", "login", "password"]]`.
+A caller that does not know the task's parameters cannot list them, so workers announce which parameters have secrets.
+In a call without `names`, those arguments are masked whole.
 A call of Celery has secrets if its `argsrepr` or `kwargsrepr` leaves something out (celery_messages.py).
 """
 
 from __future__ import annotations
 
+from collections.abc import Collection, Mapping
 from contextlib import suppress
+from types import MappingProxyType
 from typing import Any, TypeAlias
 
 import msgspec
@@ -16,6 +20,7 @@ from msgspec.structs import replace
 from logmq.records.job_headers import RULES
 from logmq.records.records import BatchRecord
 from logmq.wire.celery_messages import hides_arguments
+from logmq.wire.job_records import TASK_NAME_LENGTH_MAX
 
 MASK = "**********"
 _KEYS = frozenset(name for name, rule in RULES.items() if rule.is_key)
@@ -24,17 +29,30 @@ _KEYS = frozenset(name for name, rule in RULES.items() if rule.is_key)
 JsonPath: TypeAlias = tuple[str | int, ...]
 """The keys and indexes that lead to a part of some JSON."""
 
+SecretParameters: TypeAlias = Mapping[str, Collection[str]]
+"""By task, the keywords and the positions of its parameters with secrets. `*` and `**` stand for all of either kind."""
+
 
 class _Call(Struct, gc=False):
     task: str
     secrets: list[JsonPath]
 
 
+class _Arguments(Struct, gc=False):
+    task: str
+    args: list[Raw] = []
+    kwargs: dict[str, Raw] = {}
+    names: Any = None
+
+
 _decode_call = msgspec.json.Decoder(_Call).decode
+_decode_arguments = msgspec.json.Decoder(_Arguments).decode
 _decode_exactly = msgspec.json.Decoder(float_hook=Raw).decode
 
 
-def masked(message: BatchRecord, *, in_doubt: bool = True) -> BatchRecord:
+def masked(
+    message: BatchRecord, announced: SecretParameters = MappingProxyType({}), *, in_doubt: bool = True
+) -> BatchRecord:
     """The message with `MASK` in place of its secrets. Returns the same object if it has none.
 
     `in_doubt` says whether to mask a body of Celery that cannot be checked for secrets.
@@ -42,7 +60,7 @@ def masked(message: BatchRecord, *, in_doubt: bool = True) -> BatchRecord:
     value = message.value or b""
     if hides_arguments(message.headers, value, if_unknown=in_doubt):
         return replace(message, value=msgspec.json.encode(MASK))
-    if not (paths := _secrets_in(value)):
+    if not (paths := _secrets_in(value) + _announced_in(value, announced)):
         return message
 
     headers = [(name, MASK.encode() if name in _KEYS else field) for name, field in message.headers]
@@ -64,6 +82,22 @@ def _secrets_in(value: bytes) -> list[JsonPath]:
     except (ValueError, msgspec.DecodeError, RecursionError):  # an application's own JSON
         return []
     return [path for path in paths if len(path) > 1 and path[0] in {"args", "kwargs"}]
+
+
+def _announced_in(value: bytes, announced: SecretParameters) -> list[JsonPath]:
+    """The paths of the arguments for secret parameters, unless the caller has known the parameters."""
+    if not announced:
+        return []
+    try:
+        call = _decode_arguments(value)
+    except (ValueError, msgspec.DecodeError, RecursionError):
+        return []
+    if call.names is not None or not (secret := announced.get(call.task[:TASK_NAME_LENGTH_MAX])):
+        return []
+
+    positions = [index for index in range(len(call.args)) if "*" in secret or str(index) in secret]
+    keywords = [name for name in call.kwargs if "**" in secret or name in secret]
+    return [*[("args", index) for index in positions], *[("kwargs", name) for name in keywords]]
 
 
 def _masked_json(value: bytes, paths: list[JsonPath]) -> bytes:

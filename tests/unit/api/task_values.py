@@ -46,7 +46,7 @@ def returned(task, value):
 
 def shown(task, value):
     """The message of a job, as views and searches see it."""
-    return masked(BatchRecord(0, 0, None, messages.encode(task.call_of([value], {})))).value.decode()
+    return masked(BatchRecord(0, 0, None, messages.encode(task.call_of([value], {}))), {}).value.decode()
 
 
 def described(value):

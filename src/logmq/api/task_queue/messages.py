@@ -4,7 +4,7 @@
 
 Only `task` is required, so a schedule or any other producer can send one. `id` is the job's uuid.
 `secrets` says which parts of the arguments are masked wherever the job is shown (wire/masking.py).
-`names` are those of the parameters that `args` were passed for. Only searches use them.
+`names` are those of the parameters that `args` were passed for. Searches use them.
 `strict` says that a worker must not drop a field of an argument. It is left out if all arguments are scalars.
 Django's jobs have more fields.
 """

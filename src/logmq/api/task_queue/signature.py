@@ -114,6 +114,14 @@ class TaskSignature:
         return any(one.may_have_secrets for one in self._types.values())
 
     @cached_property
+    def secret_parameters(self) -> frozenset[str]:
+        """The positions and the keywords of the parameters whose types declare a secret, as in wire/masking.py."""
+        places = [(str(index), parameter) for index, parameter in enumerate(self._positional)]
+        places += [*self._named.items(), ("*", self._other_positional), ("**", self._other_named)]
+        secret = {parameter for parameter, kind in self._types.items() if kind.declares_secrets}
+        return frozenset(place for place, parameter in places if parameter in secret)
+
+    @cached_property
     def _return_type(self) -> ValueType:
         """The converter for the return value. Raises: TypeError.
 
@@ -156,6 +164,8 @@ class TaskSignature:
             call.strict = True
         if self._may_have_secrets:
             call.secrets = self._secrets_of(args, kwargs, call) or None
+            if self.secret_parameters:
+                call.names = call.names or []  # so that the tools mask only the `secrets`
         return call
 
     def _listed(self, parameter: str, value: object) -> object:
@@ -287,7 +297,7 @@ class TaskSignature:
         try:
             return kind.decode(stored)
         except Exception as error:  # the user's validators may raise anything
-            why = reason_without_secrets(error) if hides_secrets else reason(error)
+            why = reason_without_secrets(error) if hides_secrets or kind.declares_secrets else reason(error)
             problem = f"what was stored does not fit {kind.name}: {why}"
             raise TypeError(f"{self._describe(parameter)} has the wrong type: {problem}") from None
 

@@ -38,6 +38,7 @@ from logmq.records.batches import NO_PRODUCER
 from logmq.runtime.background import Tasks
 from logmq.runtime.clock import DATE_CHANGE_MIN_MS, Clock
 from logmq.storage.calls import all_stored, wait_for_capacity
+from logmq.wire.masking import SecretParameters
 
 _log = logger(__name__)
 
@@ -74,6 +75,8 @@ class ScheduleServices:
     owners: ScheduleOwners
     key_placement: Callable[[], KeyPlacement]
     new_producer_id: Callable[[], Awaitable[int]]
+    secret_parameters: Callable[[str], SecretParameters]
+    """Takes a topic."""
 
 
 @dataclass(slots=True)

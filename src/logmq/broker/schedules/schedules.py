@@ -29,7 +29,7 @@ from logmq.wire import protocol_3
 from logmq.wire.http.records import HeaderAnswer, field_of
 from logmq.wire.http.schedules import TASK_SCHEDULE_PREFIX, ScheduleAnswer, ScheduleMessage
 from logmq.wire.job_records import task_in
-from logmq.wire.masking import masked
+from logmq.wire.masking import SecretParameters, masked
 
 _log = logger(__name__)
 
@@ -277,7 +277,8 @@ class Schedules:
             names = sorted([name for name in entries if (topic, name) > after])[: limit - len(found)]
             answers = _answers(scheduler, topic, [entries[name] for name in names])
             if topic in with_messages:
-                answers = [replace(one, message=_message(entries[one.name].definition)) for one in answers]
+                announced = self._services.secret_parameters(topic)
+                answers = [replace(one, message=_message(entries[one.name].definition, announced)) for one in answers]
             found += answers
             if len(found) == limit:
                 break
@@ -331,7 +332,7 @@ def _answer(entry: Entry, problem: str | None) -> ScheduleAnswer:
     )
 
 
-def _message(definition: Definition) -> ScheduleMessage:
-    shown = masked(BatchRecord(0, 0, definition.key, definition.value, definition.headers), in_doubt=False)
+def _message(definition: Definition, announced: SecretParameters) -> ScheduleMessage:
+    shown = masked(BatchRecord(0, 0, definition.key, definition.value, definition.headers), announced, in_doubt=False)
     headers = [HeaderAnswer(name, field_of(value)) for name, value in shown.headers]
     return ScheduleMessage(field_of(shown.key), field_of(shown.value), headers)

@@ -119,8 +119,6 @@ def enqueue(
     \b
         logmq task enqueue shop.send_receipt --args '[7]' --kwargs '{"copy": true}' --wait
 
-    The arguments are not masked: even those that the task declares as secrets appear in the console and in searches.
-
     Like `remote_task`, this does not import the task. So only the worker checks the name and the arguments, no
     middleware runs here, and the job lacks the priority, unique, exclusive and expires of the task's decorator.
 

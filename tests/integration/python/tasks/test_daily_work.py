@@ -229,10 +229,6 @@ def test_enqueue_asks_a_person_before_it_stores_a_typo(
     assert len(mq.search_jobs()) == job_count
 
 
-def test_enqueue_says_that_arguments_are_not_masked(run):
-    assert "The arguments are not masked" in run("task", "enqueue", "--help")[1]
-
-
 def test_a_scheduled_task_runs_under_its_own_name(mq, run):
     mq.task(name="shop.nightly", cron="0 3 * * *", queue="reports")(lambda: "report")
     mq.work(timeout=0)

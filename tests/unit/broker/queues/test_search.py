@@ -388,4 +388,4 @@ def call(value: str) -> BatchRecord:
     ],
 )
 def test_arguments_are_shown_as_in_a_call(message: BatchRecord, text: str) -> None:
-    assert shown(arguments_of(message)) == text
+    assert shown(arguments_of(message, {})) == text

@@ -41,6 +41,7 @@ from logmq.runtime.transit import Share, Transit
 from logmq.runtime.turns import in_turns
 from logmq.storage.waiters import set_outcome
 from logmq.wire.jobs import Ack, JobId, Outcome, Prefetch, Taken, TakeRequest, credit_used
+from logmq.wire.masking import SecretParameters
 
 _LOCKS_PER_TURN = 4
 """Jobs with the same priority may be far apart, so that each lock takes many reads."""
@@ -174,6 +175,11 @@ class ServedQueue:
         self.dead_letters.close()
         self.results.close()
         self._ask_for_takes()
+
+    @property
+    def secret_parameters(self) -> SecretParameters:
+        """What has to be masked in the queue's jobs, besides the secrets that their calls list."""
+        return self.queue.context.registry.secret_parameters(self.queue.state.topic)
 
     def remind_workers(self) -> None:
         """Have each worker's next heartbeat or poll make a take, if the queue may have jobs or an error for it.

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from logmq.errors import InvalidJobRequest
 from logmq.records.records import BatchRecord
 from logmq.wire.celery_messages import call_in, with_plain_uuids
-from logmq.wire.masking import MASK, masked
+from logmq.wire.masking import MASK, SecretParameters, masked
 
 
 class ArgumentFilter(NamedTuple):
@@ -32,9 +32,9 @@ class ArgumentFilter(NamedTuple):
         except (ValueError, RecursionError):
             return cls(name.split("."), value)
 
-    def matches(self, message: BatchRecord) -> bool:
+    def matches(self, message: BatchRecord, announced: SecretParameters) -> bool:
         """Whether a job has this argument. Neither a secret nor its mask ever matches."""
-        shown = masked(message)
+        shown = masked(message, announced)
         if shown is not message and MASK in str(self.value):
             return False
         try:

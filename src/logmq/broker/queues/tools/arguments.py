@@ -16,7 +16,7 @@ from msgspec import Raw, Struct
 from logmq.limits import JOB_ARGUMENT_SEARCHED_SIZE, JOB_ARGUMENTS_SEARCHED_MAX
 from logmq.records.records import BatchRecord
 from logmq.wire.celery_messages import arguments_in, whole_arguments_in, with_plain_uuids
-from logmq.wire.masking import masked
+from logmq.wire.masking import SecretParameters, masked
 from logmq.wire.unset_marks import hide_marks
 
 _ARGUMENT_SHOWN_LENGTH = 200
@@ -34,12 +34,12 @@ class _Call(Struct, gc=False):
 _decode_call = msgspec.json.Decoder(_Call).decode
 
 
-def arguments_of(message: BatchRecord) -> list[str]:
+def arguments_of(message: BatchRecord, announced: SecretParameters) -> list[str]:
     """The text of each argument, with secrets masked. A message that is not a call has its value as the only one."""
     if (described := arguments_in(message.headers)) is not None:
         return described
 
-    value = masked(message).value or b""
+    value = masked(message, announced).value or b""
     try:
         call = _decode_call(value)
     except (ValueError, msgspec.DecodeError, RecursionError):

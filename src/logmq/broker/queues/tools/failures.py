@@ -229,7 +229,7 @@ async def _example(latest: _Latest) -> FoundJob | None:
             topic=served.queue.state.topic,
             state=state,
             time_ms=latest.time_ms,
-            arguments=None if job.record is None else shown(arguments_of(job.record)),
+            arguments=None if job.record is None else shown(arguments_of(job.record, served.secret_parameters)),
             attempts=record.attempts,
             worker=record.worker,
             error=record.error,

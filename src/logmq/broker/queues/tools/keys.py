@@ -28,7 +28,7 @@ async def busiest_keys(served: ServedQueue, count_max: int) -> KeyList:
             holder_count=key.holder_count,
             first_job=str(key.first),
             task=identity_of(message).task,
-            arguments=None if message is None else shown(arguments_of(message)),
+            arguments=None if message is None else shown(arguments_of(message, served.secret_parameters)),
         )
         lines.append(line)
 

@@ -290,13 +290,16 @@ class Unfinished(SearchedLog):
         wanted = self._wanted
         time_ms = None if message is None or message.timestamp_ms < 0 else message.timestamp_ms
         task, uuid = identity_of(message)
-        if wanted.task not in {None, task} or not wanted.has_time(time_ms or 0) or not wanted.has_message(message):
+        if wanted.task not in {None, task} or not wanted.has_time(time_ms or 0):
+            return None
+        announced = self.served.secret_parameters
+        if not wanted.has_message(message, announced):
             return None
         if not self._has_wanted_failure(id.offset):  # it may have failed while its message was read
             return None
 
         job = report_of(self.served, id, message)
-        arguments = [] if message is None else arguments_of(message)
+        arguments = [] if message is None else arguments_of(message, announced)
         texts = [*arguments, *unshortened_arguments(message), summary_of(letter_error or job.error)]
         if not wanted.has_words(id, uuid, task, texts):
             return None

@@ -237,11 +237,12 @@ class Ended(SearchedLog):
     def _match(self, end: StoredEnd, message: BatchRecord | None) -> FoundJob | None:
         record = end.record
         assert record is not None
-        arguments = [] if message is None else arguments_of(message)
+        announced = self.served.secret_parameters
+        arguments = [] if message is None else arguments_of(message, announced)
         texts = [*arguments, *unshortened_arguments(message), summary_of(record.error or "")]
         if not self._wanted.has_words(end.id, record.uuid, record.task, texts):
             return None
-        if not self._wanted.has_message(message) or not self.served.results.belongs_to(end, message):
+        if not self._wanted.has_message(message, announced) or not self.served.results.belongs_to(end, message):
             return None
 
         held_as = state_of(self.served, end.id)

@@ -14,6 +14,7 @@ from logmq.wire.http.schedules import NAME_HEADER
 from logmq.wire.job_records import JobRecord
 from logmq.wire.job_state import FoundState
 from logmq.wire.jobs import JobFilter, JobReport, JobState
+from logmq.wire.masking import SecretParameters
 
 
 class JobSelection(JobFilter, frozen=True, array_like=True):
@@ -92,10 +93,10 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
             ids = [cause.id, chain_of(cause, record.error or "").id]
         return self.has_failure(ids, record.release, record.finished_ms)
 
-    def has_message(self, message: BatchRecord | None) -> bool:
+    def has_message(self, message: BatchRecord | None, announced: SecretParameters) -> bool:
         """Whether it finds a job with this message."""
         if message is None:
             return self.schedule is None and self.argument is None
         if self.schedule is not None and (NAME_HEADER, self.schedule.encode()) not in message.headers:
             return False
-        return self.argument is None or ArgumentFilter.parse(self.argument).matches(message)
+        return self.argument is None or ArgumentFilter.parse(self.argument).matches(message, announced)

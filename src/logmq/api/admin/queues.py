@@ -405,11 +405,10 @@ class QueueAdmin:
     async def set_limits(self, rate_limit: float | None, max_in_progress: int | None) -> None:
         """Replace this queue's own limits."""
         limits = [_encoded("rate_limit", rate_limit), _encoded("max_in_progress", max_in_progress)]
+        problem = short_name_warning(self._group, self._topic)
+        if problem and (rate_limit or max_in_progress) and self._topic not in await self._admin.topics():
+            raise ValueError(problem)
         await self._alter({limit_name(name, self._topic): value for name, value in limits})
-
-        warning = short_name_warning(self._group, self._topic)
-        if warning and (rate_limit or max_in_progress) and self._topic not in await self._admin.topics():
-            _log.warning(warning)
 
     async def forbid_skipping(self) -> None:
         """Turn `NEVER_SKIP` on for this queue. Without the right to do so, check that an operator has."""

@@ -1,9 +1,9 @@
 """What `logmq task` says about jobs that wait for others, and about jobs that were merged."""
 
 import json
+from contextlib import nullcontext
 
 import pytest
-from tests.support.waiting import until
 from tests.unit.cli.logmq_command import logmq as command
 
 
@@ -131,12 +131,11 @@ def test_a_wait_does_not_follow_a_deduplication_id_to_the_job_of_another_task(br
     ("group", "topic", "warns"),
     [("tasks", "maps", True), ("tasks", "tasks.queue.maps", False), ("tasks", "plain", False), ("g", "maps", False)],
 )
-def test_a_limit_for_the_short_name_of_a_queue_is_pointed_out(broker, output_of, caplog, group, topic, warns):
+def test_a_limit_for_the_short_name_of_a_queue_is_pointed_out(broker, output_of, group, topic, warns):
     """It would silently limit nothing."""
     broker.create_topic("plain")
     remedy = "set it for tasks.queue.maps"
     assert (remedy in output_of("group", "settings", group, f"--set=queue.rate.limit:{topic}=1")) == warns
 
-    broker.queue(group, topic).set_limits(max_in_progress=1)
-    broker.close()  # which writes the client's log
-    until(lambda: (remedy in caplog.text) == warns)
+    with pytest.raises(ValueError, match=remedy) if warns else nullcontext():
+        broker.queue(group, topic).set_limits(max_in_progress=1)

@@ -76,6 +76,7 @@ if TYPE_CHECKING:
         InvalidSetting,
         InvalidTopicName,
         JobFinished,
+        JobOvertaken,
         LockLost,
         LogMQError,
         MessageTooLarge,
@@ -102,7 +103,8 @@ __all__ = [
     "BoundTask", "Broker", "BrokerClosed", "Buffer", "CannotConnect", "Client", "ClientClosed", "ClientError",
     "Conflict", "ConnectionLost", "CurrentJob", "Damaged", "DecodeError", "DirectoryInUse", "FailureGroup", "FoundJob",
     "GroupHasMembers", "GroupInUse", "GroupInfo", "GroupPartitionInfo", "InvalidConfig", "InvalidGroupName",
-    "InvalidSchedule", "InvalidSetting", "InvalidTopicName", "Job", "JobFinished", "JobInfo", "JobRecord", "Jobs",
+    "InvalidSchedule", "InvalidSetting", "InvalidTopicName", "Job", "JobFinished", "JobInfo", "JobOvertaken",
+    "JobRecord", "Jobs",
     "LockLost", "Log", "LogMQError", "Message", "MessageTooLarge", "Middleware", "NotAuthenticated", "NotAuthorized",
     "OffsetOutOfRange", "OutboxInfo", "OutcomeUnknown", "PartitionInfo", "PartitionLost", "ProduceError",
     "ProtocolViolation", "Queue", "QueueInfo", "QueueSettings", "Receipt", "Record", "RefusedRow", "RequestError",
@@ -144,7 +146,7 @@ _MODULES = {
         "AuthenticationFailed Conflict Damaged DirectoryInUse GroupHasMembers InvalidConfig InvalidGroupName"
         " InvalidSetting InvalidTopicName LogMQError MessageTooLarge NotAuthenticated NotAuthorized"
         " OffsetOutOfRange RequestError StartupError TopicExists UnknownGroup UnknownPartition UnknownTopic"
-        " UnreadableBatch GroupInUse JobFinished LockLost UnknownJob UnknownQueue WrongJobState"
+        " UnreadableBatch GroupInUse JobFinished JobOvertaken LockLost UnknownJob UnknownQueue WrongJobState"
         " InvalidSchedule UnknownSchedule"
     ),
     "logmq.wire.job_state": "TaskState",

@@ -13,7 +13,7 @@
     │   ├── InvalidTokenName, UnknownToken, TokenExists, TooManyTokens
     │   ├── UnknownTransaction, InvalidTransactionState, InvalidTransactionTimeout
     │   ├── UnknownQueue, TooManyQueues, GroupInUse, InvalidJobHeader, InvalidJobId, InvalidJobRequest
-    │   ├── UnknownJob, LockLost, JobFinished (JobFinishedElsewhere), WrongJobState
+    │   ├── UnknownJob, LockLost, JobFinished (JobFinishedElsewhere), WrongJobState, JobOvertaken
     │   ├── InvalidSchedule, UnknownSchedule, TooManySchedules, RegistryError
     │   ├── Conflict            read again, and decide again: the condition of an append does not hold
     │   └── OffsetOutOfRange
@@ -550,6 +550,13 @@ class WrongJobState(RequestError):
 
     def __init__(self, job: str, state: str, action: str) -> None:
         super().__init__(f"{job} is {state}, so it cannot be {action}")
+
+
+class JobOvertaken(RequestError):
+    """A failed event was not retried, because it would run after later events of its key.
+
+    To retry it all the same, pass `out_of_order=True`.
+    """
 
 
 class RetriableError(LogMQError):

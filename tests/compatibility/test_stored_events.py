@@ -80,3 +80,35 @@ def test_its_exports_are_imported(old, tmp_path):
             python({}, broker, "-m", "logmq", "produce", name, "--format", "json", "--file", str(tmp_path / name))
         assert [message.value for message in mq.topic("keyed").read()] == [b"text", b"\xff", None]
         assert [message.value for message in mq.topic("bare").read()] == [b"one"]
+
+
+SKIPPING = """
+import logmq
+with logmq.Client() as mq:
+    moves = mq.topic("moves", str)
+
+    @moves.handler("addresses", name="write", backoff=0)
+    def write(address: str) -> None:
+        assert address != "old"
+
+    moves.send_many(["old", "new"], key="ada")
+    mq.work(timeout=1)
+"""
+
+
+@pytest.mark.parametrize("command", ["group retry addresses moves --all failed", "task retry write --group addresses"])
+def test_an_event_that_it_has_skipped_is_retried_only_with_a_confirmation(old, tmp_path, command):
+    with BrokerProcess(tmp_path / "data", variables=old) as broker:
+        python(old, broker, "-c", SKIPPING)
+
+    with BrokerProcess(tmp_path / "data") as broker:
+        retry = ["-m", "logmq", *command.split()]
+        code, printed = run([sys.executable, *retry], variables={"LOGMQ_SERVER": f"127.0.0.1:{broker.port}"})
+        assert (code, "overtaken by job 0-1" in printed, "--out-of-order" in printed) == (1, True, True), printed
+        assert "1 job" in python({}, broker, *retry, "--out-of-order")
+
+
+def test_its_worker_still_gives_up_on_an_event_at_todays_broker(old, tmp_path):
+    with BrokerProcess(tmp_path / "data") as broker, logmq.Client(f"127.0.0.1:{broker.port}") as mq:
+        python(old, broker, "-c", SKIPPING)
+        assert [job.id for job in mq.queue("addresses", "moves").list_jobs("failed")] == ["0-0"]

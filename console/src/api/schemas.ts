@@ -550,6 +550,7 @@ export interface components {
             ids?: string[] | null;
             states?: ("delayed" | "failed" | "waiting")[] | null;
             fresh?: boolean;
+            out_of_order?: boolean;
         };
         JobCount: {
             count: number;
@@ -704,6 +705,7 @@ export interface components {
             topic?: string | null;
             also_count?: ("delayed" | "failed" | "ready" | "running" | "waiting")[];
             fresh?: boolean;
+            out_of_order?: boolean;
         };
         ChangedJobs: {
             count: number;

@@ -457,6 +457,7 @@ class AsyncLog:
         task: str | None = None,
         *states: RetriedState,
         fresh: bool = False,
+        out_of_order: bool = False,
         queue: str | None = None,
         group: str | None = None,
         **filters: Unpack[ChangeArguments],
@@ -465,10 +466,11 @@ class AsyncLog:
 
         The filters `words`, `argument`, `since`, `until`, `release`, `failure` and `schedule` are those of
         `search_jobs`. With one of them, `task` can be left out. `dry_run=True` only counts the jobs.
-        Jobs resume at their bookmarks, unless `fresh` is true.
+        Jobs resume at their bookmarks, unless `fresh` is true. A handler's event that later events of its key have
+        overtaken raises `JobOvertaken`, unless `out_of_order` is true.
         """
         return await task_admin(self, self._session().admin, group, queue).change(
-            "retry", task, states, filters, fresh=fresh
+            "retry", task, states, filters, fresh=fresh, out_of_order=out_of_order
         )
 
     async def cancel_jobs(

@@ -57,6 +57,7 @@ _KINDS: Mapping[str, type[errors.LogMQError]] = {
     "GROUP_IN_USE": errors.GroupInUse,
     "LOCK_LOST": errors.LockLost,
     "JOB_FINISHED": errors.JobFinished,
+    "JOB_OVERTAKEN": errors.JobOvertaken,
     "WRONG_JOB_STATE": errors.WrongJobState,
     "TOO_MANY_QUEUES": errors.TooManyQueues,
     "INVALID_JOB_ID": errors.InvalidJobId,
@@ -199,13 +200,14 @@ class DecodeError(ClientError, ValueError):
 class PartitionLost(ClientError):
     """An offset was not committed, because the subscription no longer reads the partition.
 
+    The group has moved the partition to another member, or the transaction of an earlier message has failed.
     The group delivers the messages after its last committed offset again.
     """
 
     def __init__(self, topic: str, partition: int) -> None:
         super().__init__(
-            f"this subscription no longer reads {topic}/{partition}, so nothing was committed; the group delivers the"
-            " messages again"
+            f"this subscription no longer reads {topic}/{partition}, after a rebalance or a failed transaction, so"
+            " nothing was committed; the group delivers the messages again"
         )
         self.topic = topic
         self.partition = partition

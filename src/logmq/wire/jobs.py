@@ -99,6 +99,8 @@ class WorkerProfile(Struct, frozen=True, array_like=True):
     """The topics for which it runs event handlers, each with the name under which the attempts are counted."""
     problem: WorkerProblem = ""
     """Why it can run no job at all. The broker sets this from the latest request of its stream."""
+    unskipping: Annotated[tuple[_Name, ...], Meta(max_length=QUEUE_COUNT_MAX)] = ()
+    """The topics whose handlers never give up on an event that has a key."""
 
     def can_run(self, task: str | None) -> bool:
         """Whether it may be sent a job. One that calls no task goes to any worker, which rejects it."""
@@ -296,6 +298,8 @@ class Taken(Struct, frozen=True, array_like=True):
     """Whether they share one slot and one outcome. If their lock expires, they keep their attempts."""
     batch_ceiling: str = ""
     """For a batch: in words, which setting of the queue keeps batches below the size that the worker wants, if any."""
+    keeps_keyed: bool = False
+    """Whether `attempts_max` does not apply to the jobs whose messages have keys."""
     crashed: list[int] | None = None
     """The jobs that have lost a worker in an earlier attempt, unless their queue never skips a job."""
 

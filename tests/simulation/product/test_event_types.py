@@ -23,14 +23,15 @@ class Moved:
     type: Literal["Moved"] = "Moved"
 
 
+@pytest.mark.parametrize("never_skip", [None, True])
 @on_both_engines
-async def test_a_new_type_holds_up_its_key_until_new_code_comes(simulation: Simulation) -> None:
+async def test_a_new_type_holds_up_its_key_until_new_code_comes(simulation: Simulation, never_skip) -> None:
     handled = []
 
     def version(kind: object) -> logmq.AsyncClient:
         mq = simulation.client()
 
-        @mq.topic("orders", kind).handler("shipping", never_skip=True, backoff=0.001)
+        @mq.topic("orders", kind).handler("shipping", never_skip=never_skip, backoff=0.001)
         async def ship(event: logmq.Record) -> None:
             handled.append(f"{event.key} {event.value.type}")
 
@@ -55,24 +56,23 @@ async def test_a_new_type_holds_up_its_key_until_new_code_comes(simulation: Simu
 
 
 @on_one_broker
-async def test_a_handler_gets_only_its_types_or_a_warning(simulation: Simulation, caplog) -> None:
-    mq, shipped, billed = simulation.client(), [], []
+async def test_a_handler_gets_only_its_types_or_is_refused(simulation: Simulation) -> None:
+    mq, shipped = simulation.client(), []
     orders = mq.topic("orders", Paid | Moved)
 
     @orders.handler("shipping", types=Paid)
     def ship(event: Paid) -> None:
         shipped.append(event)
 
-    @orders.handler("billing", name="bill")
-    async def bill(event: logmq.Record[Paid]) -> None:
-        billed.append(event.value)
+    with pytest.raises(TypeError, match="handler bill takes Paid, but would also get Moved; pass types=Paid"):
+
+        @orders.handler("billing", name="bill")
+        async def bill(event: logmq.Record[Paid]) -> None: ...
 
     await orders.send_many([Moved(), None, Paid()], key="a")
     await simulation.work(mq, timeout=1)
-    assert (shipped, billed) == ([Paid()], [Moved(), None, Paid()])
+    assert shipped == [Paid()]
     assert (await mq.queue("shipping", orders).info()).failed == 0
-    (warning,) = [text for text in caplog.messages if "is also called" in text]
-    assert warning.startswith("handler bill takes Paid, but is also called for Moved; pass types=Paid")
 
 
 @pytest.mark.parametrize(

@@ -366,7 +366,13 @@ class QueueAdmin:
         return list(map(self._job_info, jobs))
 
     async def change_jobs(
-        self, action: str, jobs: Sequence[JobReference], running: bool = False, *, fresh: bool = False
+        self,
+        action: str,
+        jobs: Sequence[JobReference],
+        running: bool = False,
+        *,
+        fresh: bool = False,
+        out_of_order: bool = False,
     ) -> int:
         """Retry or cancel some jobs. With `running`, it also cancels running ones."""
         ids = list(dict.fromkeys(map(self._id_of, jobs)))
@@ -375,16 +381,21 @@ class QueueAdmin:
         if checked(running, bool, "running") and ids:
             request = CANCEL_JOBS(JobsToCancel(ids, running=True), **self._queue)
             return (await self._call(f"cancel jobs in {self._name}", request)).count
-        return await self._change_jobs(action, ids, None, fresh) if ids else 0
+        return await self._change_jobs(action, ids, None, fresh, out_of_order) if ids else 0
 
-    async def change_all(self, action: str, states: Sequence[str], *, fresh: bool = False) -> int:
+    async def change_all(
+        self, action: str, states: Sequence[str], *, fresh: bool = False, out_of_order: bool = False
+    ) -> int:
         """Retry or cancel all jobs in some states."""
         check_states(states, _STATES[action])
-        return await self._change_jobs(action, None, list(states), fresh)
+        return await self._change_jobs(action, None, list(states), fresh, out_of_order)
 
-    async def _change_jobs(self, action: str, ids: list[str] | None, states: list[Any] | None, fresh: bool) -> int:
+    async def _change_jobs(
+        self, action: str, ids: list[str] | None, states: list[Any] | None, fresh: bool, out_of_order: bool
+    ) -> int:
         if action == "retry":
-            request = RETRY_JOBS(JobsToRetry(ids, states, checked(fresh, bool, "fresh")), **self._queue)
+            options = checked(fresh, bool, "fresh"), checked(out_of_order, bool, "out_of_order")
+            request = RETRY_JOBS(JobsToRetry(ids, states, *options), **self._queue)
         else:
             request = CANCEL_JOBS(JobsToCancel(ids, states), **self._queue)
         return (await self._call(f"{action} jobs in {self._name}", request)).count

@@ -149,7 +149,14 @@ class TaskAdmin:
         return []
 
     async def change(
-        self, action: str, task: str | None, states: Sequence[Any], given: ChangeArguments, *, fresh: bool = False
+        self,
+        action: str,
+        task: str | None,
+        states: Sequence[Any],
+        given: ChangeArguments,
+        *,
+        fresh: bool = False,
+        out_of_order: bool = False,
     ) -> int:
         """Retry or cancel the jobs that match and are in some states."""
         _check_names(given, ChangeArguments, f"{action}_jobs")
@@ -161,6 +168,8 @@ class TaskAdmin:
         }
         if checked(fresh, bool, "fresh"):
             options["fresh"] = True
+        if checked(out_of_order, bool, "out_of_order"):
+            options["out_of_order"] = True
         body = calls.TaskToRetry(*fields, **options) if action == "retry" else calls.TaskToCancel(*fields, **options)
         if not body.filters():
             raise TypeError(f"{action}_jobs needs a task, or a filter such as release or failure")

@@ -324,18 +324,23 @@ class Queue(Generic[T]):
         """Hand out jobs again. This does nothing if the queue is not paused."""
         self._call(lambda admin: admin.resume())
 
-    def retry(self, *jobs: JobReference, fresh: bool = False) -> int:
+    def retry(self, *jobs: JobReference, fresh: bool = False, out_of_order: bool = False) -> int:
         """Make these failed or delayed jobs ready now, for this group only, and return their number.
 
         Each is an id such as `"0-17"`, a uuid, a `JobInfo`, or the `Receipt` from `send`. A failed job starts again
         with its first attempt. If one job raises `UnknownJob`, `JobFinished` or `WrongJobState`, none is changed.
-        Jobs resume at their bookmarks, unless `fresh` is true.
+        Jobs resume at their bookmarks, unless `fresh` is true. An event that later events of its key have overtaken
+        raises `JobOvertaken`, unless `out_of_order` is true.
         """
-        return self._call(lambda admin: admin.change_jobs("retry", jobs, fresh=fresh))
+        return self._call(lambda admin: admin.change_jobs("retry", jobs, fresh=fresh, out_of_order=out_of_order))
 
-    def retry_all(self, *states: RetriedState, fresh: bool = False) -> int:
+    def retry_all(self, *states: RetriedState, fresh: bool = False, out_of_order: bool = False) -> int:
         """Make all failed jobs ready now, and return their number. `retry_all("delayed")` does so for delayed ones."""
-        return self._call(lambda admin: admin.change_all("retry", states or RETRIED_BY_DEFAULT, fresh=fresh))
+        return self._call(
+            lambda admin: admin.change_all(
+                "retry", states or RETRIED_BY_DEFAULT, fresh=fresh, out_of_order=out_of_order
+            )
+        )
 
     def cancel(self, *jobs: JobReference, running: bool = False) -> int:
         """Drop these jobs, for this group only, and return their number.

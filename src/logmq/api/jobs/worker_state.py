@@ -27,7 +27,7 @@ from logmq.api.record import Record
 from logmq.client.errors import refusal_of
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import InvalidJobRequest, JobFinished, LogMQError, MessageTooLarge, UnreadableBatch
-from logmq.limits import JOB_DELAY_MAX_MS, JOBS_TAKEN_MAX, UNANSWERED_TAKES_MAX
+from logmq.limits import JOB_ATTEMPTS_MAX, JOB_DELAY_MAX_MS, JOBS_TAKEN_MAX, UNANSWERED_TAKES_MAX
 from logmq.records import batches
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.wire.failures import EncodedError
@@ -417,7 +417,7 @@ def _attempt_of(taken: Taken, number: int, record: Record[Any], plan: WorkPlan) 
         taken.token,
         taken.lock_ms,
         number,
-        taken.attempts_max,
+        JOB_ATTEMPTS_MAX if taken.keeps_keyed and record.raw_key is not None else taken.attempts_max,
         taken.is_plain,
         record,
         taken.is_suspect,

@@ -124,7 +124,7 @@ class TopicHandle(Generic[T]):
         backoff: Duration | None = None,
         time_limit: Duration | None = None,
         types: object = None,
-        never_skip: bool = False,
+        never_skip: bool | None = None,
         resumable: bool = False,
         batch_size: int | None = None,
         batch_wait: Duration = 0,
@@ -141,8 +141,10 @@ class TopicHandle(Generic[T]):
         - `group` stores how far the handler has come. Each group gets every message, and has one handler for a topic.
         - `name` is shown in logs and given to `Middleware`. The default is the function's module and name.
         - `types` is a class, or a union or list of classes. The other types of the topic's union are skipped.
-        - `never_skip=True` lets no key go past an event that fails or cannot be decoded. The event is tried again at
-          least once a minute, until it succeeds or is cancelled. It replaces `max_attempts` and `retry_on`.
+          It is required if the function's annotation covers only a part of that union.
+        - By default, an event with a key is never skipped. If it fails or cannot be decoded, it is tried again at least
+          once a minute, until it succeeds or is cancelled. `never_skip=True` does that for events without a key too.
+          With `never_skip=False`, `max_attempts`, `retry_on` or a `backoff` above a minute, an event can fail for good.
         - `batch_size` calls the function with a list of up to so many values or messages, at most 1,000. If that fails,
           its halves are run again until the bad event is alone, so the function must be atomic or idempotent.
         - `batch_wait` is how long a free slot waits for a full batch, at most 60 seconds. By default it does not wait.

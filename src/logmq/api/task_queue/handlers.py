@@ -25,7 +25,7 @@ from logmq.api.task_queue.definition import Definition
 from logmq.api.task_queue.options import TaskArguments, task_options
 from logmq.api.task_queue.task_client import TaskClient
 from logmq.api.worker.options import checked_batching
-from logmq.diagnostics.log_relay import logger
+from logmq.api.worker.rules import JobRules
 from logmq.errors import NotAuthorized
 from logmq.limits import JOB_ATTEMPTS_MAX, JOB_UNSKIPPED_BACKOFF_MAX_MS
 from logmq.model import TASK_TOPIC_PREFIX
@@ -35,8 +35,6 @@ from logmq.wire.http.tasks import DEFAULT_GROUP
 if TYPE_CHECKING:
     from logmq.api.jobs.attempt import Attempt
     from logmq.api.session.session import ClientSession
-
-_log = logger("logmq.jobs")
 
 UNWANTED = object()
 """Stands for an event whose type its handler has not chosen."""
@@ -59,7 +57,7 @@ class EventHandler(Definition):
         arguments: TaskArguments,
         *,
         types: object,
-        never_skip: bool,
+        never_skip: bool | None,
         batch_size: int | None,
         batch_wait: Duration,
     ) -> None:
@@ -69,19 +67,23 @@ class EventHandler(Definition):
             raise ValueError(f"the group {group!r} runs the tasks; give the handler a group of its own")
         if codec.topic.startswith((TASK_TOPIC_PREFIX, queue_prefix(client.registry.group))):
             raise ValueError(f"topic {codec.topic} has the jobs of tasks, and cannot have a handler")
-        if checked(never_skip, bool, "never_skip"):
+        if never_skip is not None and checked(never_skip, bool, "never_skip"):
             arguments = _without_last_attempt(arguments)
         options = task_options(function, {**arguments, "keep_result": False})
         super().__init__(client, function, options._replace(rules=options.rules._replace(handler=options.name)))
         self.group = group
         self.topic = codec.topic
-        self.never_skips = never_skip
+        self.never_skips = bool(never_skip)
+        self.keeps_keyed = never_skip is None and not _limits_retries(arguments, options.rules)
+        """Whether it never gives up on an event that has a key. Unlike `never_skips`, it is not stored."""
         self.batching = checked_batching(batch_size, batch_wait)
         if self.batching is not None and options.rules.is_resumable:
             raise ValueError("a batch has no bookmark, so use either batch_size or resumable")
         self._codec = codec
         self._types = None if types is None else _chosen_types(types, codec)
         self._parameter = _event_parameter(function, self.name)
+        with suppress(NameError):  # then the type is defined later, and a worker checks it at its start
+            self._takes_record(resolved(function, self._parameter))
 
     def register(self) -> None:
         """Add it to its client. A function that is defined again replaces itself. Raises: ValueError."""
@@ -103,11 +105,15 @@ class EventHandler(Definition):
             annotation = resolved(self.function, self._parameter)
         except NameError as error:
             raise TypeError(f"the type of the event of handler {self.name} must exist at run time: {error}") from None
+        return _EventParameters(self.function, self.options.provided, takes_record=self._takes_record(annotation))
+
+    def _takes_record(self, annotation: Any) -> bool:
+        """Check the annotation of the event, and return whether it asks for whole messages. Raises: TypeError."""
         if self.batching is not None:
             annotation = self._item_type(annotation)
         takes_record = Record in (annotation, get_origin(annotation))
         self._check_type(next(iter(get_args(annotation)), Any) if takes_record else annotation)
-        return _EventParameters(self.function, self.options.provided, takes_record=takes_record)
+        return takes_record
 
     def _item_type(self, annotation: Any) -> Any:
         """The type of the events in a batch. Raises: TypeError."""
@@ -123,7 +129,7 @@ class EventHandler(Definition):
             problem = f"handler {self.name} takes {wanted.__name__}, but its topic has the type {kind.__name__}"
             raise TypeError(f"{problem}; get the topic with mq.topic({self.topic!r}, type={wanted.__name__})")
         if get_origin(wanted) is list and self.batching is None and _is_plain_class(kind) and list not in kind.__mro__:
-            _log.warning("handler %s takes a list, but gets one event at a time; pass batch_size", self.name)
+            raise TypeError(f"handler {self.name} takes a list, but would get one event at a time; pass batch_size")
 
         declared = members_of(wanted)
         delivered = [one for one in members_of(kind) if _is_plain_class(one) and one is not NoneType]
@@ -131,8 +137,21 @@ class EventHandler(Definition):
             delivered = [one for one in delivered if issubclass(one, self._types)]
         others = [one for one in delivered if not any(base in declared for base in one.__mro__)]
         if others and all(map(_is_plain_class, declared)):
-            problem = f"handler {self.name} takes {_named(declared)}, but is also called for {_named(others)}"
-            _log.warning("%s; pass types=%s, or widen its annotation", problem, _named(declared))
+            problem = f"handler {self.name} takes {_named(declared)}, but would also get {_named(others)}"
+            raise TypeError(f"{problem}; pass types={_named(declared)}, or widen its annotation")
+
+    def never_gives_up_on(self, attempt: Attempt) -> bool:
+        """Whether an event is retried for ever."""
+        is_unlimited = attempt.attempts_max == JOB_ATTEMPTS_MAX and attempt.record.raw_key is not None
+        return self.never_skips or (self.keeps_keyed and is_unlimited)
+
+    def rules_for(self, attempt: Attempt) -> JobRules:
+        """The handler's rules, without a limit on attempts for an event that it never gives up on."""
+        return self._unlimited_rules if self.never_gives_up_on(attempt) else self.options.rules
+
+    @cached_property
+    def _unlimited_rules(self) -> JobRules:
+        return self.options.rules._replace(attempts_max=JOB_ATTEMPTS_MAX)
 
     def argument_for(self, attempt: Attempt) -> object:
         """What the function gets for a job, or else `UNWANTED`. Raises: DecodeError."""
@@ -181,6 +200,12 @@ class _EventParameters:
         bound = self._signature.bind(*args, **kwargs)
         bound.apply_defaults()
         return MappingProxyType({name: value for name, value in bound.arguments.items() if name not in self.provided})
+
+
+def _limits_retries(arguments: TaskArguments, rules: JobRules) -> bool:
+    """Whether a handler's options say that it may give up, or that it waits longer than events with a key should."""
+    has_limit = "max_attempts" in arguments or arguments.get("retry_on", Exception) is not Exception
+    return has_limit or (rules.backoff_ms or 0) > JOB_UNSKIPPED_BACKOFF_MAX_MS
 
 
 def _without_last_attempt(arguments: TaskArguments) -> TaskArguments:

@@ -73,7 +73,7 @@ class TaskRunner:
     def rules_of(self, attempt: Attempt) -> JobRules:
         """The time limit, retry policy and other rules of a job's task or handler; the defaults for an unknown task."""
         if (handler := self._handler_of(attempt)) is not None:
-            return handler.options.rules
+            return handler.rules_for(attempt)
         task = self._tasks.get(task_name_in(attempt.record.value) or "")
         return _UNKNOWN_TASK if task is None else task.options.rules
 
@@ -127,14 +127,14 @@ class TaskRunner:
         """Decode a job's event, and call a declared handler with it. For an async handler, return what to await.
 
         The handler is not called for an event that it does not want. An event that cannot be decoded fails without a
-        retry, unless the handler never skips events: then this raises the `DecodeError`.
+        retry, unless the handler never gives up on it: then this raises the `DecodeError`.
         """
         if self._unchecked_set_up:
             self._check_set_up(handler.client)
         try:
             event = handler.argument_for(job._attempt)
         except DecodeError as error:
-            if handler.never_skips:
+            if handler.never_gives_up_on(job._attempt):
                 raise
             _fail_for_good(job, error)
             event = UNWANTED
@@ -319,8 +319,10 @@ def _finish(context: TaskContext, task: Definition, value: object) -> None:
 def _fail_for_good(job: AnyJob, error: Exception) -> None:
     """Fail a job with `error` and without a retry. If the job already has an outcome, only log the error.
 
-    Raises: `error`, in a worker with `raise_errors`.
+    Raises: `error`, in a worker with `raise_errors`, and for an event that must not be skipped.
     """
+    if job._attempt.never_fails and job._attempt.ack is None:
+        raise error
     reason = f"{type(error).__name__}: {error}"
     if job._attempt.ack is None:
         _reject(job, reason)

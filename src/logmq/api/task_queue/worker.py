@@ -154,7 +154,9 @@ def _work_on_tasks(
 
     names = [(one.group, one.topic, one.name[:TASK_NAME_LENGTH_MAX]) for one in handlers]
     batching = {(one.group, one.topic): one.batching for one in handlers if one.batching is not None}
-    options = _options_for_groups(topics, arguments, label)._replace(handlers=names, batching=batching)
+    unskipping = [(one.group, one.topic) for one in handlers if one.keeps_keyed]
+    options = _options_for_groups(topics, arguments, label)
+    options = options._replace(handlers=names, unskipping=unskipping, batching=batching)
     runner = TaskRunner(tasks, handlers, options.plan.profile.instance)
     if tasks and all(handler.group != registry.group for handler in handlers):
         options = _listing_tasks(options, tasks)

@@ -119,6 +119,8 @@ class WorkOptions(NamedTuple):
     """The groups besides that of `plan` whose jobs share the slots, each with its topics."""
     handlers: Sequence[tuple[str, str, str]] = ()
     """The group, the topic and the name of each event handler."""
+    unskipping: Sequence[tuple[str, str]] = ()
+    """The group and the topic of each handler that never gives up on an event with a key."""
     batching: Mapping[tuple[str, str], Batching] = {}
     """By group and topic, for the handlers that take lists."""
 
@@ -135,7 +137,9 @@ class WorkOptions(NamedTuple):
     def _with_handlers(self, plan: WorkPlan) -> WorkPlan:
         handlers = [(topic, name) for group, topic, name in self.handlers if group == plan.group]
         batching = {topic: one for (group, topic), one in self.batching.items() if group == plan.group}
-        return plan._replace(profile=replace(plan.profile, handlers=tuple(handlers)), batching=batching)
+        unskipping = [topic for group, topic in self.unskipping if group == plan.group]
+        profile = replace(plan.profile, handlers=tuple(handlers), unskipping=tuple(unskipping))
+        return plan._replace(profile=profile, batching=batching)
 
 
 def work_options(

@@ -80,6 +80,9 @@ group_argument = argument("name", type=NameOf("group"), metavar="GROUP", help="T
 fresh_option = click.option(
     "--fresh", is_flag=True, help="Drop their bookmarks, so that they start from the beginning."
 )
+out_of_order_option = click.option(
+    "--out-of-order", is_flag=True, help="Also retry events that later events of their keys have overtaken."
+)
 _ids_argument = argument("ids", nargs=-1, metavar="[ID]...", help="The ids of jobs, such as 0-17, or their uuids.")
 _id_argument = argument("id", metavar="ID", help="The job's id, such as 0-17, its uuid, or a receipt.")
 
@@ -443,16 +446,23 @@ def one_line(text: str, size_max: int) -> str:
 @_ids_argument
 @click.option("states", "--all", type=state_choice(RetriedState), multiple=True, help="Retry all jobs in this state.")
 @fresh_option
+@out_of_order_option
 @server_option
 def retry(
-    name: str, topic: str, ids: tuple[str, ...], states: tuple[RetriedState, ...], fresh: bool, server: Address
+    name: str,
+    topic: str,
+    ids: tuple[str, ...],
+    states: tuple[RetriedState, ...],
+    fresh: bool,
+    out_of_order: bool,
+    server: Address,
 ) -> None:
     """Make failed or delayed jobs ready now.
 
     A failed job starts again with its first attempt. Other groups are not affected. If the jobs cannot start at once,
     the command says why.
     """
-    chosen = JobsToRetry(*_selection(ids, states), fresh=fresh)
+    chosen = JobsToRetry(*_selection(ids, states), fresh=fresh, out_of_order=out_of_order)
     topic = topic_of(server, name, topic)
     sample = [JobRef(topic, id) for id in ids[:SAMPLE_SIZE]] or sample_of_queue(server, name, topic, states)
     count = call(server, RETRY_JOBS(chosen, group=name, topic=topic)).count

@@ -73,9 +73,10 @@ def _states_option(accepted: object, default: Sequence[str]) -> Callable[[F], F]
 @_target_argument
 @_states_option(RetriedState, RETRIED_BY_DEFAULT)
 @group_queues.fresh_option
+@group_queues.out_of_order_option
 @_selection_options
 @_change_options
-def retry(server: Address, yes: bool, fresh: bool, **options: Any) -> None:
+def retry(server: Address, yes: bool, fresh: bool, out_of_order: bool, **options: Any) -> None:
     """Retry failed jobs, by task, filter or uuid.
 
     With a filter, it says how many jobs match and asks first. Jobs that fail after that are left alone. If the
@@ -85,7 +86,7 @@ def retry(server: Address, yes: bool, fresh: bool, **options: Any) -> None:
         logmq task retry --release v42
         logmq task retry --retrying --failure 5d1c07e2
     """
-    change = calls.TaskToRetry(**_change_fields(**options), fresh=fresh)
+    change = calls.TaskToRetry(**_change_fields(**options), fresh=fresh, out_of_order=out_of_order)
     changed = _change(server, change, yes)
     if changed is None:
         return
@@ -217,7 +218,8 @@ def _change_one(server: Address, change: _Change, job: str) -> _Changed:
 
     topic, id = locate_job(server, change.group, change.queue, job)
     if isinstance(change, calls.TaskToRetry):
-        request = RETRY_JOBS(JobsToRetry([id], fresh=change.fresh), group=change.group, topic=topic)
+        chosen = JobsToRetry([id], fresh=change.fresh, out_of_order=change.out_of_order)
+        request = RETRY_JOBS(chosen, group=change.group, topic=topic)
     else:
         request = CANCEL_JOBS(JobsToCancel([id], running=True), group=change.group, topic=topic)
     return _Changed(call(server, request).count, [JobRef(topic, id)])

@@ -203,6 +203,7 @@ _TABLE: Mapping[type[errors.LogMQError], tuple[int, str]] = {
     errors.UnknownJob: (404, "UNKNOWN_JOB"),
     errors.LockLost: (409, "LOCK_LOST"),
     errors.JobFinished: (409, "JOB_FINISHED"),
+    errors.JobOvertaken: (409, "JOB_OVERTAKEN"),
     errors.WrongJobState: (409, "WRONG_JOB_STATE"),
     errors.InvalidSchedule: (400, "INVALID_SCHEDULE"),
     errors.UnknownSchedule: (404, "UNKNOWN_SCHEDULE"),

@@ -300,6 +300,9 @@ class JobsToRetry(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     ids: JobIds | None = None
     states: Annotated[list[RetriedState], Meta(min_length=1)] | None = None
     fresh: Annotated[bool, Meta(description="drop their bookmarks, so that they start from the beginning")] = False
+    out_of_order: Annotated[bool, Meta(description="also retry events that later ones of their key have overtaken")] = (
+        False
+    )
 
 
 class JobsToCancel(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

@@ -339,6 +339,9 @@ class TaskToRetry(JobChange, frozen=True):
 
     states: Annotated[list[RetriedState], Meta(min_length=1)] | None = None
     fresh: Annotated[bool, Meta(description="drop their bookmarks, so that they start from the beginning")] = False
+    out_of_order: Annotated[bool, Meta(description="also retry events that later ones of their key have overtaken")] = (
+        False
+    )
 
     def chosen_states(self) -> list[str]:
         """`states` or their default."""

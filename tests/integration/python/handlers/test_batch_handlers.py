@@ -73,7 +73,7 @@ def test_a_message_of_another_type_fails_alone(mq, numbers, is_declared, caplog)
 
     mq.topic("numbers").send_many([b"0", b"1", b"two", b"3"], key="a")
     if is_declared:
-        numbers.handler("sum", batch_size=4)(add)
+        numbers.handler("sum", batch_size=4, never_skip=False)(add)
         mq.work(timeout=0)
     else:
         numbers.work(add, "sum", batch_size=4, timeout=0)
@@ -135,12 +135,11 @@ def test_wrong_options_are_refused(numbers, options, message):
 
 @pytest.mark.parametrize(("annotation", "message"), [(int, r"as list\[int\]"), (list[str], "takes str")])
 def test_a_wrong_annotation_is_refused(mq, numbers, annotation, message):
-    @numbers.handler("sum", batch_size=2)
     def add(batch: annotation) -> None:
         pass
 
     with pytest.raises(TypeError, match=message):
-        mq.work(timeout=0)
+        numbers.handler("sum", batch_size=2)(add)
     with pytest.raises(ValueError, match=r"pass it to @topic\.handler"):
         mq.work(timeout=0, batch_size=2)
 
@@ -180,13 +179,12 @@ def test_a_bad_event_is_found_in_processes(mq, numbers, tmp_path, start_method, 
     assert [job.id for job in mq.queue("sum", numbers).list_jobs("failed")] == ["0-2"]
 
 
-def test_a_list_without_a_batch_size_gets_a_warning(mq, numbers, caplog):
-    @numbers.handler("sum")
+def test_a_list_without_a_batch_size_is_refused(numbers):
     def add(batch: list[int]) -> None:
         pass
 
-    mq.work(timeout=0)
-    assert "pass batch_size" in caplog.text
+    with pytest.raises(TypeError, match="pass batch_size"):
+        numbers.handler("sum")(add)
 
 
 @pytest.mark.parametrize("style", ["polls", "async", "ignores"])

@@ -165,10 +165,10 @@ def test_the_group_allows_the_attempts_of_its_handler_or_the_worker_warns(mq, or
     assert ("its group allows only 3" in caplog.text) == (limit == 3)
 
 
-def test_an_event_of_another_type_is_set_aside(mq, orders):
+def test_an_event_of_another_type_is_set_aside_if_its_handler_may_skip(mq, orders):
     handled = []
 
-    @orders.handler("billing")
+    @orders.handler("billing", never_skip=False)
     def bill(order: Order) -> None:
         handled.append(order)
 
@@ -178,6 +178,29 @@ def test_an_event_of_another_type_is_set_aside(mq, orders):
     assert handled == [Order(1)]
     (dead,) = mq.queue("billing", "orders").list_jobs("failed")
     assert "is not of type Order" in dead.error
+
+
+@pytest.mark.parametrize("processes", [None, pytest.param(1, marks=pytest.mark.slow)])
+def test_by_default_only_an_event_without_a_key_is_set_aside(mq, orders, processes):
+    @orders.handler("billing", backoff=60)
+    def bill(order: Order) -> None:
+        pass
+
+    mq.topic("orders").send(b"not an order", key="ada")
+    mq.topic("orders").send(b"not an order")
+    mq.work(timeout=0, processes=processes)
+    queue = mq.queue("billing", "orders")
+    assert [[job.id for job in queue.list_jobs(state)] for state in ("delayed", "failed")] == [["0-0"], ["0-1"]]
+
+
+def test_a_type_that_is_defined_later_is_checked_when_a_worker_starts(mq, orders, monkeypatch):
+    @orders.handler("billing")
+    def bill(order: "Later") -> None:  # noqa: F821
+        pass
+
+    monkeypatch.setitem(globals(), "Later", str)
+    with pytest.raises(TypeError, match="takes str"):
+        mq.work(timeout=0)
 
 
 def test_an_asynchronous_client_runs_its_handlers(mq):
@@ -215,9 +238,8 @@ def test_mistakes_are_refused_with_their_remedy(mq, orders):
     with pytest.raises(ValueError, match="use another group"):
         orders.handler("billing")(other)
 
-    mq.topic("refunds").handler("billing")(other)
     with pytest.raises(TypeError, match=r"takes Order, but .* mq.topic\('refunds', type=Order\)"):
-        mq.work(timeout=0)
+        mq.topic("refunds").handler("billing")(other)
 
 
 @pytest.mark.parametrize("start_method", ["fork", "spawn"])

@@ -1131,7 +1131,7 @@ def a_long_poll_is_woken(facts: Facts) -> Findings:
 
 @rule
 def a_handler_gets_every_event_of_its_type(facts: Facts) -> Findings:
-    """One of another type fails, or waits with `never_skip`. Only a fault repeats one. (events/handlers.md)"""
+    """One of another type waits, or fails with `never_skip=False`. Only a fault repeats one. (events/handlers.md)"""
     for order in facts.history.orders:
         may_fail = order.has_new_type and facts.has_worker_without("new event type", order.sent_s, inf)
         if order.has_failed and (facts.history.settings.never_skips or not may_fail):

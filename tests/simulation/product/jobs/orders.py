@@ -42,7 +42,7 @@ class Orders:
         topic = mq.topic(_TOPIC, Placed if "new event type" in lacks else Placed | Refunded)
         durations_s = [*10 * [0, 0.002, 0.01], 0.3] if history.settings.auto_prefetch else [0, 0.01, 0.3]
 
-        options = {"time_limit": 2 * history.settings.time_limit_s, "never_skip": history.settings.never_skips}
+        options = {"time_limit": 2 * history.settings.time_limit_s, "never_skip": history.settings.never_skip}
         if takes_lists:
             options |= {"batch_size": self._random.choice([3, 8, 100]), "batch_wait": self._random.choice([0, 0.2])}
 

@@ -187,8 +187,15 @@ class Settings:
 
     @property
     def never_skips(self) -> bool:
-        """Whether the declared handler has that option."""
-        return self.worker_count % 2 == 0
+        """Whether the declared handler never skips its events, all of which have keys."""
+        return self.never_skip is not False
+
+    @property
+    def never_skip(self) -> bool | None:
+        """The option of the declared handler. None is its default."""
+        if self.worker_count % 2:
+            return False
+        return True if self.key_order else None
 
 
 class Step(NamedTuple):

@@ -35,6 +35,7 @@ from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.values import SettingsCopy
 from logmq.broker.queues.storing.state_log import StateLog
 from logmq.broker.queues.tools import changing, duplicates
+from logmq.broker.queues.tools.overtaking import check_not_overtaken
 from logmq.broker.waiting import KeyedWaiters
 from logmq.config.groups import QueueSettings, queue_settings, start_age_ms
 from logmq.errors import (
@@ -526,6 +527,7 @@ class QueueCoordinator:
         other_topics: Collection[str] = (),
         is_fresh: bool = False,
         are_waiting: bool | None = None,
+        is_out_of_order: bool = False,
     ) -> int:
         """Make dead or delayed jobs ready now, and return how many there were.
 
@@ -534,6 +536,8 @@ class QueueCoordinator:
         served = self.find(group, topic)
 
         async def change() -> int:
+            if JobState.DEAD in states and not is_out_of_order:
+                await check_not_overtaken(served, ids)
             try:
                 return await self._retry(served, ids, states, skips_others, is_fresh, are_waiting)
             except JobFinished:

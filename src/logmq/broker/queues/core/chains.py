@@ -72,6 +72,14 @@ class Chains:
         if self.orders is not None:
             self.orders[index].note_unread(offsets[0], offsets[-1] + 1)
 
+    def may_have_key(self, index: int, offset: int) -> bool:
+        """Whether the message of an unfinished job has a key, or that is not known yet."""
+        if self.orders is None:
+            return True
+        order = self.orders[index]
+        is_unread = order.unread is not None and order.unread.start <= offset < order.unread.end
+        return is_unread or order.hash_of(offset) is not None
+
     def is_follower(self, index: int, offset: int) -> bool:
         """Whether a job is known to be behind another with the key of its message."""
         return self.first_before(index, offset) is not None or offset in self._behind_others(index, [offset])

@@ -9,6 +9,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping
 
 from logmq.broker.queues.core.cancelled_jobs import CancelledJobs
+from logmq.broker.queues.core.chains import Chains
 from logmq.broker.queues.core.counts import counters_of
 from logmq.broker.queues.core.owner import StateOwner
 from logmq.broker.queues.core.recorder import Recorder
@@ -29,7 +30,7 @@ from logmq.limits import (
 from logmq.runtime.clock import Clock
 from logmq.runtime.sources import RANDOM
 from logmq.wire.jobs import JOB_BUCKETS_S, JobId, Outcome
-from logmq.wire.retries import RESUMABLE_HINT, RetryPolicy, retry_after
+from logmq.wire.retries import RESUMABLE_HINT, Retry, RetryPolicy, retry_after
 
 
 def shortened(reason: str, job_count: int) -> str:
@@ -45,7 +46,7 @@ class Outcomes:
     """Ends the attempts and the jobs of one queue. Not thread-safe."""
 
     def __init__(
-        self, state: QueueState, owner: StateOwner, clock: Clock, settings: Callable[[], QueueSettings]
+        self, state: QueueState, owner: StateOwner, clock: Clock, settings: Callable[[], QueueSettings], chains: Chains
     ) -> None:
         self.counters = counters_of(owner)
         self.records = Recorder(state, owner, clock, lambda: settings().keeps_records)
@@ -56,6 +57,7 @@ class Outcomes:
         self._apply = owner.apply
         self._clock = clock
         self._settings = settings
+        self._chains = chains
 
     # -- ending attempts -----------------------------------------------------------------------------------------------
 
@@ -141,21 +143,14 @@ class Outcomes:
         no longer run. Those whose keys have no order then wait at the gate, and leave their places to other jobs.
         """
         self._count_attempts(lock, offsets, failed_ms)
-        settings = self._settings()
-        policy = RetryPolicy(settings.attempts_max, settings.backoff_ms, settings.backoff_max_ms)
-        counted_max = JOB_ATTEMPTS_MAX
-        if settings.never_skips:
-            longest_ms = JOB_UNSKIPPED_BACKOFF_MAX_MS
-            policy = RetryPolicy(JOB_ATTEMPTS_MAX, settings.backoff_ms, min(settings.backoff_max_ms, longest_ms))
-            delay_ms = delay_ms and min(delay_ms, longest_ms)
-            counted_max -= 2  # so that no worker takes the next attempt for the last
-
         forgiven = self._state.partitions[lock.partition].forgiven_attempts(offsets)
         jobs = Columns()
         exhausted = []
         for offset in self._drop_cancelled(lock, sorted(offsets)):
-            attempts = min(lock.attempts[offset], counted_max)
-            retry = retry_after(attempts - forgiven.get(offset, 0), policy, delay_ms, RANDOM.random())
+            never_fails = self._never_fails(lock, offset)
+            # Without a limit, the count stops early, so that no worker takes the next attempt for the last.
+            attempts = min(lock.attempts[offset], JOB_ATTEMPTS_MAX - 2 if never_fails else JOB_ATTEMPTS_MAX)
+            retry = self._retry_after(attempts - forgiven.get(offset, 0), delay_ms, never_fails=never_fails)
             if retry is None:
                 exhausted.append(offset)
             else:
@@ -178,6 +173,20 @@ class Outcomes:
             self._apply(Requeued(self._state.number, lock.partition, others.pack(), is_delayed, error, is_crash))
         if gated.offsets:
             self._apply(Requeued(self._state.number, lock.partition, gated.pack(), True, error, is_gated=True))
+
+    def _never_fails(self, lock: Lock, offset: int) -> bool:
+        """Whether a running job has no limit on its attempts."""
+        return self._settings().never_skips or (lock.keeps_keyed and self._chains.may_have_key(lock.partition, offset))
+
+    def _retry_after(self, attempt: int, delay_ms: int | None, *, never_fails: bool) -> Retry | None:
+        """The retry that follows a failed attempt, by the group's settings; None if the job has no attempts left."""
+        settings = self._settings()
+        policy = RetryPolicy(settings.attempts_max, settings.backoff_ms, settings.backoff_max_ms)
+        if never_fails:
+            longest_ms = JOB_UNSKIPPED_BACKOFF_MAX_MS
+            policy = RetryPolicy(JOB_ATTEMPTS_MAX, settings.backoff_ms, min(settings.backoff_max_ms, longest_ms))
+            delay_ms = delay_ms and min(delay_ms, longest_ms)
+        return retry_after(attempt, policy, delay_ms, RANDOM.random())
 
     def _with_hint(self, lock: Lock, offsets: list[int], reason: str) -> str:
         """Add a hint about the option `resumable` to the reason for a crash, if that option would have saved the jobs.

@@ -203,6 +203,8 @@ class QueueGate(Protocol):
 class Queue:
     """Hands out the jobs of one queue and tracks their locks. Not thread-safe."""
 
+    _last_lock_keeps_keyed = False
+
     def __init__(self, state: QueueState, log: StateLog, context: QueueContext, gate: QueueGate) -> None:
         """Start to serve a queue whose state has been created or loaded."""
         self.state = state
@@ -213,14 +215,14 @@ class Queue:
         self.context = context
         self.gate = gate
         self.settings = context.settings_of(state.group, state.topic)
-        self.outcomes = Outcomes(state, self.owner, context.clock, lambda: self.settings)
+        self.chains = Chains(state)
+        self.outcomes = Outcomes(state, self.owner, context.clock, lambda: self.settings, self.chains)
         self.counters = self.outcomes.counters
         self.records = self.outcomes.records
         self.cancelled = self.outcomes.cancelled
         self.runs = Runs(state, self.owner, context)
         self.problems: dict[str, str] = {}
         """The latest problem of each kind."""
-        self.chains = Chains(state)
         self.followers = Followers(state, self.outcomes)
         self.batches = Batches(state, self.owner, self.chains, context.clock)
         self.parking = Parking(
@@ -583,7 +585,7 @@ class Queue:
         """
         if self.state.is_paused or self.state.unmoved_size > JOB_RESULTS_UNMOVED_SIZE:
             return 0
-        if self.settings.never_skips and self._has_unreadable_jobs:
+        if (self.settings.never_skips or self.settings.is_ordered) and self._stops_for_unreadable_jobs:
             return 0  # they may have any key
         count = NEVER
         if self._rate is not None:
@@ -613,6 +615,18 @@ class Queue:
         return max(1, room // size) - self._running_count()
 
     @property
+    def keeps_keyed(self) -> bool:
+        """Whether the handler of any worker, or of the last one that took jobs, never gives up on events with keys."""
+        if self._last_lock_keeps_keyed:
+            return True
+        demands = itertools.chain(self.registered, self.waiters)
+        return self.settings.is_ordered and any(self.state.topic in one.request.profile.unskipping for one in demands)
+
+    @property
+    def _stops_for_unreadable_jobs(self) -> bool:
+        return self._has_unreadable_jobs and (self.settings.never_skips or self.keeps_keyed)
+
+    @property
     def _has_unreadable_jobs(self) -> bool:
         """Whether the messages of any unfinished jobs are damaged, or cannot be read for another reason."""
         return "damage" in self.problems or any(jobs.unreadable.count for jobs in self.state.partitions.values())
@@ -632,7 +646,7 @@ class Queue:
             return problems[0]
         if self.batches.failures.pause_left_s():
             return "the calls of its handler keep failing, so the queue pauses between them"
-        if settings.never_skips and self._has_unreadable_jobs:
+        if self._stops_for_unreadable_jobs:
             return "its queue never skips a job, and some of its messages cannot be read"
         if self._room_for_results() <= 0:
             return "the broker has no memory for more large results until earlier ones are stored (memory_bytes)"
@@ -838,6 +852,7 @@ class Queue:
             forgiven=jobs.forgiven_attempts(messages.found) if jobs.setbacks.count else None,
             is_batch=lock.is_batch,
             batch_ceiling=self._batch_ceiling(request) if lock.is_batch else "",
+            keeps_keyed=lock.keeps_keyed,
             crashed=jobs.crashed_jobs(messages.found) if may_be_spent else None,
         )
 
@@ -1038,6 +1053,8 @@ class Queue:
         lock.request_id = id
         lock.user = request.user
         lock.release = request.profile.release
+        lock.keeps_keyed = self.settings.is_ordered and self.state.topic in request.profile.unskipping
+        self._last_lock_keeps_keyed = lock.keeps_keyed
         for topic, handler in request.profile.handlers:
             is_new = topic == self.state.topic and handler != self.state.summary.handler
             if is_new and not is_task_queue(self.state.group, topic):

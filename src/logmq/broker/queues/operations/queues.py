@@ -522,6 +522,7 @@ class Queues:
         *,
         is_fresh: bool = False,
         are_waiting: bool | None = None,
+        is_out_of_order: bool = False,
     ) -> int:
         """Make dead or delayed jobs ready now, for this group only. Returns the number of those jobs.
 
@@ -529,18 +530,20 @@ class Queues:
         job starts again with its first attempt. With `is_fresh`, the jobs lose their bookmarks. The id of a merged call
         stands for its original, which may be in the queue for one of `other_topics`. A call that repeats the
         `request_id` of a successful call gets that call's result. Among the delayed jobs, `are_waiting` selects either
-        those that wait for a key or a parent, or the others.
+        those that wait for a key or a parent, or the others. Only with `is_out_of_order` may a dead job follow later
+        jobs of its key.
 
         Durability: when it returns.
 
-        Raises: UnknownGroup, UnknownQueue, UnknownTopic, UnknownJob, JobFinished, WrongJobState, InvalidJobRequest.
+        Raises: UnknownGroup, UnknownQueue, UnknownTopic, UnknownJob, JobFinished, WrongJobState, JobOvertaken,
+        InvalidJobRequest.
         """
         _check_states(states, NOT_READY, "retried")
         self._check_waiting_filter(are_waiting)
         await self.preconditions.check_exists(group)
         named = None if ids is None else list(ids)
         return await self._retry(
-            group, topic, named, list(states), request_id, tuple(other_topics), is_fresh, are_waiting
+            group, topic, named, list(states), request_id, tuple(other_topics), is_fresh, are_waiting, is_out_of_order
         )
 
     @routed("queues.retry", once=True)
@@ -554,6 +557,7 @@ class Queues:
         other_topics: tuple[str, ...] = (),
         is_fresh: bool = False,
         are_waiting: bool | None = None,
+        is_out_of_order: bool = False,
     ) -> int:
         """On the group's coordinator, make dead or delayed jobs ready, and return their number."""
         coordinator = self.coordinators.of(group)
@@ -566,6 +570,7 @@ class Queues:
             other_topics=other_topics,
             is_fresh=is_fresh,
             are_waiting=are_waiting,
+            is_out_of_order=is_out_of_order,
         )
 
     async def cancel(

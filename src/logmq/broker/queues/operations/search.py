@@ -157,13 +157,16 @@ class JobSearch:
         *,
         is_retry: bool,
         is_fresh: bool = False,
+        is_out_of_order: bool = False,
     ) -> int:
         """Make the jobs that match ready, or drop them. Returns their number. Durability: when it returns."""
         seen = None if preview is None else _Preview.parse(preview)
         if seen is not None and not seen.job_count:
             return 0
         wanted = replace(wanted, skips_records=True, failed_by_ms=None if seen is None else seen.time_ms)
-        return await self._change_all(group, topics, wanted, seen, is_retry=is_retry, is_fresh=is_fresh)
+        return await self._change_all(
+            group, topics, wanted, seen, is_retry=is_retry, is_fresh=is_fresh, is_out_of_order=is_out_of_order
+        )
 
     # -- searching -----------------------------------------------------------------------------------------------------
 
@@ -252,6 +255,7 @@ class JobSearch:
         *,
         is_retry: bool,
         is_fresh: bool,
+        is_out_of_order: bool,
     ) -> int:
         """Finds all jobs first, since changing some of them changes the states of others."""
         children = [_Matches(topic, are_children=True) for topic in topics]
@@ -279,7 +283,10 @@ class JobSearch:
         else:
             held_as = wanted.job_states()
             steps = _oldest_first(children, others)
-        return sum([await self._change(group, topic, ids, sorted(held_as), is_retry, is_fresh) for topic, ids in steps])
+        count = 0
+        for topic, ids in steps:
+            count += await self._change(group, topic, ids, sorted(held_as), is_retry, is_fresh, is_out_of_order)
+        return count
 
     async def _dependencies_of(self, group: str, topic: str, jobs: list[FoundJob]) -> _Dependencies:
         waiting = [job.id for job in jobs if job.waits_for]
@@ -296,11 +303,19 @@ class JobSearch:
 
     @routed("queues.change_found", once=True)
     async def _change(
-        self, group: str, topic: str, ids: list[JobId], states: list[JobState], is_retry: bool, is_fresh: bool = False
+        self,
+        group: str,
+        topic: str,
+        ids: list[JobId],
+        states: list[JobState],
+        is_retry: bool,
+        is_fresh: bool = False,
+        is_out_of_order: bool = False,
     ) -> int:
         coordinator = self.coordinators.of(group)
         coordinator.find(group, topic)  # cancelling would create a queue again that was deleted meanwhile
-        change = partial(coordinator.retry, is_fresh=is_fresh) if is_retry else coordinator.cancel
+        retry = partial(coordinator.retry, is_fresh=is_fresh, is_out_of_order=is_out_of_order)
+        change = retry if is_retry else coordinator.cancel
         return await change(group, topic, ids, set(states), "", skips_others=True)
 
 

@@ -182,6 +182,8 @@ class Lock(Struct, array_like=True, eq=False, gc=False):
     """For some jobs, the offset of a job with the same key that has to succeed first, at the same worker."""
     is_batch: bool = False
     """Whether its jobs share a slot and an outcome."""
+    keeps_keyed: bool = False
+    """Whether the jobs whose messages have keys are retried for ever, as its worker's handler wants."""
 
     @property
     def is_prefetched(self) -> bool:

@@ -7,6 +7,7 @@ keys.py             the exclusive keys for which the most jobs wait
 waiting.py          waits until jobs are finished or dead
 changing.py         retries and cancels jobs
 duplicates.py       what those two mean for a duplicate
+overtaking.py       whether a retry would run an event after later events of its key
 chosen_jobs.py      the jobs in some states, noted before any of them is changed
 search_logs.py      reads a queue's unfinished jobs backwards, for a search
 search_records.py   the same for the records of its jobs

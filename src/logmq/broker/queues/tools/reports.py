@@ -101,12 +101,14 @@ def _unable_workers(workers: list[WorkerReport]) -> list[str]:
 
 def _failing_jobs(queue: Queue) -> list[str]:
     """A queue that never skips a job has no failed ones to show, so it reports those that keep failing."""
-    if not queue.settings.never_skips:
+    if not (queue.settings.never_skips or queue.keeps_keyed):
         return []
     state = queue.state
     failing = [
         id for id in state.errors if state.partitions[id.partition].failed_attempts(id.offset) >= _FAILING_ATTEMPTS
     ]
+    if not queue.settings.never_skips:
+        failing = [id for id in failing if queue.chains.may_have_key(*id)]
     if not failing:
         return []
     others = "" if len(failing) == 1 else f", as do at least {len(failing) - 1} more"

@@ -361,7 +361,14 @@ async def retry_jobs(request: Request) -> Response:
     topics = await _readable_topics(request, *queue)
     are_waiting = waiting_filter(body.states or ())
     count = await queues.retry(
-        *queue, ids or None, states or NOT_READY, request_id, topics, is_fresh=body.fresh, are_waiting=are_waiting
+        *queue,
+        ids or None,
+        states or NOT_READY,
+        request_id,
+        topics,
+        is_fresh=body.fresh,
+        are_waiting=are_waiting,
+        is_out_of_order=body.out_of_order,
     )
     return answer_json(JobCount(count))
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from typing import NamedTuple
 
 import msgspec
@@ -278,10 +279,11 @@ async def _change(request: Request, body: TaskToRetry | TaskToCancel) -> Respons
     wanted = _selection(body, body.chosen_states())
     if body.dry_run:
         return answer_json(await search.preview(body.group, topics, wanted, body.also_count))
-    is_fresh = isinstance(body, TaskToRetry) and body.fresh
-    count = await search.change(
-        body.group, topics, wanted, body.preview, is_retry=isinstance(body, TaskToRetry), is_fresh=is_fresh
-    )
+    change = partial(search.change, body.group, topics, wanted, body.preview)
+    if isinstance(body, TaskToRetry):
+        count = await change(is_retry=True, is_fresh=body.fresh, is_out_of_order=body.out_of_order)
+    else:
+        count = await change(is_retry=False)
     return answer_json(ChangedJobs(count))
 
 

@@ -1,0 +1,155 @@
+"""By default, no event with a key is skipped. Where one is, a retry does not undo the later events unasked."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+
+import logmq
+
+
+class Addresses:
+    """A projection whose database refuses the addresses in `refused`."""
+
+    def __init__(self, simulation: Simulation, refused: set[str]) -> None:
+        self.refused = refused
+        self.written: list[str] = []
+        self._simulation = simulation
+
+    def deployed(self, **options) -> logmq.AsyncClient:
+        mq = self._simulation.client()
+
+        @mq.topic("moves", str).handler("addresses", name="write", **options)
+        async def write(given) -> None:
+            addresses = given if "batch_size" in options else [given]
+            if self.refused.intersection(addresses):
+                raise ConnectionError("the database is down")
+            self.written += addresses
+
+        return mq
+
+    async def run(self, seconds: float, **options) -> None:
+        worker = asyncio.create_task(self._simulation.work(self.deployed(**options)))
+        await asyncio.sleep(seconds)
+        worker.cancel()
+        await asyncio.wait([worker])
+
+
+async def send(simulation: Simulation, **keys: str | None) -> logmq.AsyncQueue:
+    mq = simulation.client()
+    await mq.create_topic("moves", 1, exist_ok=True)
+    for address, key in keys.items():
+        await mq.topic("moves", str).send(address, key=key)
+    return mq.queue("addresses", "moves")
+
+
+async def failed(queue) -> list[str]:
+    return [job.id for job in await queue.list_jobs("failed")]
+
+
+@pytest.mark.parametrize("options", [{}, {"batch_size": 10}])
+@on_one_broker
+async def test_an_event_with_a_key_outlasts_an_outage_and_one_without_fails(simulation: Simulation, options) -> None:
+    queue = await send(simulation, old="ada", new="ada", keyless=None)
+    addresses = Addresses(simulation, {"old", "keyless"})
+    await addresses.run(15 * 60, **options)
+    assert (addresses.written, await failed(queue)) == ([], ["0-2"])
+
+    addresses.refused.clear()
+    await addresses.run(61, **options)
+    assert addresses.written == ["old", "new"]
+
+
+@pytest.mark.parametrize(
+    "options", [{"never_skip": False}, {"max_attempts": 3}, {"retry_on": OSError}, {"backoff": 61}]
+)
+@on_one_broker
+async def test_an_option_that_is_deployed_later_lets_the_event_fail(simulation: Simulation, options) -> None:
+    queue = await send(simulation, old="ada", new="ada")
+    addresses = Addresses(simulation, {"old"})
+    await addresses.run(5, backoff=0.001)
+    await addresses.run(10, **{"backoff": 0.001} | options)
+    assert (addresses.written, await failed(queue)) == (["new"], ["0-0"])
+
+
+@on_both_engines
+async def test_an_event_that_kills_its_workers_is_not_skipped(simulation: Simulation) -> None:
+    """One of the locks expires after a restart of the brokers."""
+    queue = await send(simulation, old="ada", new="ada")
+    await queue.create()
+    await queue.configure(max_attempts=1, lock_time=5)
+    started = asyncio.Queue()
+    for number in range(3):
+        party = simulation.party(f"worker-{number}")
+        mq = simulation.client()
+
+        @mq.topic("moves", str).handler("addresses")
+        async def hang(address: str) -> None:
+            started.put_nowait(address)
+            await asyncio.Event().wait()
+
+        party.start(simulation.work(mq))
+        assert await asyncio.wait_for(started.get(), 120) == "old"
+        await asyncio.sleep(1)
+        simulation.network.kill(party, silence_s=0)
+        if number == 1:
+            await simulation.stop_all_brokers(1)
+            await asyncio.sleep(60)
+
+
+@pytest.mark.parametrize("way", ["id", "all", "search"])
+@on_both_engines
+async def test_retrying_an_overtaken_event_needs_a_confirmation(simulation: Simulation, way: str) -> None:
+    queue = await send(simulation, old="ada", new="ada")
+    addresses = Addresses(simulation, {"old"})
+    await addresses.run(10, max_attempts=1)
+    retry = {
+        "id": lambda **options: queue.retry("0-0", **options),
+        "all": queue.retry_all,
+        "search": lambda **options: simulation.client().retry_jobs("write", group="addresses", **options),
+    }[way]
+
+    with pytest.raises(logmq.JobOvertaken, match=r"job 0-0 .* overtaken by job 0-1 .*--out-of-order"):
+        await retry()
+    assert await failed(queue) == ["0-0"]
+    assert await retry(out_of_order=True) == 1
+
+
+@on_one_broker
+async def test_an_event_is_not_overtaken_by_those_that_have_not_run(simulation: Simulation) -> None:
+    queue = await send(simulation, first="ada", second="ada", other="bob", keyless=None, later=None)
+    addresses = Addresses(simulation, {"first", "second", "keyless"})
+    await addresses.run(5, max_attempts=1)
+    await send(simulation, cancelled="ada", third="ada")
+    await queue.cancel("0-5")
+
+    assert await queue.retry_all() == 3
+    addresses.refused.clear()
+    await addresses.run(5, max_attempts=1)
+    assert [one for one in addresses.written if one not in {"other", "keyless", "later"}] == [
+        "first",
+        "second",
+        "third",
+    ]
+
+
+@on_one_broker
+async def test_an_event_is_overtaken_in_the_partition_to_which_its_key_has_moved(simulation: Simulation) -> None:
+    queue = await send(simulation, old="ada")
+    mq = simulation.client()
+    await mq.alter_topic("moves", 2)
+    await mq.topic("moves", str).send("new", key="ada", partition=1)
+    await Addresses(simulation, {"old"}).run(5, max_attempts=1)
+    with pytest.raises(logmq.JobOvertaken, match="by job 1-0"):
+        await queue.retry("0-0")
+
+
+@on_one_broker
+async def test_a_search_that_cannot_finish_asks_for_the_confirmation(simulation: Simulation, monkeypatch) -> None:
+    monkeypatch.setattr("logmq.broker.queues.tools.overtaking._SEARCHED_SIZE_MAX", 0)
+    queue = await send(simulation, old="ada", other="bob")
+    await Addresses(simulation, {"old"}).run(5, max_attempts=1)
+    with pytest.raises(logmq.JobOvertaken, match="cannot tell"):
+        await queue.retry("0-0")

@@ -37,6 +37,7 @@ class _ProjectTasks(Registry[Any]):
 
     def __init__(self, setting: Mapping[str, Any]) -> None:
         super().__init__(setting.get("APPLICATION"), setting.get("TASK_DEFAULTS"))
+        self.timezone = settings.TIME_ZONE
         check_several(paths := setting.get("MIDDLEWARE", ()), "MIDDLEWARE")
         self._middleware_paths = [checked(path, str, "each path in MIDDLEWARE") for path in paths]
 

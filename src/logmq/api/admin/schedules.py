@@ -19,7 +19,9 @@ from logmq.wire.http.schedules import DELETE_SCHEDULE, RUN_SCHEDULE, ScheduleAns
 class ScheduleAdmin:
     """The calls of `Topic` for schedules. All of them retry until the client's deadline."""
 
-    def __init__(self, admin: Admin, codec: ValueCodec) -> None:
+    def __init__(self, admin: Admin, codec: ValueCodec, timezone: str | None) -> None:
+        """`timezone` is for cron expressions that name none."""
+        self._timezone = timezone
         self._admin = admin
         self._codec = codec
         self._topic = codec.topic
@@ -37,6 +39,8 @@ class ScheduleAdmin:
         is_task: bool = False,
     ) -> ScheduleInfo:
         """Create or replace a schedule."""
+        if cron is not None and timezone is None:
+            timezone = self._timezone
         request = set_request(
             self._topic,
             checked(name, str, "a schedule name"),

@@ -102,7 +102,7 @@ class TopicHandle(Generic[T]):
 
     _is_internal = False
     """Whether a backend uses it for its own state, such as results and heartbeats. That traffic is not traced."""
-    _client: object = None
+    _client: Any = None
     _add_handler: Callable[..., None]
     """Registers a handler. The handle's client sets it, and `_client` too."""
 
@@ -239,7 +239,7 @@ class TopicHandle(Generic[T]):
     def _schedule_admin(self, session: ClientSession) -> ScheduleAdmin:
         from logmq.api.admin.schedules import ScheduleAdmin  # noqa: PLC0415 - most programs only send and read
 
-        return ScheduleAdmin(session.admin, self._codec)
+        return ScheduleAdmin(session.admin, self._codec, None if self._client is None else self._client._tasks.timezone)
 
     def _typed(self, record: Record[Any] | None) -> Record[T] | None:
         return None if record is None else self._codec.typed(record)

@@ -87,6 +87,8 @@ class TaskDefinition(Definition):
     ) -> None:
         registry = client.registry
         options = task_options(function, registry.defaults | arguments, registry.group)
+        if (timing := options.timing) is not None and timing.cron is not None and timing.timezone is None:
+            options = options._replace(timing=timing._replace(timezone=registry.timezone))
         super().__init__(client, function, options._replace(is_remote=is_remote))
         self._decorated = task
         self.original = self

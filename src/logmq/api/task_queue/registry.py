@@ -59,6 +59,8 @@ class Registry(Generic[T]):
     """Belongs to a `Log` or an `AsyncLog`, and is the `Application` of its workers. Thread-safe."""
 
     middleware: tuple[Middleware, ...] = ()
+    timezone: str | None = None
+    """For the client's cron expressions that name no time zone. None stands for UTC."""
 
     def __init__(self, application: str | None = None, defaults: Mapping[str, Any] | None = None) -> None:
         """Check the application's name and the defaults of its tasks. Raises: TypeError, ValueError, RequestError."""

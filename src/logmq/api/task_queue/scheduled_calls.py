@@ -89,7 +89,8 @@ class ScheduledCalls:
         return [topic for topic in await self._session.admin.topics() if topic.startswith(self._topic_prefix)]
 
     def _admin(self, topic: str) -> ScheduleAdmin:
-        return ScheduleAdmin(self._session.admin, ValueCodec(topic, bytes, self._client.now_ms))
+        codec = ValueCodec(topic, bytes, self._client.now_ms)
+        return ScheduleAdmin(self._session.admin, codec, self._client.registry.timezone)
 
 
 def _check_name(name: str) -> None:

@@ -43,6 +43,24 @@ class WithoutBrokerTests(TestCase):
         self.assertEqual(job.result(timeout=30)[0], "a")
 
 
+class ScheduleTests(SimpleTestCase):
+    def test_cron_follows_the_time_zone_of_the_project(self):
+        with self.settings(TIME_ZONE="America/Los_Angeles"):
+            client = self.enterContext(ProjectClient({}))
+        self.enterContext(self.enterContext(logmq.testing.Broker()).attach(client))
+        report = client.task(name="report", cron="0 9 * * *")(lambda: None)
+        client.task(name="purge", cron="0 9 * * *", timezone="UTC")(lambda: None)
+        client.task(name="poll", every=3600)(lambda: None)
+        client.work(timeout=0)
+        client.schedule("own", report.bind(), cron="0 9 * * *")
+        queue = client.topic("tasks.queue.default")
+        queue.schedule("plain", b"", cron="0 9 * * *")
+
+        zones = {one.name.removeprefix("task:"): one.timezone for one in queue.schedules()}
+        local = dict.fromkeys(["report", "own", "plain"], "America/Los_Angeles")
+        self.assertEqual(zones, {**local, "purge": "UTC", "poll": None})
+
+
 class TransactionTests(WithBroker, TestCase):
     def test_jobs_are_listed_and_see_the_data_of_the_test(self):
         book = Book.objects.create(title="Emma")

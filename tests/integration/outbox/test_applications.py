@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import msgspec
 import pytest
 import sqlalchemy as sa
@@ -12,6 +14,7 @@ from tests.integration.python.programs import add_root
 import logmq.testing
 from logmq.api.outbox.messages import OWNER, decode_message
 from logmq.client import Client as TextClient
+from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.wire.acl import parse_rule
 
 
@@ -57,8 +60,8 @@ def test_the_rows_of_an_application_with_another_broker_stay_and_are_reported(lo
         blog.order(1)
         send(blog, "events", "blog")
         shop.order(2)
-        monkeypatch.setattr("logmq.api.outbox.reports._FOREIGN_WAIT_MAX_MS", -1)
-        monkeypatch.setattr("logmq.api.outbox.reports.OUTBOX_REPORT_INTERVAL_S", 0)
+        later = SimpleNamespace(now_ms=lambda: SYSTEM_CLOCK.now_ms() + 61_000)
+        monkeypatch.setattr("logmq.api.outbox.reports.SYSTEM_CLOCK", later)
         assert (shop.work(), shop.row_count()) == ([2], 2)
         assert [name for name in here.topics() if name.startswith(("blog", "events"))] == []
         assert here.list_outboxes()[0].unrelayed_topic == "blog.queue.default"

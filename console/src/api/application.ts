@@ -37,8 +37,8 @@ export async function countJobs(change: JobChange, counted: ListedState[], signa
 }
 
 /** Returns the number of jobs that were changed. */
-export const changeJobs = async (change: JobChange, preview: string) =>
-  (await call<Schemas["ChangedJobs"]>(`/jobs/${change.action}`, { method: "POST", body: { ...bodyOf(change), preview }, isLong: true })).count;
+export const changeJobs = async (change: JobChange, confirmed: { preview: string; out_of_order?: true }) =>
+  (await call<Schemas["ChangedJobs"]>(`/jobs/${change.action}`, { method: "POST", body: { ...bodyOf(change), ...confirmed }, isLong: true })).count;
 
 const pathOf = ({ group, name }: Outbox) => `/groups/${segment(group)}/outboxes/${segment(name)}`;
 

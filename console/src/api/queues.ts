@@ -74,22 +74,26 @@ export type JobAction = "retry" | "cancel";
 export const newIdempotencyKey = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
 
 /** With `running`, jobs are cancelled even if they are running. With `fresh`, they are retried without their bookmarks. */
-export type ChosenJobs = { ids: string[]; running?: true; fresh?: true };
+export type ChosenJobs = { ids: string[]; running?: true; fresh?: true; out_of_order?: true };
+
+/** Whether a retry was refused because later events of a job's key have been handled. `out_of_order` overrides that. */
+export const isOvertaken = (error: unknown) => error instanceof Refusal && error.code === "JOB_OVERTAKEN";
 
 /** Returns the number of jobs that were changed. A call that is repeated with the same `key` acts only once. */
 export const changeJobs = async (queue: QueueName, action: JobAction, body: ChosenJobs, key: string) =>
   (await call<Schemas["JobCount"]>(`${pathOf(queue)}/jobs/${action}`, { method: "POST", body, headers: { "Idempotency-Key": key } })).count;
 
 /** Like `changeJobs`, but skips the jobs whose state no longer allows it. The broker changes all or none, so a refused list is halved. */
-export async function changeRemainingJobs(queue: QueueName, action: JobAction, ids: string[], key: string): Promise<number> {
+export async function changeRemainingJobs(queue: QueueName, action: JobAction, body: ChosenJobs, key: string): Promise<number> {
+  const { ids } = body;
   try {
-    return await changeJobs(queue, action, { ids }, key);
+    return await changeJobs(queue, action, body, key);
   } catch (error) {
     if (!(error instanceof Refusal && ["JOB_FINISHED", "WRONG_JOB_STATE"].includes(error.code))) throw error;
     if (ids.length === 1) return 0;
     const half = Math.ceil(ids.length / 2);
-    const first = await changeRemainingJobs(queue, action, ids.slice(0, half), key);
-    return first + (await changeRemainingJobs(queue, action, ids.slice(half), key));
+    const first = await changeRemainingJobs(queue, action, { ...body, ids: ids.slice(0, half) }, key);
+    return first + (await changeRemainingJobs(queue, action, { ...body, ids: ids.slice(half) }, key));
   }
 }
 

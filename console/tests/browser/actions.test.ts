@@ -194,6 +194,29 @@ test("a reset of a queue says how many jobs it drops, and that finished jobs run
   await dialog.getByText("Up to 8 unfinished jobs are dropped").waitFor();
 });
 
+test("an event that later events of its key have overtaken is retried only after a second question", async () => {
+  const queue = "/groups/movers-of-house/queues/addresses";
+  await broker.call("PATCH", "/groups/movers-of-house/settings", { settings: { "queue.key.order": "true", "queue.job.records": "true" } });
+  const records = ["old", "new"].flatMap((value) => ["ada", "bob", "eve"].map((key) => ({ key, value })));
+  await broker.call("POST", "/topics/addresses/records", { records });
+  for (const outcome of ["reject", "done"]) {
+    const { jobs } = await broker.call<{ jobs: { receipt: string }[] }>("POST", `${queue}/take?count=3&timeout_ms=20000`);
+    for (const { receipt } of jobs) await broker.call("POST", `${queue}/${outcome}`, { receipt });
+  }
+  const { view, page } = await open("#/queues/movers-of-house/addresses/failed");
+  const confirm = async (failed: number, left: number) => {
+    await page.getByRole("dialog", { name: "Retry out of order?" }).getByRole("alert").waitFor();
+    expect(await broker.call("GET", queue)).toMatchObject({ failed });
+    await click(view, "Retry out of order");
+    await expect.poll(() => broker.call("GET", queue)).toMatchObject({ failed: left });
+  };
+  await click(view, "Retry job 0-0");
+  await confirm(3, 2);
+  await click(view, "Retry all…");
+  await click(view, "Retry 2 jobs");
+  await confirm(2, 0);
+});
+
 // -- an action is sent once --------------------------------------------------------------------------------------------
 
 test("Stop ends the sending, and says how many messages are stored", async () => {

@@ -125,8 +125,10 @@ test("Live goes on after a login, without missing a message", async () => {
   await view.follow("#/topics/watched?from=live");
   await send("before");
   await view.rows("Messages").getByText("before").waitFor();
+  await page.route(/\/(broker|statistics|watched)$/, (route) => route.abort()); // so that the stream is the first to be refused
   await asAlice("PUT", "/users/alice/password", { password: PASSWORD }); // which ends her logins
   await page.getByText("Your session has expired.").waitFor();
+  await page.unrouteAll({ behavior: "wait" });
   await send("meanwhile");
   await logIn(view, "alice");
   await view.rows("Messages").getByText("meanwhile").waitFor();

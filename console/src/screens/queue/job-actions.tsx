@@ -7,8 +7,9 @@ import type { Job, JobState, ListedState } from "../../api/types";
 import { plural } from "../../logic/format";
 import { isTaskQueue } from "../../logic/jobs";
 import { erasedLetters } from "../../logic/losses";
-import { retriedText, withProspects, type Prospect } from "../../logic/prospects";
-import { FormDialog } from "../../ui/form-dialog";
+import { retriedText, withProspects } from "../../logic/prospects";
+import { FormDialog, type Report } from "../../ui/form-dialog";
+import { useOutOfOrder } from "./out-of-order";
 
 /** What can be done with many jobs at once. */
 export const ACTIONS: Record<ListedState, JobAction[]> = {
@@ -37,6 +38,8 @@ export interface Question {
   ids: string[];
   /** The text by which these jobs were found, or "". */
   search: string;
+  /** Why the broker has refused to retry these jobs out of order, if it has been asked already. */
+  overtaken?: string;
 }
 
 interface ConfirmProps extends Question {
@@ -47,21 +50,22 @@ interface ConfirmProps extends Question {
   onClose: () => void;
 }
 
-export function Confirm({ action, state, ids, search, queue, fresh, onDone, onClose }: ConfirmProps) {
+export function Confirm({ action, state, ids, search, overtaken, queue, fresh, onDone, onClose }: ConfirmProps) {
   const isOne = ids.length === 1;
   const what = isOne ? `job ${ids[0]}` : plural(ids.length, "job");
   const verb = fresh ? "Restart" : verbOf(action, state);
   const [key] = useState(newIdempotencyKey); // after a lost response, the button repeats the same request
-  const change = () => {
+  const outOfOrder = useOutOfOrder(overtaken);
+  const change = (consent: { out_of_order?: true }) => {
     if (state === "running") return changeJobs(queue, action, { ids, running: true }, key);
-    if (fresh) return changeJobs(queue, action, { ids, fresh }, key);
-    return isOne ? changeJobs(queue, action, { ids }, key) : changeRemainingJobs(queue, action, ids, key);
+    const body = { ids, ...consent, ...(fresh && { fresh }) };
+    return isOne ? changeJobs(queue, action, body, key) : changeRemainingJobs(queue, action, body, key);
   };
-  const submit = async () => {
-    const changed = await change();
-    return { changed, prospects: action === "retry" && changed > 0 ? await prospectsOf(queue.group, sampleOf(queue, ids)) : [] };
-  };
-  const outcome = ({ changed, prospects }: { changed: number; prospects: Prospect[] }) => {
+  const submit = async (): Promise<Report | null> => {
+    const changed = await outOfOrder.send(change);
+    if (changed === null) return null;
+    const prospects = action === "retry" && changed > 0 ? await prospectsOf(queue.group, sampleOf(queue, ids)) : [];
+
     const jobs = isOne && changed === 1 ? what : plural(changed, "job");
     const skipped = ids.length - changed;
     const done = action === "cancel" ? `Cancelled ${jobs}` : retriedText(jobs, prospects);
@@ -74,12 +78,14 @@ export function Confirm({ action, state, ids, search, queue, fresh, onDone, onCl
       action={`${verb} ${what}`}
       dismiss="Close"
       danger={action === "cancel"}
+      {...outOfOrder.question}
       submit={submit}
-      done={outcome}
+      done={(report) => report}
       ifUnknown="The request may have been carried out. You can send it again, since it acts only once."
       onDone={onDone}
       onClose={onClose}
     >
+      {outOfOrder.notice}
       {search !== "" && <p class="sentence">Found by searching for “{search}”, which also matches parts of values.</p>}
       {fresh && <p>Its bookmark is deleted, so it repeats all its work.</p>}
       {state === "running" ? (

@@ -3,9 +3,10 @@
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
+import { words } from "../../api/client";
 import { brokerNow } from "../../api/clock";
 import { prospectsOf } from "../../api/prospects";
-import { changeJobs, newIdempotencyKey, type JobAction } from "../../api/queues";
+import { changeJobs, isOvertaken, newIdempotencyKey, type JobAction } from "../../api/queues";
 import { NO_FILTER } from "../../api/tasks";
 import type { Job, ListedState, Queue } from "../../api/types";
 import { ago, compact, count, plural, timestamp } from "../../logic/format";
@@ -170,7 +171,14 @@ function JobList({ queue, state, search, isTyping, jobs, status, mayChange, open
   const { run, isBusy, problem } = useAction();
 
   const retry = async (state: ListedState, id: string) => {
-    const changed = await changeJobs(queue, "retry", { ids: [id] }, newIdempotencyKey());
+    let changed: number;
+    try {
+      changed = await changeJobs(queue, "retry", { ids: [id] }, newIdempotencyKey());
+    } catch (error) {
+      if (!isOvertaken(error)) throw error;
+      asking.value = { action: "retry", state, ids: [id], search: "", overtaken: words(error) };
+      return;
+    }
     const prospects = changed ? await prospectsOf(queue.group, [{ topic: queue.topic, id }]) : [];
     if (changed) say(withProspects(`Job ${id} ${areReady(prospects) ? "is ready" : "was retried"}`, prospects));
     else warn(`Job ${id} is no longer ${state}`);

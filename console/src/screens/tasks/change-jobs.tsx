@@ -18,6 +18,7 @@ import { useResource } from "../../resource";
 import { Button } from "../../ui/controls";
 import { FormDialog, type Report } from "../../ui/form-dialog";
 import { Facts, Notice, Problem } from "../../ui/page";
+import { useOutOfOrder } from "../queue/out-of-order";
 import { JOB_STATES, STATES } from "../queue/queue-table";
 
 const OFFERED: Record<JobAction, ListedState[]> = { retry: ["failed", "delayed", "waiting"], cancel: JOB_STATES };
@@ -59,7 +60,11 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
   const [filter] = useState(props.filter); // the page behind the dialog may move on
   const { possible, first } = statesOf(action, filter);
   const states = useSignal(first);
-  const toggle = (state: ListedState) => (states.value = states.value.includes(state) ? states.value.filter((each) => each !== state) : [...states.value, state]);
+  const outOfOrder = useOutOfOrder();
+  const toggle = (state: ListedState) => {
+    outOfOrder.forget();
+    states.value = states.value.includes(state) ? states.value.filter((each) => each !== state) : [...states.value, state];
+  };
 
   // A count is only ever used with the states for which it was made.
   const chosen = states.value;
@@ -71,16 +76,17 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
 
   const send = async () => {
     try {
-      return await changeJobs(change, counted!.preview!);
+      return await outOfOrder.send((consent) => changeJobs(change, { preview: counted!.preview!, ...consent }));
     } catch (failure) {
       // After a lost answer the same preview is sent again, which spares the jobs that came later.
       if (!isOutcomeUnknown(failure)) reload();
       throw failure;
     }
   };
-  const submit = async (): Promise<Report> => {
+  const submit = async (): Promise<Report | null> => {
     const sample = action === "retry" ? await sampleOfSearch(filter, chosen) : [];
     const changed = await send();
+    if (changed === null) return null;
     const prospects = changed > 0 ? await prospectsOf(filter.group, sample) : [];
 
     const missed = counted!.count - changed;
@@ -101,6 +107,7 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
       action={`${verb} ${jobs}`}
       dismiss="Close"
       danger={action === "cancel"}
+      {...outOfOrder.question}
       disabled={!counted?.count}
       submit={submit}
       done={(report) => report}
@@ -108,6 +115,7 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
       onDone={onDone}
       onClose={onClose}
     >
+      {outOfOrder.notice}
       <Facts facts={factsOf(filter, failureName ?? filter.failure, filter.state || stateOf(filter))} />
       {filter.search.trim() !== "" && exact && <PartialWords word={filter.search.trim().split(/\s+/)[0]!} {...exact} />}
       {possible.length > 1 && (

@@ -41,7 +41,7 @@ export function OutboxSection({ outbox, onChange }: Props) {
         </Notice>
       )}
       {outbox.unrelayed_topic && (
-        <Notice tone="bad">The table also has old rows for {outbox.unrelayed_topic} that no relay moves. Start a worker of that project.</Notice>
+        <Notice tone="bad">The table also has old rows for {outbox.unrelayed_topic} that no relay moves. Start a worker of their application.</Notice>
       )}
       {outbox.refused > 0 && <RefusedRows outbox={outbox} onChange={onChange} />}
       {isForgetting.value && (

@@ -1,1 +1,0 @@
-import{Sr as e,Tn as t,gn as n,tn as r}from"./index-8PZGqQv7.js";function i(n,r,i={}){return t(`tasks`,...n?[n]:[])+e({...i,...r})}var a={delayed:`warn`,waiting:`warn`,running:`accent`,done:`good`,retried:`warn`,failed:`bad`,expired:`warn`};function o({state:e}){return n(r,{tone:a[e]??`plain`,children:e})}export{i as n,o as t};

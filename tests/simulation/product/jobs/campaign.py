@@ -164,6 +164,7 @@ class _Run:
                 await self._skip(phase.skipped_s, phase.stop)
         self._application.on_failure = id
         await self._finish()
+        await self._operator.party.start(self._operator.note_letters())
 
         for task in [*self._background, *(worker.working for worker in self._application.workers)]:
             if task.done():

@@ -214,6 +214,8 @@ class History:
     snapshot_errors: list[str] = field(default_factory=list)
     dead_counts: dict[str, int] = field(default_factory=dict)
     """By queue, at the end."""
+    letters: dict[str, tuple[set[str], set[str]]] = field(default_factory=dict)
+    """By idle queue, the ids of its failed jobs and of the jobs with dead letters, after time for their erasure."""
     summaries: dict[str, Summary] = field(default_factory=dict)
     """By group, at the end."""
     errors: list[str] = field(default_factory=list)

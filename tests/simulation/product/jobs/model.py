@@ -1085,6 +1085,14 @@ def the_counts_agree(facts: Facts) -> Findings:
 
 
 @rule
+def only_failed_jobs_keep_their_dead_letters(facts: Facts) -> Findings:
+    """A letter is erased once its job is cancelled or done, and not before. (jobs/failures.md)"""
+    for queue, (failed, with_letters) in facts.history.letters.items():
+        if failed != with_letters:
+            yield f"the queue {queue} has the failed jobs {sorted(failed)}, and letters of {sorted(with_letters)}", []
+
+
+@rule
 def a_snapshot_has_the_whole_state(facts: Facts) -> Findings:
     """Otherwise a restart would change a queue. (reference/guarantees.md, G10)"""
     for error in facts.history.snapshot_errors:

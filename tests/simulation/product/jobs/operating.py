@@ -13,6 +13,7 @@ from tests.simulation.product.jobs.program import TASKS, Step
 import logmq
 
 _UNKNOWN_OUTCOMES = (logmq.OutcomeUnknown, logmq.TimedOut)
+_ERASURE_S = 150
 
 
 class Operator:
@@ -35,6 +36,25 @@ class Operator:
 
     async def queues(self) -> dict[str, logmq.QueueInfo]:
         return {name: await self._queue(name).info() for name in self._history.settings.queues}
+
+    async def note_letters(self) -> None:
+        """Compare the dead letters of each idle queue with its failed jobs, until they agree or the time is up."""
+        for name, info in (await self.queues()).items():
+            if info.ready + info.delayed + info.waiting + info.running:
+                continue
+            for _ in range(_ERASURE_S // 10):
+                failed = {job.id for job in await self._queue(name).list_jobs("failed")}
+                self._history.letters[name] = failed, await self._jobs_with_letters(name)
+                if self._history.letters[name][1] == failed:
+                    break
+                await asyncio.sleep(10)
+
+    async def _jobs_with_letters(self, queue: str) -> set[str]:
+        topic = f"dlq.{topic_of(queue)}.{GROUP}"
+        if topic not in await self._mq.topics():
+            return set()
+        letters = [letter.headers async for letter in self._mq.topic(topic).read()]
+        return {f"{one['__dlq.errors.partition']}-{one['__dlq.errors.offset']}" for one in letters}
 
     async def _retry(self, _seconds: float) -> None:
         """Retry the failed jobs one by one, parents first. Sometimes the operator lets each parent run first."""

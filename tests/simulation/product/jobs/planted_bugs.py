@@ -29,6 +29,8 @@ from logmq.broker.queues.gate import exclusion, parent_watch, uniqueness
 from logmq.broker.queues.gate.conditions import GateSteps
 from logmq.broker.queues.gate.dependencies import Child
 from logmq.broker.queues.gate.jobs import Source
+from logmq.broker.queues.letters.dead_letters import DeadLetters
+from logmq.broker.queues.letters.erasure import LetterErasure
 from logmq.broker.queues.lookup.originals import Original
 from logmq.broker.queues.messages import arrivals
 from logmq.broker.queues.records.job_index import JobIndex
@@ -59,6 +61,18 @@ PLANTED_BUGS: list[PlantedBug] = []
 def planted(rule: str, *application: Step, **more: Any) -> Callable[[Callable[[Patch], None]], None]:
     """The rule that a bug breaks, and the fields of its `Scenario`."""
     return lambda plant: PLANTED_BUGS.append(PlantedBug(plant.__name__, plant, rule, Scenario(application, **more)))
+
+
+@planted(
+    "only_failed_jobs_keep_their_dead_letters",
+    enqueue(1, calls(2, script=("reject",))),
+    operator=[Step(3, "cancel last")],
+)
+def the_letters_before_an_erased_one_are_not_copied(patch: Patch) -> None:
+    async def skip(*_: object) -> None: ...
+
+    patch.setattr(LetterErasure, "_copy", skip)
+    patch.setattr(DeadLetters, "forget_deleted", skip)
 
 
 @planted("a_long_poll_is_woken", enqueue(2, calls()), features=["events"])

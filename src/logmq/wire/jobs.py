@@ -101,6 +101,8 @@ class WorkerProfile(Struct, frozen=True, array_like=True):
     """Why it can run no job at all. The broker sets this from the latest request of its stream."""
     unskipping: Annotated[tuple[_Name, ...], Meta(max_length=QUEUE_COUNT_MAX)] = ()
     """The topics whose handlers never give up on an event that has a key."""
+    secret_parameters: Annotated[frozenset[tuple[str, str]], Meta(max_length=WORKER_TASKS_MAX)] = frozenset()
+    """Each task with a parameter whose arguments the tools mask, as in `SecretParameters` (masking.py)."""
 
     def can_run(self, task: str | None) -> bool:
         """Whether it may be sent a job. One that calls no task goes to any worker, which rejects it."""

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from contextlib import suppress
-from types import MappingProxyType
 from typing import Any, TypeAlias
 
 import msgspec
@@ -50,9 +49,7 @@ _decode_arguments = msgspec.json.Decoder(_Arguments).decode
 _decode_exactly = msgspec.json.Decoder(float_hook=Raw).decode
 
 
-def masked(
-    message: BatchRecord, announced: SecretParameters = MappingProxyType({}), *, in_doubt: bool = True
-) -> BatchRecord:
+def masked(message: BatchRecord, announced: SecretParameters, *, in_doubt: bool = True) -> BatchRecord:
     """The message with `MASK` in place of its secrets. Returns the same object if it has none.
 
     `in_doubt` says whether to mask a body of Celery that cannot be checked for secrets.

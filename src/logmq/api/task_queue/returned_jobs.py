@@ -50,7 +50,7 @@ def _encode_with_jobs(encode: Callable[[object], T], value: object, refusal: typ
 
 
 def _as_uuid(job: Any) -> UUID:
-    """Raises: ValueError, for a job that was given by its id."""
+    """The uuid of a job. Raises: ValueError, for a job that was given by its id."""
     return UUID(job.uuid)
 
 

@@ -22,7 +22,7 @@ from logmq.api.task_queue import (
 from logmq.api.task_queue.abandoned import find_abandoned
 from logmq.api.task_queue.applications import queue_of, queue_topic
 from logmq.api.task_queue.attempt_log import AttemptLog
-from logmq.api.task_queue.definition import TaskRegistry
+from logmq.api.task_queue.definition import TaskDefinition, TaskRegistry
 from logmq.api.task_queue.failures import LostAttempts
 from logmq.api.task_queue.handlers import EventHandler
 from logmq.api.task_queue.options import DEFAULT_ATTEMPTS
@@ -160,6 +160,7 @@ def _work_on_tasks(
     runner = TaskRunner(tasks, handlers, options.plan.profile.instance)
     if tasks and all(handler.group != registry.group for handler in handlers):
         options = _listing_tasks(options, tasks)
+    options = _announcing_secrets(options, tasks.values())
     work = _work(runner.run, options, runner.rules_of, [one.options.rules for one in functions])
     lost_attempts = LostAttempts(runner.call_of, runner.awaited)
     return work._replace(
@@ -180,6 +181,13 @@ def _listing_tasks(options: WorkOptions, names: Iterable[str]) -> WorkOptions:
     if len(tasks) > WORKER_TASKS_MAX or len("".join(tasks).encode()) > WORKER_TASKS_SIZE_MAX:
         return options
     profile = replace(options.plan.profile, tasks=tasks)
+    return options._replace(plan=options.plan._replace(profile=profile))
+
+
+def _announcing_secrets(options: WorkOptions, tasks: Iterable[TaskDefinition]) -> WorkOptions:
+    """The options of a worker that tells the broker which parameters of these tasks have secrets."""
+    pairs = [(task.name[:TASK_NAME_LENGTH_MAX], one) for task in tasks for one in task.signature.secret_parameters]
+    profile = replace(options.plan.profile, secret_parameters=frozenset(pairs))
     return options._replace(plan=options.plan._replace(profile=profile))
 
 

@@ -130,7 +130,8 @@ class WorkOptions(NamedTuple):
         if not self.other_groups:
             return [self._with_handlers(self.plan)]
         first = self.plan._replace(lets_jobs_wait=True)
-        other = first._replace(profile=replace(first.profile, tasks=None))  # only the first group can have tasks
+        # Only the first group can have tasks.
+        other = first._replace(profile=replace(first.profile, tasks=None, secret_parameters=frozenset()))
         others = [other._replace(group=group, topics=topics) for group, topics in self.other_groups]
         return list(map(self._with_handlers, [first, *others]))
 

@@ -186,6 +186,55 @@ def test_a_plain_string_is_masked_if_its_parameter_is_a_secret(broker):
     assert PASSWORD not in get(broker, f"/groups/tasks/jobs/{job.uuid}").text
 
 
+TOPIC = "tasks.queue.default"
+
+
+@pytest.mark.parametrize(
+    "arguments", [["--args", f'["ada", "{PASSWORD}"]'], ["--kwargs", f'{{"token": "{PASSWORD}"}}']]
+)
+def test_the_tools_mask_the_parameters_that_a_worker_has_announced(broker, capsys, arguments):
+    """The worker has gone by the time of the call."""
+
+    @broker.task(name="connect")
+    def connect(user: str = "ada", token: SecretStr | None = None) -> None:
+        assert token == SECRET
+
+    broker.work(timeout=0)
+    assert command("task", "enqueue", "connect", *arguments, "--server", broker.address) == 0
+    for view in views_of(broker, capsys, "tasks", TOPIC, "ready"):
+        assert PASSWORD[:3] not in view
+    assert found_by(broker, PASSWORD, "tasks", TOPIC, "ready") == [0, 0]
+    assert broker.search_jobs(argument=("token", PASSWORD)) == broker.search_jobs(argument=("1", PASSWORD)) == []
+
+    broker.work(timeout=0, raise_errors=True)
+    [job] = broker.search_jobs()
+    assert (job.state, job.arguments) in {("done", f'"ada", "{MASK}"'), ("done", f'token="{MASK}"')}
+
+
+def test_an_announced_parameter_is_masked_whole_unless_the_caller_has_known_it(broker):
+    task, _ = task_of(broker, Login)
+    remote = broker.remote_task("log_in")
+    task.enqueue(value=LOGIN)
+    call = remote.bind({"user": "ada", "passWord": PASSWORD})
+    broker.enqueue_many([call])
+    broker.schedule("nightly", call, every=3600)
+    broker.work(timeout=0)
+
+    shown = sorted(job.arguments for job in broker.search_jobs())
+    assert shown[0] == f'"{MASK}"' and "ada" in shown[1] and PASSWORD not in shown[1]
+    schedules = get(broker, "/schedules", messages="true").text
+    assert MASK in schedules and PASSWORD not in schedules
+
+
+def test_variable_parameters_are_announced_too(broker):
+    @broker.task(name="rotate")
+    def rotate(*old: SecretStr, **new: SecretStr) -> None: ...
+
+    broker.remote_task("rotate").enqueue(PASSWORD, api=PASSWORD)
+    broker.work(timeout=0)
+    assert [job.arguments for job in broker.search_jobs()] == [f'"{MASK}", api="{MASK}"']
+
+
 def test_the_notes_in_a_call_match_no_search(broker):
     task, _ = task_of(broker, list[int])
     task.enqueue([7])
@@ -230,15 +279,16 @@ def test_jobs_are_unique_by_their_secrets_and_their_keys_are_masked(broker, rule
     assert {"name": "logmq-job-unique", "value": MASK} in shown["record"]["headers"]
 
 
+@pytest.mark.parametrize("sent", [SECRET, PASSWORD])
 @pytest.mark.parametrize("kind", [Picky, list[Picky], Picky | None])
-def test_errors_about_wrong_arguments_quote_no_secret(broker, kind, caplog):
+def test_errors_about_wrong_arguments_quote_no_secret(broker, kind, sent, caplog):
     task, _ = task_of(broker, kind)
     as_list = (lambda value: [value]) if kind == list[Picky] else (lambda value: value)
     with pytest.raises(TypeError, match="password: value_error") as refusal:
         task.enqueue(as_list(Picky.model_construct(password=SECRET)))
     assert refusal.value.__cause__ is None
 
-    job = broker.remote_task("log_in").enqueue(as_list({"password": SECRET}))
+    job = broker.remote_task("log_in").enqueue(as_list({"password": sent}))
     broker.work(timeout=0)
     shown = get(broker, f"/groups/tasks/jobs/{job.uuid}").text
     assert "password: value_error" in shown
@@ -262,12 +312,12 @@ def test_secret_bytes_that_json_cannot_hold_are_refused(broker):
 )
 def test_other_json_with_a_field_of_that_name_is_left_alone(value):
     message = BatchRecord(0, 0, None, value)
-    assert masked(message) is message
+    assert masked(message, {}) is message
 
 
 def test_paths_that_lead_nowhere_are_skipped():
     call = {"task": "t", "args": ["a", "b"], "secrets": [["args", 5], ["args", 0, 0], ["kwargs", "x"], ["args", 1]]}
-    assert json.loads(masked(BatchRecord(0, 0, None, json.dumps(call).encode())).value)["args"] == ["a", MASK]
+    assert json.loads(masked(BatchRecord(0, 0, None, json.dumps(call).encode()), {}).value)["args"] == ["a", MASK]
 
 
 SENTRY_PROGRAM = """

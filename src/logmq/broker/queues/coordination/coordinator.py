@@ -52,7 +52,7 @@ from logmq.errors import (
     UnknownQueue,
     UnknownTopic,
 )
-from logmq.limits import GIVEN_UP_TAKES_MAX, QUEUE_COUNT_MAX
+from logmq.limits import GIVEN_UP_TAKES_MAX, QUEUE_COUNT_MAX, QUEUE_SECRET_PARAMETERS_SIZE_MAX
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.runtime.turns import in_turns, uninterrupted
 from logmq.storage.prefetching import look_up_all
@@ -683,6 +683,8 @@ class QueueCoordinator:
                     served = await self.open(group, topic, is_kafka=request.is_kafka)
                     served.queue.take_count += 1
                     queues.append(served)
+                    if request.profile.secret_parameters:
+                        await self._remember_secrets(served, request.profile.secret_parameters)
                 taken = await self._take_ready(queues, request)
                 if taken is None:
                     continue
@@ -699,6 +701,23 @@ class QueueCoordinator:
             finally:
                 for served in queues:
                     served.queue.take_count -= 1
+
+    async def _remember_secrets(self, served: ServedQueue, announced: frozenset[tuple[str, str]]) -> None:
+        """Add the secret parameters that a worker announces to a queue's entry. After an error, the next take does."""
+        group, topic = served.queue.state.group, served.queue.state.topic
+        entry = self._registry.of_group(group).get(topic)
+        if entry is None or announced <= entry.secret_parameters:
+            return
+
+        async with self._changing:
+            entry = self._registry.of_group(group).get(topic, entry)
+            known = entry.secret_parameters | announced
+            if sum([len(task) + len(parameter) + 1 for task, parameter in known]) > QUEUE_SECRET_PARAMETERS_SIZE_MAX:
+                problem = "its tasks have too many secret parameters, so only the secrets that callers mark are masked"
+                served.queue.report_problem("secrets", problem)
+                return
+            with suppress(LogMQError):  # a full disk must not keep workers from their jobs
+                await self._registry.update(group, topic, secret_parameters=known)
 
     async def _wait(self, group: str, poll: Poll, deadline: float) -> None:
         """Wait until the request has received jobs, its time is over, or there may be a job for it to take."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Sequence
+from functools import partial
 from hashlib import sha256
 from itertools import groupby
 from typing import Any
@@ -55,7 +56,7 @@ from logmq.wire.http.records import RecordAnswer
 from logmq.wire.job_records import as_uuid
 from logmq.wire.job_state import HELD_AS, waiting_filter
 from logmq.wire.jobs import NOT_READY, NOT_RUNNING, JobId, JobReport, JobState, ParentReport, QueueReport
-from logmq.wire.masking import masked
+from logmq.wire.masking import SecretParameters, masked
 from logmq.wire.searched_messages import without_notes
 
 _AUDITED_IDS_MAX = 10
@@ -192,10 +193,12 @@ async def _search(request: Request, query: JobsQuery, after: JobId | None) -> tu
     """The next jobs that match, and the last job that was examined; None if there are no more."""
     queues, needle, found = context_of(request).broker.queues, query.search.casefold(), list[JobReport]()
     state, are_waiting = HELD_AS[query.state], _waiting_filter(request, query)
+    _, topic = queue_of(request)
     for _ in range(JOBS_SEARCHED_MAX // JOBS_LISTED_MAX):
         jobs = await queues.jobs(*queue_of(request), state, after, JOBS_LISTED_MAX, are_waiting=are_waiting)
+        announced = context_of(request).broker.queue_registry.secret_parameters(topic)
         async for job in in_turns(jobs, _MASKED_PER_TURN):
-            if any(needle in text.casefold() for text in _texts_of(job, needle)):
+            if any(needle in text.casefold() for text in _texts_of(job, needle, announced)):
                 found.append(job)
                 if len(found) == query.limit:
                     return found, job.id
@@ -205,10 +208,10 @@ async def _search(request: Request, query: JobsQuery, after: JobId | None) -> tu
     return found, after
 
 
-def _texts_of(job: JobReport, sought: str) -> list[str]:
+def _texts_of(job: JobReport, sought: str, announced: SecretParameters) -> list[str]:
     texts = [str(job.id), job.error]
     if job.record is not None:
-        record = without_notes(masked(job.record), sought)
+        record = without_notes(masked(job.record, announced), sought)
         texts += [name for name, _ in record.headers]
         parts = [record.key, record.value, *[value for _, value in record.headers]]
         texts += [_unescaped(part.decode(errors="replace")) for part in parts if part]
@@ -315,7 +318,8 @@ async def _job_answers(
     shown = stored
     if not with_secrets:
         in_doubt = with_secrets is False  # programs that do not ask still get the pickled bodies of Celery
-        shown = {id: masked(stored[id], in_doubt=in_doubt) async for id in in_turns(list(stored), _MASKED_PER_TURN)}
+        mask = partial(masked, announced=context.broker.queue_registry.secret_parameters(topic), in_doubt=in_doubt)
+        shown = {id: mask(stored[id]) async for id in in_turns(list(stored), _MASKED_PER_TURN)}
 
     records: dict[JobId, RecordAnswer] = {}
     for partition, of_partition in groupby(shown, lambda id: id.partition):

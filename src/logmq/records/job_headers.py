@@ -20,6 +20,11 @@ logmq-job-debounce        a duration. The job is due after this time, and puts o
                           until then. The broker adds `logmq-job-due`, unless the record has a due time or a delay
 logmq-job-max-debounce    a duration. Later calls put the job off until at most this long after it was sent
 
+If a caller does not know its task and sends no keys, a worker computes them. This header leaves some of them out:
+
+logmq-job-without    `unique`, `exclusive`, `debounce` or `merging`, separated by commas. `merging` keeps equal calls
+                     from running at once, but does not merge them
+
 The broker adds the last header to a job whose producer has set its timestamp, in two cases: the job is due at once and
 expires after a duration, or it has a deduplication id and a timestamp that is far from the broker's clock.
 
@@ -68,6 +73,7 @@ LINE = "logmq-job-line"
 RATE_PER_KEY = "logmq-job-rate-per-key"
 DEBOUNCE = "logmq-job-debounce"
 MAX_DEBOUNCE = "logmq-job-max-debounce"
+WITHOUT = "logmq-job-without"
 ARRIVED = "logmq-job-arrived"
 
 OUTBOX_ID = "logmq-outbox-id"
@@ -122,6 +128,8 @@ class Conditions(NamedTuple):
     debounce_ms: int | None = None
     max_debounce_ms: int | None = None
     """Every job with a `debounce_ms` has this too, and it is not less."""
+    without: frozenset[str] = frozenset()
+    """The options of its task that the caller has turned off. Only workers act on this."""
 
     @property
     def involve_other_jobs(self) -> bool:
@@ -151,6 +159,8 @@ class HeaderRule(NamedTuple):
     """Whether a job that is run again keeps the header. It loses its unique key, so that it replaces no newer call."""
     is_key: bool = False
     """Whether a task puts a hash of its arguments into the header."""
+    is_computed: bool = False
+    """Whether a worker may add the header to a job whose caller has sent no keys."""
 
 
 def may_have_job_headers(body: bytes) -> bool:
@@ -408,6 +418,13 @@ def _parse_flag(name: str, value: bytes) -> bool:
     return value == b"true"
 
 
+def _parse_without(name: str, value: bytes) -> frozenset[str]:
+    options = frozenset(value.decode(errors="replace").split(","))
+    if not options <= {"unique", "exclusive", "debounce", "merging"}:
+        raise InvalidJobHeader(name, value, "expected unique, exclusive, debounce or merging, separated by commas")
+    return options
+
+
 def _parse_uuids(name: str, value: bytes) -> bytes:
     count = len(value) // len(_UUID_SHAPE) + 1
     if count > JOB_PARENTS_MAX:
@@ -464,14 +481,17 @@ RULES: dict[str, HeaderRule] = {
     ARRIVED: HeaderRule(),
     AFTER: HeaderRule("after", _parse_uuids),
     EVEN_IF_FAILED: HeaderRule("even_if_failed", _parse_flag),
-    UNIQUE: HeaderRule("unique", _parse_key, is_key=True),
-    EXCLUSIVE: HeaderRule("exclusive", _parse_key, is_copied=True, is_key=True),
-    LINE: HeaderRule("line", _parse_key, needs=EXCLUSIVE, is_ignored_alone=True, is_copied=True, is_key=True),
+    UNIQUE: HeaderRule("unique", _parse_key, is_key=True, is_computed=True),
+    EXCLUSIVE: HeaderRule("exclusive", _parse_key, is_copied=True, is_key=True, is_computed=True),
+    LINE: HeaderRule(
+        "line", _parse_key, needs=EXCLUSIVE, is_ignored_alone=True, is_copied=True, is_key=True, is_computed=True
+    ),
     EXPIRES: HeaderRule("expires_ms", _parse_expiry),
-    MAX_PER_KEY: HeaderRule("max_per_key", _parse_max_per_key, needs=EXCLUSIVE, is_copied=True),
-    RATE_PER_KEY: HeaderRule("rate_per_key", _parse_rate, needs=EXCLUSIVE, is_copied=True),
-    DEBOUNCE: HeaderRule("debounce_ms", _parse_duration, needs=UNIQUE),
-    MAX_DEBOUNCE: HeaderRule("max_debounce_ms", _parse_duration, needs=DEBOUNCE),
+    MAX_PER_KEY: HeaderRule("max_per_key", _parse_max_per_key, needs=EXCLUSIVE, is_copied=True, is_computed=True),
+    RATE_PER_KEY: HeaderRule("rate_per_key", _parse_rate, needs=EXCLUSIVE, is_copied=True, is_computed=True),
+    DEBOUNCE: HeaderRule("debounce_ms", _parse_duration, needs=UNIQUE, is_computed=True),
+    MAX_DEBOUNCE: HeaderRule("max_debounce_ms", _parse_duration, needs=DEBOUNCE, is_computed=True),
+    WITHOUT: HeaderRule("without", _parse_without, is_copied=True),
 }
 """Every job header. `read_job_headers` reads the headers that set no condition."""
 

@@ -39,6 +39,7 @@ from logmq.wire.job_state import ENDED_STATES, HELD_AS, BrokenTask, FailingTask,
 from logmq.wire.job_state import JobState as JobState  # noqa: PLC0414 - exported from here too
 
 _WORKER_NAME_RULE = f"the name of a worker must have 1 to {WORKER_NAME_SIZE_MAX} printable characters"
+_COMPUTED_HEADERS_MAX = 10
 _JOB_ID = re.compile(r"([0-9]{1,9})-([0-9]{1,18})(?:-([0-9a-f]{1,15}))?")
 
 
@@ -304,6 +305,8 @@ class Taken(Struct, frozen=True, array_like=True):
     """Whether `attempts_max` does not apply to the jobs whose messages have keys."""
     crashed: list[int] | None = None
     """The jobs that have lost a worker in an earlier attempt, unless their queue never skips a job."""
+    upgraded_ms: int = 0
+    """Messages with earlier timestamps were stored by a release whose workers computed no keys."""
 
     def returns(self) -> list[Ack]:
         """The acknowledgements that give these jobs back.
@@ -362,6 +365,15 @@ class Outcome(IntEnum):
     """It is still running, and replaces its bookmark."""
 
 
+class ComputedKeys(Struct, frozen=True, array_like=True):
+    """The conditions that a worker has computed for a job whose caller did not know the task."""
+
+    headers: Annotated[list[tuple[str, bytes]], Meta(max_length=_COMPUTED_HEADERS_MAX)]
+    """The job headers that a caller with the task's code would have sent."""
+    due_ms: int
+    """When the job has first become due, which is its place in the line for its key."""
+
+
 class Ack(Struct, frozen=True, array_like=True):
     """The outcome of some jobs of one partition. It is accepted or refused for all of them together."""
 
@@ -399,6 +411,8 @@ class Ack(Struct, frozen=True, array_like=True):
     """For REJECT: whether it was the last attempt that the job's handler allows, so that any error leads to this."""
     is_unstarted: bool = False
     """For REJECT: whether the jobs had no attempt left when they were handed out, so that this one does not count."""
+    keys: ComputedKeys | None = None
+    """For RETURN of a single job that has not started: the keys with which it has to pass the gate."""
 
     @property
     def is_snooze(self) -> bool:

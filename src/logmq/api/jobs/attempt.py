@@ -104,6 +104,8 @@ class Attempt(Struct, eq=False):
     """How many attempts come on top of `attempts_max`, because the job has advanced since."""
     has_crashed: bool = False
     """Whether an earlier attempt has lost its worker."""
+    upgraded_ms: int = 0
+    """See `Taken`."""
     is_resumable: bool = False
     """Whether its task or handler has that option."""
     is_hopeless: bool = False

@@ -428,6 +428,7 @@ def _attempt_of(taken: Taken, number: int, record: Record[Any], plan: WorkPlan) 
         bookmark=taken.bookmarks.get(record.offset) if taken.bookmarks else None,
         forgiven=taken.forgiven.get(record.offset, 0) if taken.forgiven else 0,
         has_crashed=taken.crashed is not None and record.offset in taken.crashed,
+        upgraded_ms=taken.upgraded_ms,
     )
 
 

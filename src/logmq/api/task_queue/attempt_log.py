@@ -64,8 +64,8 @@ class AttemptLog:
         """By group."""
 
     def add(self, attempt: Attempt, duration_s: float) -> None:
-        """Note an attempt that has an outcome."""
-        if (ack := attempt.ack) is None or not _log.isEnabledFor(logging.INFO):
+        """Note an attempt that has an outcome, unless the worker has only computed the keys of its job."""
+        if (ack := attempt.ack) is None or ack.keys is not None or not _log.isEnabledFor(logging.INFO):
             return
         fields = attempt.log_fields()
         reason = ack.reason.partition("\n")[0][:_REASON_LENGTH_MAX]

@@ -131,7 +131,18 @@ class ConditionOptions(NamedTuple):
             headers.append((job_headers.DEBOUNCE, b"%dms" % self.debounce_ms))
         if self.debounce_ms and self.max_debounce_ms is not None:
             headers.append((job_headers.MAX_DEBOUNCE, b"%dms" % self.max_debounce_ms))
+        if stored is not None and stored.remote and (without := self._turned_off()):
+            headers.append((job_headers.WITHOUT, without))
         return headers
+
+    def _turned_off(self) -> bytes:
+        """The options that the caller of a remote task has turned off, so that no worker may add them."""
+        is_off = {
+            "unique": self.unique is False,
+            "exclusive": self.exclusive is False,
+            "debounce": self.debounce_ms == 0,
+        }
+        return ",".join(option for option in is_off if is_off[option]).encode()
 
     def _with_headers(self, key: Key, call: TaskCall) -> Key:
         """Add the headers that count to the unique key of a call. Raises: ValueError, if nobody has said which do."""

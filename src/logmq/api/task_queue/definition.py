@@ -12,6 +12,8 @@ from datetime import datetime
 from functools import cached_property
 from typing import Any, NamedTuple, TypeAlias
 
+from msgspec.structs import replace
+
 from logmq.api.arguments.values import Duration, header_bytes, with_job_headers
 from logmq.api.task_queue.identity import Identity
 from logmq.api.task_queue.messages import Call, TaskMessage, encode
@@ -152,6 +154,6 @@ class TaskDefinition(Definition):
         headers = self.sending.headers()
         messages = []
         for call, uuid in zip(calls, uuids, strict=True):
-            value = encode(Call(call.task, call.args, call.kwargs, uuid or None, call.secrets, call.strict, call.names))
+            value = encode(replace(call, id=uuid or None))
             messages.append(TaskMessage(topic, value, key, [*headers], uuid))
         return messages

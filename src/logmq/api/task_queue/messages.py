@@ -4,7 +4,8 @@
 
 Only `task` is required, so a schedule or any other producer can send one. `id` is the job's uuid.
 `secrets` says which parts of the arguments are masked wherever the job is shown (wire/masking.py).
-`names` are those of the parameters that `args` were passed for. Searches use them.
+`names` are those of the parameters that `args` were passed for. Searches use them. Without them, the caller did not
+know the task, so a worker computes the job's keys. `remote` says that such a caller has stated what it has turned off.
 `strict` says that a worker must not drop a field of an argument. It is left out if all arguments are scalars.
 Django's jobs have more fields.
 """
@@ -32,6 +33,7 @@ class Call(Struct, omit_defaults=True, gc=False):
     id: Any = None
     secrets: Any = None
     strict: Any = None
+    remote: Any = None
     names: Any = None
 
 

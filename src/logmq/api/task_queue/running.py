@@ -10,14 +10,18 @@ from collections.abc import Awaitable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any, cast
 
+from msgspec.structs import replace
+
 from logmq.api.jobs.handles import log_rejection
+from logmq.api.jobs.reasons import reason_text
 from logmq.api.jobs.snoozing import Snooze, has_only, snooze_if_asked
 from logmq.api.task_queue import failures
+from logmq.api.task_queue.computed_keys import computed_keys, lacks_keys
 from logmq.api.task_queue.current import AnyJob, TaskContext, task_context
 from logmq.api.task_queue.defined_task import definition_of
 from logmq.api.task_queue.deployments import Waits, next_delay_s, refuse
 from logmq.api.task_queue.handlers import UNWANTED, EventHandler
-from logmq.api.task_queue.messages import decode, task_name_in
+from logmq.api.task_queue.messages import Call, decode, task_name_in
 from logmq.api.task_queue.middleware import TaskCall, call_in
 from logmq.api.task_queue.returned_jobs import encode_returned
 from logmq.api.task_queue.signature import TaskSignature
@@ -121,7 +125,26 @@ class TaskRunner:
             return _nothing() if task.options.rules.is_async else None
         if job.raw_headers and job.raw_headers[-1][0] == WAITED:  # the task may pass its headers on
             job.raw_headers = job.raw_headers[:-1]
+        if call.names is None and task.conditions.has_keys and lacks_keys(job._attempt, call):
+            return self._call_after_gate(job, task, call, args, kwargs)
         return self._call(job, task, args, kwargs)
+
+    def _call_after_gate(
+        self, job: AnyJob, task: TaskDefinition, stored: Call, args: list[Any], kwargs: dict[str, Any]
+    ) -> Awaitable[None] | None:
+        """Give a job back with the keys that its caller could not compute. If it is to have none, call its task."""
+        attempt = job._attempt
+        call = _task_call(job, task, args, kwargs)
+        try:
+            keys = computed_keys(attempt, task.conditions, call, stored)
+        except Exception as error:  # the user's function for a key may raise anything
+            _reject(job, f"cannot compute its key: {reason_text(error)}")
+            return _report_unstarted(job, task, call)
+
+        if keys is None:
+            return self._call(job, task, args, kwargs)
+        attempt.claim_outcome(replace(attempt.ack_for(Outcome.RETURN), keys=keys))
+        return _nothing() if task.options.rules.is_async else None
 
     def _handle_event(self, job: AnyJob, handler: EventHandler) -> Awaitable[None] | None:
         """Decode a job's event, and call a declared handler with it. For an async handler, return what to await.

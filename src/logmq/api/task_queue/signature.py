@@ -159,13 +159,14 @@ class TaskSignature:
         if self._takes_iterables:  # encoding would use up a generator before it is searched for secrets
             args, kwargs = self._convert(self._listed, args, kwargs)
         call = Call(self._name, *self._convert(self._encode, args, kwargs))
-        call.names = self._positional[: len(args)] or None
+        if self.is_remote:
+            call.remote = True
+        else:
+            call.names = self._positional[: len(args)]
         if not SCALARS.issuperset(map(type, [*args, *kwargs.values()] if kwargs else args)):
             call.strict = True
         if self._may_have_secrets:
             call.secrets = self._secrets_of(args, kwargs, call) or None
-            if self.secret_parameters:
-                call.names = call.names or []  # so that the tools mask only the `secrets`
         return call
 
     def _listed(self, parameter: str, value: object) -> object:

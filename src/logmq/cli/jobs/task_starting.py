@@ -120,7 +120,7 @@ def enqueue(
         logmq task enqueue shop.send_receipt --args '[7]' --kwargs '{"copy": true}' --wait
 
     Like `remote_task`, this does not import the task. So only the worker checks the name and the arguments, no
-    middleware runs here, and the job lacks the priority, unique, exclusive and expires of the task's decorator.
+    middleware runs here, and the job lacks the priority and expires of the task's decorator.
 
     If a name looks like a typo, the command says so, and on a terminal asks for confirmation.
     """

@@ -71,6 +71,7 @@ def _fields_of(jobs: PartitionState) -> dict[str, object]:
     fields["ready"] = sorted(entry for due in jobs.due if due.count and due not in at_gate for entry in due.entries())
     fields["gated"] = sorted(entry for gated in (jobs.gated, *at_gate) if gated.count for entry in gated.entries())
     fields["bookmarks"] = jobs.bookmarks.by_offset
+    fields["computed_headers"] = jobs.computed_headers.by_offset
     fields["zones"] = [at for one in jobs.zones for at in range(one.start, one.end)]  # loading may merge them
     for name in ("dead", "revived"):
         fields[name] = {topic: _entries(letters) for topic, letters in fields[name].items() if letters.count}

@@ -19,6 +19,7 @@ JOB = pack_run([4], 5)
 FAILED = changes.Failed(7, 0, {4: Failure(1, "bad", 6)})
 BURIED = changes.Buried(7, 0, Destination("dead", 2, 0), JOB)
 REVIVED = changes.Buried(7, 0, Destination("dead", 2, 0), JOB, is_revived=True, time_ms=8)
+BY_OFFSET = {"bookmarks": {4: Bookmark(b"1", 8, 3, 8)}, "computed_headers": {4: b"headers"}}
 LIVING = {Lifetime.UNTIL_FAILED, Lifetime.UNTIL_BURIED, Lifetime.UNTIL_FINISHED}
 
 
@@ -32,7 +33,7 @@ def queue_with_a_job() -> QueueState:
 def give_facts(state: QueueState, lifetimes) -> None:
     for name, fact in FACTS.items():
         if fact.lifetime in lifetimes:
-            state.partitions[0].fact(name).update_packed({4: Bookmark(b"1", 8, 3, 8)} if name == "bookmarks" else JOB)
+            state.partitions[0].fact(name).update_packed(BY_OFFSET.get(name, JOB))
 
 
 def facts_of(state: QueueState) -> dict[str, list]:
@@ -64,14 +65,14 @@ def test_facts_follow_a_job_that_fails_and_is_sent_back() -> None:
     state = queue_with_a_job()
     give_facts(state, LIVING)
     state.apply(FAILED)
-    assert facts_of(state).keys() == {"priorities", "conditional", "deadlines", "batch_limits", "bookmarks"}
+    assert facts_of(state).keys() == {"priorities", "conditional", "deadlines", "batch_limits", *BY_OFFSET}
 
     give_facts(state, {Lifetime.WHILE_DEAD})
     state.apply(BURIED)
-    assert facts_of(state).keys() == {"dead_priorities", "dead_conditional", "dead_kinds", "bookmarks"}
+    assert facts_of(state).keys() == {"dead_priorities", "dead_conditional", "dead_kinds", *BY_OFFSET}
 
     state.apply(REVIVED)
-    assert facts_of(state).keys() == {"priorities", "conditional", "bookmarks"}
+    assert facts_of(state).keys() == {"priorities", "conditional", *BY_OFFSET}
 
 
 @pytest.mark.parametrize("end", [changes.Finished(7, 0, [4]), changes.Purged(7, 0, 5), changes.Sought(7, 0, 0, 2)])

@@ -309,7 +309,7 @@ class QueueCoordinator:
 
     def _add_state(self, group: str, topic: str, topic_id: int, version: int, starts: Mapping[int, int]) -> QueueState:
         number = self.log.next_number()
-        self.log.change(Created(number, group, topic, topic_id, version))
+        self.log.change(Created(number, group, topic, topic_id, version, upgraded_ms=0))
         for index, offset in starts.items():
             self.log.change(Sought(number, index, offset, version))
         return self.log.queues[number]

@@ -6,6 +6,7 @@ Changing it:
     queue.py              locks jobs for workers, and moves them on as time passes
     outcomes.py           decides what becomes of a job when an attempt ends
     runs.py               saves bookmarks, and counts the runs that use no attempt
+    computed_keys.py      sends a job to the gate with the keys that its worker has computed
     owner.py              applies and stores each change, and tells the listeners
 
 What it keeps beside its state:

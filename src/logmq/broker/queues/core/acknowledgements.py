@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
+from logmq.broker.queues.core.computed_keys import send_to_gate
 from logmq.broker.queues.core.outcomes import shortened
 from logmq.broker.queues.core.queue import TOKEN_MIN, Queue
 from logmq.broker.queues.state.job_list import NEVER
@@ -87,14 +88,23 @@ def _apply(
             if ack.reason:
                 queue.runs.note_stuck(JobId(lock.partition, offsets[0]), lock.token)
         else:
-            is_refused = _note_refusal(queue, ack)
-            if ack.splits_batch:
-                _split(queue, lock, offsets, ack)
-            if ack.is_snooze or ack.is_interrupted:
-                queue.runs.count_return(lock, offsets, ack)
-            outcomes.give_back(lock, offsets, ack.duration_ms, ack.reason, is_refused=is_refused)
+            _return(queue, lock, offsets, ack)
             outcomes.note_ending(lock, offsets, ack.outcome if ack.token else None)
     queue.wake()
+
+
+def _return(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
+    """Take jobs back from their worker without using their attempts. Raises: InvalidJobRequest."""
+    if ack.keys is not None:
+        send_to_gate(queue, lock, offsets, ack.keys)
+        return
+
+    is_refused = _note_refusal(queue, ack)
+    if ack.splits_batch:
+        _split(queue, lock, offsets, ack)
+    if ack.is_snooze or ack.is_interrupted:
+        queue.runs.count_return(lock, offsets, ack)
+    queue.outcomes.give_back(lock, offsets, ack.duration_ms, ack.reason, is_refused=is_refused)
 
 
 def _note_call(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:

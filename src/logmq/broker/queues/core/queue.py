@@ -45,6 +45,7 @@ from logmq.broker.queues.state.changes import (
     Requeued,
     ResultsMoved,
     Sought,
+    Upgraded,
 )
 from logmq.broker.queues.state.job_list import NEVER, DueList, Entry, pack_run, packed_offsets
 from logmq.broker.queues.state.partition_state import PartitionState
@@ -67,8 +68,9 @@ from logmq.limits import (
     TRANSIT_SMALL_SIZE,
 )
 from logmq.model import TopicMetadata
+from logmq.records.records import encode
 from logmq.runtime.sources import RANDOM
-from logmq.wire.jobs import Batching, JobId, JobState, Taken, TakeRequest, WorkerProfile
+from logmq.wire.jobs import Batching, JobId, JobState, Taken, TakeRequest, WorkerProfile, records_of
 
 _log = logger(__name__)
 _turns = itertools.count(1)
@@ -155,8 +157,8 @@ class QueueGate(Protocol):
         """Give the gate the conditions that the intake has decoded for the jobs that it has just entered."""
         ...
 
-    def note_parking(self, queue: Queue, index: int, offsets: list[int]) -> None:
-        """Note that gated jobs have been parked, or that parked jobs are back at the gate."""
+    def reexamine(self, queue: Queue, index: int, offsets: list[int]) -> None:
+        """Note that gated jobs have been parked or have got keys, or that parked jobs are back at the gate."""
         ...
 
     async def settle(self, queue: Queue, until: Callable[[], object] = bool) -> None:
@@ -225,9 +227,7 @@ class Queue:
         """The latest problem of each kind."""
         self.followers = Followers(state, self.outcomes)
         self.batches = Batches(state, self.owner, self.chains, context.clock)
-        self.parking = Parking(
-            state, self.owner, self.chains, Refusals(context.clock), partial(gate.note_parking, self)
-        )
+        self.parking = Parking(state, self.owner, self.chains, Refusals(context.clock), partial(gate.reexamine, self))
         self.waiters: dict[Demand, None] = {}
         """The workers that wait and have credit, in the order in which they are served."""
         self.registered: RegisteredDemands = {}
@@ -266,6 +266,8 @@ class Queue:
         """
         self._adopt_rate()
         self._listen()
+        if self.state.upgraded_ms is None:
+            self.apply(Upgraded(self.state.number, self._clock.now_ms()))
         for lock in self.state.locks():
             if lock.is_kafka:
                 self.outcomes.give_back(lock, list(lock.attempts))
@@ -829,6 +831,8 @@ class Queue:
         else:
             data = messages.data()
         jobs = self.state.partitions[lock.partition]
+        if jobs.computed_headers.count and any(map(jobs.computed_headers.by_offset.get, messages.found)):
+            data = b"".join([encode([jobs.computed_headers.added_to(record)]) for record in records_of(data)])
         if jobs.returns.count:
             self.runs.note_handed_out(lock.partition, messages)
         may_be_spent = jobs.setbacks.count and not self.settings.never_skips
@@ -854,6 +858,7 @@ class Queue:
             batch_ceiling=self._batch_ceiling(request) if lock.is_batch else "",
             keeps_keyed=lock.keeps_keyed,
             crashed=jobs.crashed_jobs(messages.found) if may_be_spent else None,
+            upgraded_ms=self.state.upgraded_ms or 0,
         )
 
     def _batch_ceiling(self, request: TakeRequest) -> str:
@@ -1105,11 +1110,15 @@ class Queue:
 
     def park_locked(self, lock: Lock, unfit: JobsByKey) -> bool:
         """Undo a lock from `lock_jobs`, and park those of its jobs that its worker cannot run. Returns as `park`."""
-        if self._rate is not None:
-            self._rate.refund(len(lock.attempts))
+        self.refund_starts(len(lock.attempts))
         self.gate.rates.refund(self.state.partitions[lock.partition], lock.attempts)
         self.outcomes.give_back(lock, list(lock.attempts))
         return self.park(lock.partition, unfit)
+
+    def refund_starts(self, count: int) -> None:
+        """Let so many jobs that were handed out, but have not started, not count towards the queue's rate limit."""
+        if self._rate is not None:
+            self._rate.refund(count)
 
     def park(self, index: int, unfit: JobsByKey) -> bool:
         """Park those of these jobs that are ready. Returns whether any has given up its place behind its key."""

@@ -122,7 +122,7 @@ class GateSteps:
         self.dependencies.remove(source, offsets)
         self.dependencies.watch.note_ended(source, offsets, outcome)
         if source.jobs.cleared.count:
-            self.uniqueness.remove(source, offsets)
+            self.uniqueness.remove(source, offsets, outcome)
             self.exclusion.remove(source, offsets)
 
     @property
@@ -313,14 +313,14 @@ class GateSteps:
         return jobs
 
     async def _messages(self, source: Source, offsets: list[int]) -> AsyncIterator[tuple[int, BatchRecord | None]]:
-        """Yield each offset with its job's message, or with None if the message cannot be read.
+        """Yield each offset with its job's message and computed headers, or with None if the message cannot be read.
 
         Nothing is yielded if the source's queue is no longer open.
         """
         served = next((one for one in self._queues() if one.queue is source.queue), None)
         if served is not None:
-            async for pair in served.dead_letters.each_message(source.partition, offsets):
-                yield pair
+            async for offset, message in served.dead_letters.each_message(source.partition, offsets):
+                yield offset, None if message is None else source.jobs.computed_headers.added_to(message)
 
 
 def _conditions_of(source: Source, message: BatchRecord) -> Conditions | None:

@@ -150,8 +150,8 @@ class Gate(QueueGate):
         if change.is_gated:
             self._examine(Source(queue, change.partition), packed_offsets(change.jobs))
 
-    def note_parking(self, queue: Queue, index: int, offsets: list[int]) -> None:
-        """Examine gated jobs that have been parked, or parked jobs that are back at the gate."""
+    def reexamine(self, queue: Queue, index: int, offsets: list[int]) -> None:
+        """Examine gated jobs that have been parked or have got keys, or parked jobs that are back at the gate."""
         self._examine(Source(queue, index), offsets)
 
     def _note_revived(self, queue: Queue, change: Buried) -> None:

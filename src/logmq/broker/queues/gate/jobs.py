@@ -139,6 +139,11 @@ class Job(Struct, eq=False):
         return JobId(self.source.partition, self.offset)
 
     @property
+    def has_computed_keys(self) -> bool:
+        """Whether a worker has computed the job's keys, so that the gate sees the job later than it was stored."""
+        return self.offset in self.source.jobs.computed_headers.by_offset
+
+    @property
     def serves_other_queues(self) -> bool:
         """Whether equal calls in other queues may be merged into this job.
 

@@ -7,15 +7,19 @@ that merely have the same hash stay apart.
 
 Debouncing is a merge that also gives the first job the due time of the later call. The limit for that follows from the
 first job's message, and the new due time is in the queue's state, so both survive a restart.
+
+If workers compute the keys, the first call of a backlog may start before the gate has seen the others. Those are still
+merged into it, since it has started after they were stored. That is not stored: after a restart, one more call runs.
 """
 
 from __future__ import annotations
 
 import heapq
 import struct
-from collections import defaultdict
+from collections import OrderedDict, defaultdict
 from collections.abc import Awaitable, Callable, Iterator
 from functools import cache, partial
+from typing import NamedTuple
 
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.gate.dependencies import Dependencies
@@ -29,9 +33,26 @@ _ROW = struct.Struct("<qqq")
 """The hash of a call, the number of its source, and its offset."""
 _HASH_SIZE = 8
 _BUCKET_COUNT = 1 << 13
+_FORERUNNERS_MAX = 10_000
 
 Scope = tuple[bytes | None, Queue | None]
 """Which jobs can be merged into one: those with its call, in its own queue or with None in any."""
+
+
+class _Forerunner(NamedTuple):
+    """A job that does the work of the equal calls which a queue had read before that job could start."""
+
+    job: Job
+    queue: Queue
+    cursors: dict[int, int]
+    """By partition, the offset before which those calls are."""
+
+    def covers(self, call: Job) -> bool:
+        """Whether a call is among those, and the job has started and was not cancelled."""
+        jobs, offset = self.job.source.jobs, self.job.offset
+        if call.call != self.job.call or call.source.queue is not self.queue or jobs.cancellations.get(offset):
+            return False
+        return call.offset < self.cursors.get(call.source.partition, 0) and not jobs.is_unstarted(offset)
 
 
 class Uniqueness:
@@ -50,10 +71,13 @@ class Uniqueness:
         self._sources: dict[int, Source] = {}
         self._buckets = defaultdict[int, bytearray](bytearray)
         """Packed rows. A dictionary of a million jobs would take five times the memory, and as much longer to fill."""
+        self._forerunners = OrderedDict[int, _Forerunner]()
+        """For the latest calls with computed keys, by their short hashes."""
 
     def close(self) -> None:
         """Drop the index of unique jobs, so that its memory is freed."""
         self._buckets.clear()
+        self._forerunners.clear()
 
     def add(self, source: Source, keys: Columns) -> None:
         """Index unique jobs by the hashes of their calls. `keys` has rows of `PartitionState.unique_keys`."""
@@ -63,10 +87,12 @@ class Uniqueness:
         for offset, key in zip(keys.offsets, keys.values, strict=True):
             buckets[key % _BUCKET_COUNT] += pack(key, number, offset)
 
-    def remove(self, source: Source, offsets: list[int]) -> None:
+    def remove(self, source: Source, offsets: list[int], outcome: str) -> None:
         """Remove the unique jobs among `offsets` from the index. Call this while the queue's state still has them."""
         for offset, key in source.jobs.unique_keys.keys_of(offsets):
             self._discard(key, source, offset)
+            if outcome != "done" and self._forerunners:
+                self._forerunners.pop(key, None)
 
     def _discard(self, key: int, source: Source, offset: int) -> None:
         """Remove one job from the index, if it is there. `key` is the short hash of the job's call."""
@@ -108,10 +134,15 @@ class Uniqueness:
         for job in jobs:
             if job.call is None or not job.source.can_start(job.offset, now_ms):
                 continue
+            is_late = job.has_computed_keys and job.retried_content is None
+            if is_late and self._join_forerunner(job):
+                continue
             other = originals.get((job.call, job.source.queue)) or originals.get((job.call, None))
             if other is not None and other.source.can_start(other.offset, now_ms):
                 takes_over = _takes_over(job, other, now_ms)
                 if not takes_over and _merge(job, other, may_deadlock):
+                    if is_late:
+                        self._note_forerunner(other, job.source.queue)
                     continue
                 if _is_retry_beside(job, other):  # both jobs run, and later calls still go to the waiting call
                     continue
@@ -122,7 +153,26 @@ class Uniqueness:
                 del originals[_scope_of(other)]
                 self._discard(short_hash(job.call), other.source, other.offset)
             originals[_scope_of(job)] = job
+            if is_late:
+                self._note_forerunner(job, job.source.queue)
         return set(originals.values())
+
+    def _note_forerunner(self, job: Job, queue: Queue) -> None:
+        """Note that a job which has not started will also do the work of the equal calls that a queue has read."""
+        assert job.call is not None
+        cursors = {index: jobs.cursor for index, jobs in queue.state.partitions.items()}
+        self._forerunners[short_hash(job.call)] = _Forerunner(job, queue, cursors)
+        if len(self._forerunners) > _FORERUNNERS_MAX:
+            self._forerunners.popitem(last=False)
+
+    def _join_forerunner(self, job: Job) -> bool:
+        """End a call as the duplicate of a job that has started since the call was read, if there is such a job."""
+        assert job.call is not None
+        forerunner = self._forerunners.get(short_hash(job.call))
+        if forerunner is None or not forerunner.covers(job):
+            return False
+        _end_as_duplicate(job, forerunner.job)
+        return True
 
 
 def _scope_of(job: Job) -> Scope:
@@ -186,12 +236,17 @@ def _merge(duplicate: Job, original: Job, may_deadlock: Callable[[Job, Job], boo
         queue.set_deadline(original.id, deadline_ms)
     if duplicate.latest_due_ms is not None and original.latest_due_ms is not None:
         _put_off(original, min(duplicate.source.due_ms(duplicate.offset), original.latest_due_ms))
+    _end_as_duplicate(duplicate, original)
+    return True
+
+
+def _end_as_duplicate(duplicate: Job, original: Job) -> None:
+    """End a job with a record that names the job which does its work."""
     by_id = original.id if original.uuid is None else None
     index, offset = duplicate.id
     duplicate.source.queue.outcomes.end_unstarted(
-        JobEnd(index, [offset], "duplicate", original=by_id, original_uuid=original.uuid)
+        JobEnd(index, [offset], "duplicate", original=by_id, original_uuid=original.uuid, is_merged=True)
     )
-    return True
 
 
 def _put_off(job: Job, due_ms: int) -> None:

@@ -41,6 +41,8 @@ class Created(_Change, frozen=True, tag=1):
     version: int
     tokens: list[Range] = []
     last_start_ms: int = 0
+    upgraded_ms: int | None = None
+    """See `Upgraded`. It is None in the rows of releases before 0.15, and 0 for a queue that they have never had."""
 
 
 class Deleted(_Change, frozen=True, tag=2):
@@ -209,6 +211,12 @@ class Paused(QueueNote, frozen=True):
     """The queue was paused or resumed."""
 
     is_paused: bool
+
+
+class Upgraded(QueueNote, frozen=True):
+    """A queue that a release before 0.15 has stored was loaded. Its jobs from before then are not merged afterwards."""
+
+    time_ms: int
 
 
 class SettingsCopied(QueueNote, frozen=True):

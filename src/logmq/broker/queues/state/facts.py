@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Annotated, Any, NamedTuple, Protocol, get_args, get_type_hints
 
+from logmq.broker.queues.state.computed_headers import ComputedHeaders
 from logmq.broker.queues.state.fact_lists import (
     BatchLimits,
     ConditionalJobs,
@@ -85,6 +86,9 @@ class JobFacts:
     conditional: Annotated[ConditionalJobs, Fact(Lifetime.UNTIL_BURIED, buried_as="dead_conditional")]
     dead_conditional: Annotated[ConditionalJobs, Fact(Lifetime.BURIED)]
     """The jobs that are or have been gated. Those with parents have their times of arrival."""
+
+    computed_headers: Annotated[ComputedHeaders, Fact(Lifetime.UNTIL_FINISHED)]
+    """The keys that workers have computed. Setting them takes a job out of `cleared`, so snapshots store them first."""
 
     cleared: Annotated[ExclusiveKeys, Fact(Lifetime.UNTIL_FAILED)]
     """The jobs in `conditional` whose parents have ended, and that are no duplicates. A job holds its exclusive key

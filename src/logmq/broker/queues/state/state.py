@@ -37,6 +37,7 @@ from logmq.broker.queues.state.changes import (
     SettingsCopied,
     SnoozesKept,
     Sought,
+    Upgraded,
 )
 from logmq.broker.queues.state.dedup_ids import DedupIds
 from logmq.broker.queues.state.job_list import NEVER, Columns
@@ -76,6 +77,7 @@ class QueueState:
         self.is_paused = False
         self.last_start_ms = created.last_start_ms
         """When it last handed out a job."""
+        self.upgraded_ms = created.upgraded_ms
         self.has_priorities = False
         """Whether any job has had one since the queue was loaded."""
         self.has_turns = False
@@ -211,6 +213,8 @@ class QueueState:
         match change:
             case Paused():
                 self.is_paused = change.is_paused
+            case Upgraded():
+                self.upgraded_ms = change.time_ms
             case SettingsCopied():
                 self.settings = change.settings
             case RequestsAnswered():
@@ -292,6 +296,8 @@ class QueueState:
         """Set facts about jobs, such as their deadlines, from the packed lists in a change."""
         for name, packed in change.facts.items():
             jobs.fact(name).update_packed(packed)
+        if isinstance(computed := change.facts.get("computed_headers"), dict):
+            jobs.cleared.remove(sorted(computed))  # the gate has cleared jobs with parents as if they had no keys
         if jobs.dead_priorities.count:  # they may be sent back
             self._rank(jobs)
         cleared = change.facts.get("cleared")

@@ -103,6 +103,8 @@ class JobEnd(Struct, frozen=True, array_like=True, gc=False):
     release: str = ""
     snoozes: int = 0
     interruptions: int = 0
+    is_merged: bool = False
+    """Whether it is a duplicate by its unique key, which its message lacks if a worker has computed that key."""
 
 
 class JobResult(Struct, frozen=True, array_like=True, gc=False):

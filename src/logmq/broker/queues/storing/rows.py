@@ -29,6 +29,7 @@ from logmq.broker.queues.state.changes import (
     SettingsCopied,
     SnoozesKept,
     Untagged,
+    Upgraded,
 )
 from logmq.broker.queues.state.facts import ROW_FACTS
 from logmq.broker.queues.state.runs import Bookmark
@@ -81,6 +82,8 @@ class Scanned(Struct, frozen=True, array_like=True, gc=False, tag=4):
     setbacks: bytes = b""
     start_intervals: bytes = b""
     early_retries: bytes = b""
+    computed_headers: Mapping[int, bytes] | None = None
+    upgraded_ms: int | None = None
     copied_letters: tuple[Destination, dict[int, int]] | None = None
 
 
@@ -95,6 +98,7 @@ _NOTE_FIELDS: dict[type[Untagged], tuple[str, ...]] = {
     Indexed: ("blocks",),
     ErrorsKept: ("errors", "crashes"),
     SnoozesKept: ("snooze_reasons",),
+    Upgraded: ("upgraded_ms",),
 }
 """For each kind of note, the fields of the row that have its own fields, in their order."""
 _SEPARATE_FACTS = [name for name in ROW_FACTS if name not in MessagesRead.__struct_fields__]

@@ -46,7 +46,9 @@ def snapshot_of(state: QueueState) -> Iterator[Created | Tagged | Scanned]:
     """The rows that rebuild the state as it is now. It may change while they are being iterated."""
     number = state.number
     tokens = list(state.tokens)
-    first = Created(number, state.group, state.topic, state.topic_id, state.version, tokens, state.last_start_ms)
+    first = Created(
+        number, state.group, state.topic, state.topic_id, state.version, tokens, state.last_start_ms, state.upgraded_ms
+    )
     partitions = [_rows_of_partition(number, index, jobs) for index, jobs in state.partitions.items()]
     rest = _rows_of_queue(state)
     results = [Finished.of(number, 0, [], [result]) for result in state.unmoved_results.values()]

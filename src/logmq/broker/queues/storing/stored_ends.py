@@ -252,7 +252,7 @@ def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
             end.error or None,
             duplicate_of,
             end.release or None,
-            unique=duplicate_of is not None and (message.is_unique or end.original_uuid is not None),
+            unique=duplicate_of is not None and (message.is_unique or end.is_merged or end.original_uuid is not None),
             snoozes=end.snoozes,
             interruptions=end.interruptions,
         )

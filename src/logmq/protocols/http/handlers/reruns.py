@@ -75,8 +75,12 @@ def _copy_of(message: BatchRecord, uuid: str) -> Content:
     with suppress(KeyError):
         fields["names"] = fields.pop("names")  # searches expect this field at the end
 
-    headers = tuple([(name, value) for name, value in message.headers if _is_copied(name)])
-    return Content(msgspec.json.encode(fields), message.key, headers)
+    headers = [(name, value) for name, value in message.headers if _is_copied(name)]
+    if "names" not in fields and job_headers.EXCLUSIVE not in dict(headers):  # a worker will compute its keys
+        without = job_headers.read_conditions(headers, 0).without | {"merging"}
+        headers = [header for header in headers if header[0] != job_headers.WITHOUT]
+        headers.append((job_headers.WITHOUT, ",".join(sorted(without)).encode()))
+    return Content(msgspec.json.encode(fields), message.key, tuple(headers))
 
 
 def _is_copied(header: str) -> bool:

@@ -150,6 +150,7 @@ def message_for(attempt: Attempt) -> tuple[Any, ...] | Batch:
         attempt.forgiven,
         attempt.is_resumable,
         attempt.has_crashed,
+        attempt.upgraded_ms,
         attempt.topic,
         attempt.partition,
         attempt.token,
@@ -169,8 +170,8 @@ def attempt_in(message: tuple[Any, ...] | Batch) -> Attempt:
     if isinstance(message, Batch):
         return replace(attempt_in(message.first), others=[Record(*one) for one in message.others])
 
-    record, policy, handler, bookmark, forgiven, is_resumable, has_crashed = message[:7]
-    topic, partition, token, lock_ms, number, attempts_max, is_plain, is_suspect, result_size_max, group = message[7:]
+    record, policy, handler, bookmark, forgiven, is_resumable, has_crashed, upgraded_ms = message[:8]
+    topic, partition, token, lock_ms, number, attempts_max, is_plain, is_suspect, result_size_max, group = message[8:]
     return Attempt(
         topic,
         partition,
@@ -189,6 +190,7 @@ def attempt_in(message: tuple[Any, ...] | Batch) -> Attempt:
         forgiven=forgiven,
         is_resumable=is_resumable,
         has_crashed=has_crashed,
+        upgraded_ms=upgraded_ms,
     )
 
 

@@ -1,0 +1,70 @@
+"""Computes the keys of a job whose caller did not know the task: a `remote_task`, a command, or another language.
+
+The worker returns such a job with its keys instead of running it. The job then passes the gate like any other, and
+comes back with the keys among its headers (broker/queues/core/computed_keys.py).
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from logmq.api.task_queue.conditions import ConditionOptions
+from logmq.records import job_headers
+from logmq.wire.http.schedules import is_tick
+from logmq.wire.jobs import ComputedKeys
+
+if TYPE_CHECKING:
+    from logmq.api.jobs.attempt import Attempt
+    from logmq.api.task_queue.messages import Call
+    from logmq.api.task_queue.middleware import TaskCall
+
+_MERGING_HEADERS = frozenset({job_headers.UNIQUE, job_headers.DEBOUNCE, job_headers.MAX_DEBOUNCE})
+
+
+def lacks_keys(attempt: Attempt, stored: Call) -> bool:
+    """Whether a job's caller did not know the task, and neither the caller nor a worker has given the job keys."""
+    headers = dict(attempt.record.raw_headers or ())
+    return stored.names is None and job_headers.UNIQUE not in headers and job_headers.EXCLUSIVE not in headers
+
+
+def computed_keys(attempt: Attempt, options: ConditionOptions, call: TaskCall, stored: Call) -> ComputedKeys | None:
+    """The keys that a task's `options` give a job; None if the job is to run without any.
+
+    Raises: TypeError, ValueError, and whatever the function for a key raises.
+    """
+    sent = attempt.record.raw_headers or ()
+    without = job_headers.read_conditions(sent, 0).without
+    if "unique" in without:
+        options = options._replace(unique=False, debounce_ms=None)
+    if "debounce" in without:
+        options = options._replace(debounce_ms=None)
+    if "exclusive" in without:
+        options = options._replace(exclusive=False)
+
+    is_old = _may_be_from_0_14(attempt, stored)
+    try:
+        headers = options.headers(call, stored)
+    except Exception:
+        if is_old:  # it was valid when it was stored, and has to run as it would have then
+            return None
+        raise
+
+    left_out = _MERGING_HEADERS if is_old or "merging" in without else ()
+    headers = [header for header in headers if job_headers.RULES[header[0]].is_computed and header[0] not in left_out]
+    if not headers:
+        return None
+    sent_ms = attempt.record.timestamp_ms or 0
+    due_ms, _, _ = job_headers.read_job_headers(sent, sent_ms)
+    return ComputedKeys([(name, value or b"") for name, value in headers], max(sent_ms, due_ms or 0))
+
+
+def _may_be_from_0_14(attempt: Attempt, stored: Call) -> bool:
+    """Whether a release may have stored the call that did not say which options its caller had turned off.
+
+    The queue knows when it was upgraded. A schedule or an outbox may still send an old call after that.
+    """
+    if (attempt.record.timestamp_ms or 0) < attempt.upgraded_ms:
+        return True
+    headers = dict(attempt.record.raw_headers or ())
+    was_stored_elsewhere = job_headers.OUTBOX_ID in headers or is_tick(headers.items())
+    return was_stored_elsewhere and not stored.remote

@@ -1,0 +1,56 @@
+"""Sends a job to the gate once a worker has computed the keys that the job's caller could not know (decision 29).
+
+    ready --> running --the worker returns the job with its keys--> gated --> ready --> running
+
+The queue keeps the keys as headers. The gate and the job's next worker see them as if the caller had sent them.
+"""
+
+from __future__ import annotations
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.state.changes import FactsSet, Requeued
+from logmq.broker.queues.state.computed_headers import ComputedHeaders
+from logmq.broker.queues.state.job_list import NEVER, Columns, pack_run
+from logmq.broker.queues.state.values import Lock
+from logmq.errors import InvalidJobHeader, InvalidJobRequest
+from logmq.records.job_headers import RULES, Conditions, read_conditions
+from logmq.wire.jobs import ComputedKeys
+
+_HEADERS_SIZE_MAX = 400
+"""Three hashes and a few numbers take less. The queue keeps the headers in memory."""
+
+
+def send_to_gate(queue: Queue, lock: Lock, offsets: list[int], keys: ComputedKeys) -> None:
+    """Give a running job its keys, and let it wait at the gate without using its attempt. Raises: InvalidJobRequest."""
+    conditions = _checked_conditions(keys, len(offsets))
+    (offset,) = offsets
+    number, index = queue.state.number, lock.partition
+    jobs = queue.state.partitions[index]
+    if jobs.cleared.key_of(offset) or jobs.unique_keys.get(offset) or offset in jobs.computed_headers.by_offset:
+        raise InvalidJobRequest("the job already has keys")
+
+    queue.refund_starts(1)
+    if jobs.cancellations.get(offset):
+        queue.outcomes.give_back(lock, offsets)  # which ends the job
+        return
+
+    # A crash may cut the log after any of these changes. The job then passes without keys, and gets them again.
+    due_ms = min(max(0, keys.due_ms), queue.context.clock.now_ms()) + (conditions.debounce_ms or 0)
+    waiting = Columns.of([(offset, due_ms, lock.attempts[offset] - 1)])
+    if jobs.conditional.get(offset) is None:
+        queue.apply(FactsSet(number, index, {"conditional": pack_run(offsets, NEVER)}))
+    queue.apply(Requeued(number, index, waiting.pack(), is_delayed=True, is_gated=True))
+    queue.apply(FactsSet(number, index, {"computed_headers": ComputedHeaders.pack(offset, keys.headers)}))
+    queue.gate.reexamine(queue, index, offsets)
+
+
+def _checked_conditions(keys: ComputedKeys, job_count: int) -> Conditions:
+    """The conditions in the headers that a worker has sent for so many jobs. Raises: InvalidJobRequest."""
+    size = sum([len(name) + len(value) for name, value in keys.headers])
+    are_allowed = all(name in RULES and RULES[name].is_computed for name, _ in keys.headers)
+    if job_count != 1 or size > _HEADERS_SIZE_MAX or not are_allowed:
+        raise InvalidJobRequest("a worker can give only one job at a time its keys, their limits and its debounce")
+    try:
+        return read_conditions(keys.headers, 0)
+    except InvalidJobHeader as error:
+        raise InvalidJobRequest(str(error)) from None

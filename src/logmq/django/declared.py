@@ -113,6 +113,11 @@ class Declarations(declared.Declarations):
         return sorted(map(self._topic_of, {*self._schedules, *self._backend._options.limits}))
 
     @property
+    def schedules(self) -> list[tuple[str, str]]:
+        """The topic and the name of each entry of `PERIODIC`."""
+        return [(self._topic_of(queue), one.name) for queue, own in self._schedules.items() for one in own]
+
+    @property
     def table(self) -> logmq.Topic[bytes]:
         """The topic with the keys that record the backend's declarations. It may not exist yet."""
         return self._store.namespace.topic(_DECLARED)
@@ -145,7 +150,7 @@ class Declarations(declared.Declarations):
             if self._is_foreign(name):
                 _warn_of_kept_schedules(topic)
             else:
-                self._refusals += set_schedules(topic, _PREFIX, wanted.get(name, []), _log)
+                self._note(set_schedules(topic, _PREFIX, wanted.get(name, []), _log))
 
 
 def _warn_of_kept_schedules(topic: logmq.Topic[bytes]) -> None:

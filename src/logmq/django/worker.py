@@ -11,7 +11,7 @@ from django.tasks.exceptions import InvalidTaskBackend
 from django.utils.module_loading import import_string
 
 from logmq.api.task_queue.command import flag_name, work_arguments
-from logmq.api.task_queue.worker import Work, task_work_options
+from logmq.api.task_queue.worker import Work, listing_schedules, task_work_options
 from logmq.api.worker.contexts import Lifespan
 from logmq.api.worker.shared_loop.loops import LoopOptions
 from logmq.django.attempt import CLEAN_UP_S, TaskRunner, rules_of
@@ -65,6 +65,7 @@ def plan_backend_work(backend: TaskBackend, queues: list[str], flags: dict[str, 
     options = options._replace(prepare_child=set_up_django, on_killed=runner.on_killed, clean_up_s=CLEAN_UP_S)
     if limits := backend._options.attempts_max:
         options = options._replace(rules_of=partial(rules_of, limits), fewest_attempts=min(limits.values()))
+    options = listing_schedules(options, Declarations(backend).schedules)
     return Work(runner.run, options, application=_Project(backend, queue_names))
 
 

@@ -105,6 +105,9 @@ class WorkerProfile(Struct, frozen=True, array_like=True):
     secret_parameters: Annotated[frozenset[tuple[str, str]], Meta(max_length=WORKER_TASKS_MAX)] = frozenset()
     """Each task with a parameter whose arguments the tools mask, as in `SecretParameters` (masking.py)."""
 
+    schedules: Annotated[tuple[tuple[_Name, _Name], ...], Meta(max_length=WORKER_TASKS_MAX)] | None = None
+    """The topics and names of the schedules that a worker for tasks declares; None if it does not list them."""
+
     def can_run(self, task: str | None) -> bool:
         """Whether it may be sent a job. One that calls no task goes to any worker, which rejects it."""
         return self.tasks is None or task is None or task in self.tasks

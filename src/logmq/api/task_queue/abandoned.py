@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from logmq.api.task_queue.applications import group_of, queue_prefix
+from logmq.api.task_queue.declared import declared_by_workers
 from logmq.api.task_queue.schedules import QueueDeclarations, QueueKeys
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import NotAuthorized, UnknownQueue, UnknownSchedule, UnknownTopic
@@ -99,7 +100,8 @@ class AbandonedSchedules(QueueDeclarations):
         self._disown()  # a worker may have started in between
 
     def _apply_entries(self) -> None:
-        for name in self._existing():
+        existing = self._existing()
+        for name in existing - declared_by_workers(self._topic, existing):
             with suppress(UnknownSchedule):  # another worker was faster
                 self._topic.delete_schedule(name)
                 self._logger.warning("deleted the schedule %s of %s, which no task uses", name, self._topic.name)

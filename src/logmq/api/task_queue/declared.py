@@ -11,6 +11,10 @@ A worker reads the keys again only if that topic has changed, which takes one re
 
 The broker deletes schedules and limits with their topic, and the next job may create that topic again before any worker
 has missed it. So a worker also compares the ids of its topics, whenever the broker says that its set-up has changed.
+It then also sets its schedules again if one is missing.
+
+Workers tell the broker which schedules they declare, and none deletes a schedule that a connected worker declares.
+The worker whose declarations are in force keeps asking about such a schedule, and deletes it once nobody has it.
 """
 
 from __future__ import annotations
@@ -18,15 +22,17 @@ from __future__ import annotations
 import hashlib
 import threading
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
+from logmq.api.task_queue.applications import group_of, queue_of
 from logmq.api.task_queue.options import DEFAULT_ATTEMPTS
 from logmq.client.errors import ClientClosed, TimedOut
 from logmq.diagnostics.log_relay import Logger, logger
-from logmq.errors import LogMQError, NotAuthorized, UnknownSchedule
+from logmq.errors import LogMQError, NotAuthorized, UnknownGroup, UnknownSchedule
+from logmq.wire.http.tasks import LIST_WORKERS, ApplicationQuery
 
 if TYPE_CHECKING:
     from logmq.api.jobs.blocking import Queue
@@ -45,6 +51,18 @@ _UNANSWERED_MAX = 3
 """After so many checks without an answer, a worker applies its own declarations."""
 
 
+class SetSchedules(NamedTuple):
+    """What a worker has done about the schedules of one topic."""
+
+    topic: Topic[bytes]
+    own: set[str]
+    """The names of those that it has set."""
+    kept: set[str]
+    """The names of those that only other workers declare."""
+    refusals: list[str]
+    """Describes those beyond the broker's limit."""
+
+
 class Declarations(ABC):
     """What one worker declares. A subclass says how to apply it, and where the keys are stored. Not thread-safe."""
 
@@ -57,6 +75,9 @@ class Declarations(ABC):
         self._has_entries = has_entries
         self._refusals: list[str] = []
         """What `_apply_entries` has had to leave out. The worker runs its other jobs, and tries again."""
+        self._set_schedules: list[SetSchedules] = []
+        self._undeclared_count = 0
+        """How many checks in a row have found a kept schedule that no connected worker declares."""
         self._question_offset: int | None = None
         self._unanswered_count = 0
         self._settled_at: TopicVersion | None = None
@@ -88,6 +109,11 @@ class Declarations(ABC):
     def _set(self, key: bytes, value: bytes | None) -> None:
         """Store a value durably, or remove the key."""
 
+    def _note(self, done: SetSchedules) -> None:
+        """Note schedules that `_apply_entries` has set or kept, so that the checks cover them."""
+        self._refusals += done.refusals
+        self._set_schedules.append(done)
+
     def start(self) -> None:
         """Do what is due when the worker starts. Raises: LogMQError."""
         self.apply()
@@ -103,7 +129,13 @@ class Declarations(ABC):
             self._set(_IN_FORCE, begun)
         known, self._refusals = self._refusals, []
         topic_ids = {topic: self._id_of(topic) for topic in self.topics}  # first, in case a topic is replaced meanwhile
-        self._apply_entries()
+        earlier, self._set_schedules = self._set_schedules, []
+        try:
+            self._apply_entries()
+        except BaseException:
+            self._set_schedules = earlier  # so that the next check still finds what is left to do
+            raise
+        self._undeclared_count = 0
         self._topic_ids = {topic: self._id_of(topic) if id is None else id for topic, id in topic_ids.items()}
         for refusal in self._refusals:
             if refusal not in known:
@@ -125,7 +157,7 @@ class Declarations(ABC):
         return None if version is None or version.is_missing else version.numbers[0]
 
     def check_topics(self, set_up: TopicVersion | None) -> None:
-        """Apply the declarations again if one of the `topics` was deleted and is back. It logs errors.
+        """Apply the declarations again if one of the `topics` was replaced, or has lost a schedule. It logs errors.
 
         `set_up` is the current version of all that clients set up in the broker.
         """
@@ -140,8 +172,20 @@ class Declarations(ABC):
                     "topic %s has been replaced, so the worker applies %s again", replaced[0], self._name
                 )
                 self.apply()
+            elif (missing := self._missing_schedule(ids)) is not None:
+                self._logger.warning("the schedule %s is missing, so the worker applies %s again", missing, self._name)
+                self.apply()
             elif None not in ids.values():
                 self._compared_at = set_up
+
+    def _missing_schedule(self, topic_ids: Mapping[str, int | None]) -> str | None:
+        """The name of a schedule that this worker has set, and that its topic has lost. Raises: LogMQError."""
+        for topic, own, _, _ in self._set_schedules:
+            if own and topic_ids.get(topic.name) is not None:
+                with suppress(NotAuthorized):
+                    if missing := own - {schedule.name for schedule in topic.schedules()}:
+                        return min(missing)
+        return None
 
     def check_if_changed(self, version: TopicVersion | None) -> None:
         """Call `check`, unless this current version of `table` shows that it would do nothing. It logs errors."""
@@ -178,9 +222,9 @@ class Declarations(ABC):
         if in_force == self._hash:
             if question is not None:
                 self._set(key, None)
-            if self._refusals:
+            if self._refusals or self._count_undeclared() >= _UNANSWERED_MAX:
                 self.apply()
-            return not self._refusals
+            return not (self._refusals or self._keeps_schedules)
 
         if question is None:
             self._set(key, b"?")
@@ -189,6 +233,16 @@ class Declarations(ABC):
             self._set(key, None)
             self.apply()
         return False
+
+    @property
+    def _keeps_schedules(self) -> bool:
+        return any(one.kept for one in self._set_schedules)
+
+    def _count_undeclared(self) -> int:
+        """Count the checks since a kept schedule has lost its last worker, which may only be reconnecting."""
+        is_undeclared = any(one.kept - declared_by_workers(one.topic, one.kept) for one in self._set_schedules)
+        self._undeclared_count = self._undeclared_count + 1 if is_undeclared else 0
+        return self._undeclared_count
 
     def _count_unanswered(self, question: Record[bytes]) -> int:
         if question.offset != self._question_offset:
@@ -256,13 +310,31 @@ def _version_of(table: Topic[bytes], topic: str | None, *, covers_messages: bool
         return None
 
 
-def delete_other_schedules(topic: Topic[Any], prefix: str, wanted: Collection[str], log: Logger = _log) -> None:
-    """Delete the schedules of a topic that have this prefix, and are no longer declared."""
-    for schedule in topic.schedules():
-        if schedule.name.startswith(prefix) and schedule.name not in wanted:
-            with suppress(UnknownSchedule):  # another worker was faster
-                topic.delete_schedule(schedule.name)
-                log.warning("deleted the schedule %s, which is not in this worker's settings", schedule.name)
+def delete_other_schedules(topic: Topic[Any], prefix: str, wanted: Collection[str], log: Logger = _log) -> set[str]:
+    """Delete a topic's unwanted schedules with this prefix. Returns those that stay, since a worker declares them."""
+    others = {one.name for one in topic.schedules() if one.name.startswith(prefix) and one.name not in wanted}
+    kept = declared_by_workers(topic, others)
+    for name in sorted(others - kept):
+        with suppress(UnknownSchedule):  # another worker was faster
+            topic.delete_schedule(name)
+            log.warning("deleted the schedule %s, which is not in this worker's settings", name)
+    return kept
+
+
+def declared_by_workers(topic: Topic[Any], names: set[str]) -> set[str]:
+    """Those of these schedules of a queue's topic that a connected worker declares, or may. Raises: LogMQError."""
+    if not names:
+        return set()
+    runner = topic._runner()
+    request = LIST_WORKERS(ApplicationQuery(group_of(topic.name), None))
+    try:
+        workers = runner.call(runner.session.admin.call("list workers", request)).workers
+    except UnknownGroup:
+        return set()
+
+    if any(worker.schedules is None and queue_of(topic.name) in worker.queues for worker in workers):
+        return set(names)
+    return {name for worker in workers for name in (worker.schedules or {}).get(topic.name, ()) if name in names}
 
 
 def allow_attempts(queue: Queue[Any], wanted: int) -> None:

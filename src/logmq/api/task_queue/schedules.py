@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from logmq.api.arguments.values import with_job_headers
 from logmq.api.task_queue.applications import group_of
-from logmq.api.task_queue.declared import Declarations, allow_attempts, delete_other_schedules
+from logmq.api.task_queue.declared import Declarations, SetSchedules, allow_attempts, delete_other_schedules
 from logmq.api.task_queue.messages import Call, encode
 from logmq.api.task_queue.middleware import CalledTask, TaskCall
 from logmq.api.task_queue.options import TaskOptions, Timing
@@ -45,21 +45,22 @@ class Schedule(NamedTuple):
         return f"Schedule({text}, headers={self.headers!r})" if self.headers else f"Schedule({text})"
 
 
-def set_schedules(topic: Topic[bytes], prefix: str, schedules: Sequence[Schedule], log: Logger) -> list[str]:
-    """Make these the only schedules of a topic whose names have this prefix. Describes those beyond the limit."""
+def set_schedules(topic: Topic[bytes], prefix: str, schedules: Sequence[Schedule], log: Logger) -> SetSchedules:
+    """Set schedules, and delete the topic's others with this prefix, unless a connected worker declares them."""
     runner = topic._runner()
     admin = topic._schedule_admin(runner.session)
-    refusals = []
+    done = SetSchedules(topic, own=set(), kept=set(), refusals=[])
     for name, value, timing, priority, own_headers in schedules:
         headers = with_job_headers(own_headers or None, None, None, None, priority)
         try:
             runner.call(admin.set(name, value, *timing, None, headers, is_task=True))
+            done.own.add(name)
         except TooManySchedules as error:
-            refusals.append(f"cannot set the schedule {name} of {topic.name}: {error}")
+            done.refusals.append(f"cannot set the schedule {name} of {topic.name}: {error}")
 
     with suppress(NotAuthorized):  # then this worker cannot have set any
-        delete_other_schedules(topic, prefix, {one.name for one in schedules}, log)
-    return refusals
+        done.kept.update(delete_other_schedules(topic, prefix, {one.name for one in schedules}, log))
+    return done
 
 
 class QueueKeys:
@@ -136,7 +137,7 @@ class QueueSchedules(QueueDeclarations):
         allow_attempts(self._client.queue(group_of(topic), topic), self._attempts_max)
         if self._has_started:
             self._forget_deletions()
-        self._refusals += set_schedules(self._topic, TASK_SCHEDULE_PREFIX, self._schedules, self._logger)
+        self._note(set_schedules(self._topic, TASK_SCHEDULE_PREFIX, self._schedules, self._logger))
         self._has_started = True
 
     def _forget_deletions(self) -> None:

@@ -43,6 +43,7 @@ from logmq.diagnostics.log_relay import logger
 from logmq.limits import WORKER_TASKS_MAX, WORKER_TASKS_SIZE_MAX
 from logmq.values.arguments import check_several, checked
 from logmq.values.similar_names import did_you_mean
+from logmq.wire.http.schedules import TASK_SCHEDULE_PREFIX
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX
 
 if TYPE_CHECKING:
@@ -161,6 +162,9 @@ def _work_on_tasks(
     if tasks and all(handler.group != registry.group for handler in handlers):
         options = _listing_tasks(options, tasks)
     options = _announcing_secrets(options, tasks.values())
+    served = topics.get(registry.group, ())
+    periodic = [one.options for one in tasks.values() if one.options.timing and one.options.topic in served]
+    options = listing_schedules(options, [(one.topic, TASK_SCHEDULE_PREFIX + one.name) for one in periodic])
     work = _work(runner.run, options, runner.rules_of, [one.options.rules for one in functions])
     lost_attempts = LostAttempts(runner.call_of, runner.awaited)
     return work._replace(
@@ -188,6 +192,19 @@ def _announcing_secrets(options: WorkOptions, tasks: Iterable[TaskDefinition]) -
     """The options of a worker that tells the broker which parameters of these tasks have secrets."""
     pairs = [(task.name[:TASK_NAME_LENGTH_MAX], one) for task in tasks for one in task.signature.secret_parameters]
     profile = replace(options.plan.profile, secret_parameters=frozenset(pairs))
+    return options._replace(plan=options.plan._replace(profile=profile))
+
+
+def listing_schedules(options: WorkOptions, schedules: Sequence[tuple[str, str]]) -> WorkOptions:
+    """The options of a worker that announces these topics and names, so that other workers keep those schedules.
+
+    If it cannot list them, the others keep all schedules of its queues.
+    """
+    names = list(chain.from_iterable(schedules))
+    is_too_long = any(len(name) > TASK_NAME_LENGTH_MAX for name in names)
+    if is_too_long or len(schedules) > WORKER_TASKS_MAX or len("".join(names).encode()) > WORKER_TASKS_SIZE_MAX:
+        return options
+    profile = replace(options.plan.profile, schedules=tuple(schedules))
     return options._replace(plan=options.plan._replace(profile=profile))
 
 

@@ -167,7 +167,7 @@ class WorkerLine(Struct, frozen=True):
 
     `slots` is how many jobs it runs at once; `running` also counts prefetched ones. `slots`, `tasks` and `release` are
     null unless the worker has named them. One without `tasks` is sent every job. `problem` says why a worker can run no
-    job at all.
+    job at all. `schedules` has the names of those that it declares, by topic; null if a worker for tasks does not say.
     """
 
     name: str
@@ -178,6 +178,7 @@ class WorkerLine(Struct, frozen=True):
     tasks: list[str] | None
     release: str | None
     problem: str | None
+    schedules: dict[str, list[str]] | None
 
 
 class WorkerList(Struct, frozen=True):

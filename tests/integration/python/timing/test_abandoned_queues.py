@@ -12,6 +12,7 @@ from tests.integration.broker import run
 from tests.support.waiting import until
 
 import logmq
+from logmq.api.task_queue import declared
 from logmq.api.task_queue.abandoned import find_abandoned
 
 HOUR_S = 3600
@@ -58,6 +59,28 @@ def running(log, queue: str):
         finally:
             stop.set()
     worker.result()
+
+
+def test_a_schedule_stays_until_the_last_worker_that_declares_it_has_gone(version, monkeypatch):
+    monkeypatch.setattr(declared, "CHECK_S", 0.05)
+    first, second, stop = version(nightly="default"), version(mail="default"), threading.Event()
+    with ThreadPoolExecutor() as pool, ExitStack() as stopping:
+        stopping.callback(stop.set)
+        with running(first, "default"):
+            assert start(second, name="second") == {"default": ["task:nightly"]}
+            pool.submit(second.work, name="second", stop=stop)
+            until(lambda: len(first.queues("tasks")[0].workers) == 2)
+            assert scheduled(first) == {"default": ["task:nightly"]}
+        until(lambda: scheduled(second) == {})
+
+
+def test_a_worker_sets_its_missing_schedule_again(version, monkeypatch):
+    monkeypatch.setattr(declared, "CHECK_S", 0.05)
+    log, operator = version(nightly="default"), version()
+    with running(log, "default"):
+        for _ in range(2):
+            operator.topic("tasks.queue.default").delete_schedule("task:nightly")
+            until(lambda: scheduled(operator) == {"default": ["task:nightly"]})
 
 
 def test_a_queue_that_no_task_uses_is_drained_by_name(version):

@@ -137,6 +137,11 @@ def _workers(queue: Queue, lists_tasks: bool) -> list[WorkerReport]:
             if lock.started_ms < since_ms.get(name, NEVER):
                 since_ms[name] = lock.started_ms
     return [
-        WorkerReport(name, counts[name], since_ms.get(name), profile if lists_tasks else replace(profile, tasks=None))
+        WorkerReport(
+            name,
+            counts[name],
+            since_ms.get(name),
+            profile if lists_tasks else replace(profile, tasks=None, schedules=None),
+        )
         for name, profile in sorted(queue.workers().items())
     ]

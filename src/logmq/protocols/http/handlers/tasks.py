@@ -204,6 +204,9 @@ def _worker_line(name: str, by_queue: dict[str, WorkerReport]) -> WorkerLine:
     reports = by_queue.values()
     since_ms = min([one.since_ms for one in reports if one.since_ms is not None], default=None)
     profile = next(iter(reports)).profile
+    schedules: dict[str, list[str]] = {}
+    for topic, schedule in profile.schedules or ():
+        schedules.setdefault(topic, []).append(schedule)
     return WorkerLine(
         name=name,
         queues=list(by_queue),
@@ -213,6 +216,7 @@ def _worker_line(name: str, by_queue: dict[str, WorkerReport]) -> WorkerLine:
         tasks=None if profile.tasks is None else sorted(profile.tasks),
         release=profile.release or None,
         problem=profile.problem or None,
+        schedules=None if profile.schedules is None and profile.instance else schedules,
     )
 
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 import threading
 import time
+from base64 import b64encode
 from collections.abc import Callable
 from contextlib import suppress
-from hashlib import md5
+from hashlib import md5, sha256
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qs, unquote, urlsplit
 
@@ -39,6 +40,10 @@ class S3Server(ThreadingHTTPServer):
         """Whether a proxy answers all other requests with its own 404."""
         self.write_error: tuple[int, str] | None = None
         """The status and the code with which all writes fail."""
+        self.has_object_lock = False
+        """Whether writes need a checksum. Otherwise they must have none."""
+        self.empty_page_count = 0
+        """The pages without objects that each listing begins with, as behind many delete markers."""
         self.etag_of: Callable[[bytes], str] = lambda data: md5(data).hexdigest()
         self.on_request: Callable[[], None] = lambda: None
         """Called when a request has arrived, before it is answered."""
@@ -119,8 +124,8 @@ class _Handler(BaseHTTPRequestHandler):
         for start, end in self._chunks(len(body)):
             self.wfile.write(body[start:end])
 
-    def _refuse(self, status: int, code: str) -> None:
-        self._answer(status, f"<Error><Code>{code}</Code></Error>".encode())
+    def _refuse(self, status: int, code: str, message: str = "") -> None:
+        self._answer(status, f"<Error><Code>{code}</Code><Message>{message}</Message></Error>".encode())
 
     def _serve_page(self) -> None:
         headers = {"content-type": "text/html", "etag": '"6b333202-16"'}
@@ -139,6 +144,9 @@ class _Handler(BaseHTTPRequestHandler):
     def _put(self, name: str, body: bytes) -> None:
         if self.server.write_error is not None:
             return self._refuse(*self.server.write_error)
+        checksum = b64encode(sha256(body).digest()).decode() if self.server.has_object_lock else None
+        if self.headers.get("x-amz-checksum-sha256") != checksum:
+            return self._refuse(400, "InvalidRequest", "the checksum is wrong")
         self.server.objects[name] = body
         return self._answer(200, headers={"etag": f'"{self.server.etag_of(body)}"'})
 
@@ -152,6 +160,11 @@ class _Handler(BaseHTTPRequestHandler):
         return None
 
     def _list(self, prefix: str, after: str) -> None:
+        if after.isdecimal() or not after:
+            page_count, after = int(after or 0), ""
+            if page_count < self.server.empty_page_count:
+                token = f"<NextContinuationToken>{page_count + 1}</NextContinuationToken>"
+                return self._answer(200, f"<ListBucketResult>{token}</ListBucketResult>".encode())
         objects = sorted(self.server.objects.copy().items())
         found = [(name, data) for name, data in objects if name.startswith(prefix) and name > after]
         entries = [
@@ -161,7 +174,7 @@ class _Handler(BaseHTTPRequestHandler):
         ]
         if len(found) > _LISTED_MAX:
             entries.append(f"<NextContinuationToken>{found[_LISTED_MAX - 1][0]}</NextContinuationToken>")
-        self._answer(200, f"<ListBucketResult>{''.join(entries)}</ListBucketResult>".encode())
+        return self._answer(200, f"<ListBucketResult>{''.join(entries)}</ListBucketResult>".encode())
 
     def _delete(self, name: str, body: bytes) -> None:
         if self.server.objects.pop(name, None) is None and self.server.reports_missing:

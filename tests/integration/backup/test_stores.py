@@ -13,7 +13,7 @@ from tests.support.moved_time import skipping
 from tests.support.waiting import until
 
 from logmq import Broker
-from logmq.storage.objects import remote
+from logmq.storage.objects import listing, remote
 from logmq.storage.objects.connecting import connect
 from logmq.storage.objects.contract import CLUSTER_MARK, ServiceRefused, ServiceTimeout
 
@@ -55,9 +55,33 @@ async def test_a_stalled_transfer_times_out(s3):
     objects = await connect(URL)
     await objects.put("large", DATA)
     s3.pause_s = 60
-    for request in (objects.get("large", 0, len(DATA)), objects.put("a", b"a"), objects.names(""), objects.delete("a")):
+    for request in (objects.get("large", 0, len(DATA)), objects.put("a", b"a"), objects.delete("a")):
         with pytest.raises(ServiceTimeout, match="no answer in time"):
             await skipping(request, 1)
+
+
+async def test_a_stalled_listing_times_out(s3, monkeypatch):
+    objects = await connect(URL)
+    s3.pause_s = 60
+    monkeypatch.setattr(listing, "_REQUEST_TIMEOUT_S", 0.05)
+    with pytest.raises(ServiceTimeout, match="no answer in time"):
+        await objects.names("")
+
+
+async def test_a_listing_goes_on_through_any_number_of_empty_pages(s3, monkeypatch):
+    objects = await connect(URL)
+    await objects.put("a/1", b"x")
+    time = SkippedTime(monkeypatch)
+    s3.on_request, s3.empty_page_count = lambda: time.skip(0.4 * remote._STALL_S), 20
+    assert await objects.names("a/") == ["a/1"]
+
+
+async def test_a_bucket_with_object_lock_gets_checksums(s3):
+    s3.has_object_lock = True
+    objects = await connect(URL)
+    s3.methods.clear()
+    await objects.put("large", DATA[:7], DATA[7:])
+    assert (s3.objects["backup/large"], s3.methods) == (DATA, ["PUT"])
 
 
 @pytest.mark.slow

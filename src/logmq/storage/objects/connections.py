@@ -49,6 +49,14 @@ class Connections:
         self.store = self.without_bulk_delete = self._open_store()
         with suppress(BaseError, ValueError):  # only the client for S3 has this option
             self.without_bulk_delete = self._open_store(disable_bulk_delete=True)
+        self._others: dict[tuple[tuple[str, object], ...], ObjectStore] = {}
+
+    def with_options(self, **options: object) -> ObjectStore:
+        """A further client, which is opened at its first use. Raises: as `open_store`."""
+        key = tuple(options.items())
+        if key not in self._others:
+            self._others[key] = self._open_store(**options)
+        return self._others[key]
 
     async def run(self, operation: Callable[[], Awaitable[T]], upload_s: float = 0.0) -> T:
         """Run an operation, and once more if its connection seems dead. A long one thus ends despite wrong guesses.

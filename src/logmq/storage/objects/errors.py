@@ -7,12 +7,14 @@ https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html, and their e
 from __future__ import annotations
 
 import errno
+import html
 import re
 from collections.abc import Sequence
 
 from logmq.storage.objects.contract import ServiceRefused, ServiceTimeout, StoreFull
 
-_CODE = re.compile(r"<Code>(\w+)</Code>")
+_CODE = re.compile(r"<Code>([\w.]+)</Code>")
+_MESSAGE = re.compile(r"<Message>([^<]{1,500})")
 _SYSTEM_WORDS = re.compile(r'message: "([^"]+)"')
 _STATUS = re.compile(r"status code: ((\d{3})[\w ]*)")
 _ORIGIN = re.compile(r"Error performing [A-Z]+ (\w+://)(?:[^/@\s]*@)?([^/\s]+)")
@@ -97,7 +99,11 @@ def explain(error: BaseException) -> str:
     """A sentence with advice, and the error code in brackets."""
     text = str(error).partition(_DUMP)[0]
     if (code := code_of(error)) is not None:
-        return f"{_ADVICE.get(code, 'the object store refuses this')} ({code})"
+        advice = _ADVICE.get(code, "the object store refuses this")
+        message = _MESSAGE.search(text)
+        if message is None or (code in _ADVICE and advice != _DENIED):  # only the store knows which right is missing
+            return f"{advice} ({code})"
+        return f"{advice} ({code}: {' '.join(html.unescape(message[1]).split())!r})"
     for sign, advice in _SIGNS.items():
         if sign in text:
             return advice
@@ -133,6 +139,11 @@ def code_of(error: BaseException) -> str | None:
     """The store's code for an error. An answer without one may have come from a proxy."""
     code = _CODE.search(str(error))
     return None if code is None else code[1]
+
+
+def may_need_checksum(error: BaseException) -> bool:
+    """Whether a write was refused as S3 refuses one without a checksum in a bucket with Object Lock."""
+    return code_of(error) in {"InvalidRequest", "MissingContentMD5"}
 
 
 def is_missing_object(error: BaseException) -> bool:

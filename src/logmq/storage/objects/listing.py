@@ -7,6 +7,9 @@ results is the store's, and needs no other request. One that is empty, or ends w
     2. it has the same length before and after that check
     3. if it is empty, the object that was last seen in its directory can no longer be read
 
+Behind many delete markers, a store sends one empty page after another, which the client does not show. So a listing has
+no time limit, and each of its requests has one.
+
 Nothing is written for this, so the store may be full or read-only.
 """
 
@@ -24,10 +27,12 @@ from logmq.storage.objects.errors import NOT_FROM_STORE, is_missing_object, is_n
 
 if TYPE_CHECKING:
     from obstore import ObjectMeta
+    from obstore.store import ObjectStore
 
 _PAGE_COUNT = 1000
 """A full page of a listing has this many names, or a multiple of it."""
 _ROOT = ""
+_REQUEST_TIMEOUT_S = 30.0
 
 
 class Lister:
@@ -40,6 +45,9 @@ class Lister:
         self._last_listed = _ROOT
         """The last directory that had objects. Its first page is usually much shorter than that of the root."""
 
+    def _client(self) -> ObjectStore:
+        return self._connections.with_options(timeout_s=_REQUEST_TIMEOUT_S)
+
     def note(self, name: str) -> None:
         """Remember an object that the store has."""
         if not name.startswith(PROBES):  # these are deleted at once
@@ -51,7 +59,7 @@ class Lister:
         is_contradicted = False
         while True:
             count = 0
-            async for page in obstore.list(self._connections.store, directory, chunk_size=_PAGE_COUNT):
+            async for page in obstore.list(self._client(), directory, chunk_size=_PAGE_COUNT):
                 count += len(page)
                 if page[-1]["size"]:  # an empty one may be a folder marker
                     self.note(page[-1]["path"])
@@ -77,7 +85,7 @@ class Lister:
         """Whether a listing shows any object. Only first pages are requested."""
         try:
             for directory in dict.fromkeys([self._last_listed, _ROOT]):
-                async for _ in obstore.list(self._connections.store, directory, chunk_size=1):
+                async for _ in obstore.list(self._client(), directory, chunk_size=1):
                     return True
         except BaseError as error:
             if not is_unlistable(error):
@@ -105,7 +113,7 @@ class Lister:
     async def _may_exist(self, name: str, *, needs_code: bool) -> bool:
         """False if a read gets status 404; with `needs_code`, only if that has the store's error code."""
         try:
-            await obstore.get_range_async(self._connections.store, name, start=0, length=1)
+            await obstore.get_range_async(self._client(), name, start=0, length=1)
         except (BaseError, OSError) as error:
             if is_not_found(error):
                 return needs_code and not is_missing_object(error)

@@ -50,13 +50,14 @@ from logmq.storage.objects.errors import (
     is_not_found,
     is_past_end,
     is_unanswered,
+    may_need_checksum,
 )
 from logmq.storage.objects.listing import Lister
 from logmq.storage.objects.renewal import RenewedCredentials, agent_of
 from logmq.storage.objects.variables import check_variables
 
 if TYPE_CHECKING:
-    from obstore import GetResult, ObjectMeta
+    from obstore import GetResult, ObjectMeta, PutResult
     from obstore.store import ClientConfig, RetryConfig
 
 _STALL_S = 30.0
@@ -73,7 +74,7 @@ _BULK_COUNT_MAX = 1000
 _SINGLE_DELETES_MAX = 8
 _EXIT_WAIT_S = 2.0
 
-_CLIENT: ClientConfig = {"timeout": "1d", "allow_http": True}
+_NO_TIMEOUT_S = 86_400.0
 """The client's own timeout is for the whole request, and cannot be turned off."""
 _RETRIES: RetryConfig = {"max_retries": 2, "retry_timeout": timedelta(seconds=_STALL_S)}
 """Only a few, as callers retry for as long as it takes."""
@@ -83,7 +84,7 @@ def open_remote(url: str) -> ScannableObjects:
     """The store at an address, to which nothing is sent yet. Raises: StartupError."""
     check(url, os.environ)
     check_variables(url, os.environ)
-    options = {}
+    options: dict[str, Any] = {}
     if url.startswith(("s3://", "s3a://")) and (fetch := agent_of(os.environ)) is not None:
         options["credential_provider"] = RenewedCredentials(fetch, SYSTEM_CLOCK)
 
@@ -103,8 +104,9 @@ def _why_not_opened(url: str, error: Exception) -> str:
     )
 
 
-def _open(url: str, **options: Any) -> ObjectStore:
-    store: ObjectStore = from_url(without_credentials(url), client_options=_CLIENT, retry_config=_RETRIES, **options)
+def _open(url: str, timeout_s: float = _NO_TIMEOUT_S, **options: Any) -> ObjectStore:
+    client: ClientConfig = {"timeout": timedelta(seconds=timeout_s), "allow_http": True}
+    store: ObjectStore = from_url(without_credentials(url), client_options=client, retry_config=_RETRIES, **options)
     return store
 
 
@@ -194,6 +196,7 @@ class RemoteObjects:
         self._lister = Lister(connections)
         self._rate: float = _FIRST_RATE
         """The bytes per second below which an upload is taken to be stuck."""
+        self._needs_checksums = False
         self._genuine: set[_Appearance] = set()
         """The appearances of answers that are known to have come from the store."""
 
@@ -219,13 +222,27 @@ class RemoteObjects:
         began_s = loop.time()
         try:
             async with _request(f"writing {name}", _STALL_S + size / self._rate):
-                result = await obstore.put_async(self._connections.store, name, parts, use_multipart=False)
+                result = await self._send(name, parts)
         except ServiceTimeout as error:
             if isinstance(error.__cause__, TimeoutError):
                 self._measure(size, loop.time() - began_s)
             raise
         self._measure(size, loop.time() - began_s)
         return _bare(result["e_tag"])
+
+    async def _send(self, name: str, parts: Sequence[Octets]) -> PutResult:
+        """Some stores refuse every checksum, so uploads get one only once the store has asked for that."""
+        if not self._needs_checksums:
+            try:
+                return await obstore.put_async(self._connections.store, name, parts, use_multipart=False)
+            except BaseError as error:
+                if not may_need_checksum(error):
+                    raise
+
+        store = self._connections.with_options(checksum_algorithm="SHA256")
+        result = await obstore.put_async(store, name, parts, use_multipart=False)
+        self._needs_checksums = True
+        return result
 
     def _measure(self, size: int, seconds: float) -> None:
         if size >= _MEASURED_SIZE_MIN and seconds > 0:
@@ -336,11 +353,15 @@ class RemoteObjects:
                 take([name for name in names if name.startswith(prefix) and "/." not in f"/{name}"])
 
     async def _list(self, directory: str, deadline: asyncio.Timeout) -> AsyncGenerator[Sequence[ObjectMeta]]:
-        """Yield the pages of a directory's listing, and extend the deadline after each."""
-        async with aclosing(self._lister.pages(directory)) as pages:
-            async for page in pages:
-                yield page
-                _note_progress(deadline)
+        """Yield the pages of a directory's listing, whose requests have their own time limit, and pause `deadline`."""
+        deadline.reschedule(None)
+        try:
+            async with aclosing(self._lister.pages(directory)) as pages:
+                async for page in pages:
+                    yield page
+                    note_progress()
+        finally:
+            _note_progress(deadline)
 
     async def _is_unreadable(self, name: str) -> bool:
         """Whether reading an object fails, as it does for one that does not exist unless a web page is served instead.

@@ -7,9 +7,9 @@ from logmq.storage.objects.errors import explain, is_missing_object
 _DUMP = '\n\nDebug source:\nGeneric { inner: Os { code: 111, message: "Connection refused" } }'
 
 
-def _error(code: str) -> Exception:
+def _error(code: str, message: str = "no") -> Exception:
     return Exception(
-        f"Error performing PUT x - 403: <?xml?>\n<Error><Code>{code}</Code><Message>no</Message></Error>{_DUMP}"
+        f"Error performing PUT x - 403: <?xml?>\n<Error><Code>{code}</Code><Message>{message}</Message></Error>{_DUMP}"
     )
 
 
@@ -20,9 +20,10 @@ def test_a_known_code_is_advice() -> None:
     )
 
 
-def test_an_unknown_code_is_named() -> None:
-    """An unknown code gets no advice."""
-    assert explain(_error("Odd")) == "the object store refuses this (Odd)"
+def test_the_store_explains_an_unknown_code_and_a_missing_right() -> None:
+    assert explain(_error("KMS.Odd")) == "the object store refuses this (KMS.Odd: 'no')"
+    denial = explain(_error("AccessDenied", "app may not &lt;kms:Decrypt&gt;\n \x1b"))
+    assert denial.endswith("(AccessDenied: 'app may not <kms:Decrypt> \\x1b')")
 
 
 def test_no_answer_at_all() -> None:

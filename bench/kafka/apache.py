@@ -79,7 +79,9 @@ def _fetched(name: str, version: str, artifacts: tuple[str, ...]) -> Path:
     return directory / "libs"
 
 
-def command(directory: Path, address: Address, settings: Mapping[str, str], version: str = VERSION) -> list[str]:
+def command(
+    directory: Path, address: Address, settings: Mapping[str, str], version: str = VERSION, cluster_id: str = ""
+) -> list[str]:
     """Write a node's settings, format its storage; the command line that starts it.
 
     Raises: RuntimeError with what the formatting printed, if it fails.
@@ -87,7 +89,7 @@ def command(directory: Path, address: Address, settings: Mapping[str, str], vers
     properties = directory / "server.properties"
     properties.write_text(_properties(directory, address, settings), encoding="utf-8")
     java = [_JAVA, "-cp", f"{libraries(version)}/*"]
-    cluster_id = base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")
+    cluster_id = cluster_id or base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")
     # The id is joined to its option: one id in 64 starts with a dash, and would be read as another option.
     formatting = [*java, "kafka.tools.StorageTool", "format", f"--cluster-id={cluster_id}", f"--config={properties}"]
     done = subprocess.run(formatting, capture_output=True, text=True, check=False)

@@ -23,9 +23,9 @@ DOCUMENTED = {
 """These are part of Python's public interface, despite their underscore."""
 
 ALLOWED = {
-    "broker/migration/from_kafka/reading.py": ({"_PARTITION_EOF"}, "the public name of an error code of librdkafka"),
-    "broker/migration/from_kafka/source.py": (
-        {"_ALL_BROKERS_DOWN", "_AUTHENTICATION", "_SSL"},
+    "broker/migration/from_kafka/fetching.py": ({"_PARTITION_EOF"}, "the public name of an error code of librdkafka"),
+    "broker/migration/from_kafka/admin.py": (
+        {"_ALL_BROKERS_DOWN", "_AUTHENTICATION", "_SSL", "_UNSUPPORTED_FEATURE"},
         "the public names of error codes of librdkafka",
     ),
     "api/outbox/liveness.py": ({"_sock", "_socket", "_usock"}, "these drivers have no public way to their socket"),

@@ -11,14 +11,17 @@ from collections.abc import Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Self
 
 from bench.kafka import apache
 from bench.peers.process import ServerProcess
+from confluent_kafka.admin import AdminClient
 from tests.oracle.playing import Script, play
 from tests.oracle.producers import PROTOCOLS
 from tests.oracle.scripts import SCRIPTS
 from tests.oracle.sharing import SHARE_SCRIPTS, play_sharing
 from tests.support.ports import free_ports
+from tests.support.waiting import until
 
 from logmq.client.address import Address
 
@@ -38,6 +41,7 @@ _SETTINGS = {
     "group.share.min.record.lock.duration.ms": "1000",
     "share.coordinator.state.topic.num.partitions": "1",
 }
+_ID = "A" * 21 + "w"
 _SMALL = ["-Xms128m", "-Xmx512m", "-XX:TieredStopAtLevel=1"]
 _CONCURRENT_SCRIPTS = 6
 """Most of a script's time is spent waiting for Kafka."""
@@ -50,12 +54,62 @@ def running_kafka(
     """A single node, with further `settings`; yields its port. Raises: FileNotFoundError without Java or Maven."""
     address = Address("127.0.0.1", *free_ports(1))
     command = apache.command(directory, address, {**_SETTINGS, **(settings or {})}, version)
-    after_flags = command.index("-cp")
-    server = ServerProcess([*command[:after_flags], *_SMALL, *command[after_flags:]], address, directory / "output")
+    server = ServerProcess(_made_small(command), address, directory / "output")
     try:
         yield address.port
     finally:
         server.kill()
+
+
+def _made_small(command: list[str]) -> list[str]:
+    after_flags = command.index("-cp")
+    return [*command[:after_flags], *_SMALL, *command[after_flags:]]
+
+
+class KafkaCluster:
+    """Three brokers. Broker 0 is also the controller, so it has to keep running."""
+
+    def __init__(self, directory: Path, offsets_replica_count: int) -> None:
+        controller_port, *self.ports = free_ports(4)
+        self._directories = [directory / f"kafka-{node}" for node in range(3)]
+        self._commands = []
+        self._servers: dict[int, ServerProcess] = {}
+        for node, port in enumerate(self.ports):
+            controller = f",CONTROLLER://127.0.0.1:{controller_port}"
+            settings = _SETTINGS | {
+                "node.id": str(node),
+                "process.roles": "broker" if node else "broker,controller",
+                "listeners": f"PLAINTEXT://127.0.0.1:{port}" + ("" if node else controller),
+                "controller.quorum.voters": f"0@127.0.0.1:{controller_port}",
+                "offsets.topic.num.partitions": "6",
+                "offsets.topic.replication.factor": str(offsets_replica_count),
+            }
+            self._directories[node].mkdir()
+            command = apache.command(self._directories[node], Address("127.0.0.1", port), settings, cluster_id=_ID)
+            self._commands.append(_made_small(command))
+
+    def start(self, node: int) -> None:
+        address = Address("127.0.0.1", self.ports[node])
+        self._servers[node] = ServerProcess(self._commands[node], address, self._directories[node] / "output")
+
+    def stop(self, node: int) -> None:
+        """Let a broker hand over what it leads, and exit."""
+        self._servers.pop(node).stop()
+
+    def __enter__(self) -> Self:
+        try:
+            for node in range(3):
+                self.start(node)
+            admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{self.ports[0]}", "log_level": 0})
+            until(lambda: len(admin.list_topics(timeout=60).brokers) == 3)
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *details: object) -> None:
+        for server in self._servers.values():
+            server.kill()
 
 
 def play_all(scripts: Collection[Script], port: int) -> list[list[str]]:

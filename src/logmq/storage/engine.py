@@ -142,6 +142,9 @@ class Append(Struct):
     """Set for the results, records and dead letters of jobs, which may use a full disk's reserve."""
     is_follow_up: bool = False
     """Set for the messages of running jobs, which may use the part of the reserve that outcomes do not need."""
+    begins_segment: bool = False
+    """Set if retention should be able to delete the earlier records alone. It counts only for a commit's first append
+    to a log, and a cluster can always do so."""
 
 
 class Appended(NamedTuple):

@@ -13,7 +13,7 @@ from tests.support.clocks import MovedClock
 
 from logmq.broker.migration.from_kafka.migration import KafkaMigration
 from logmq.broker.migration.from_kafka.selection import Selection
-from logmq.broker.migration.from_kafka.source import Source
+from logmq.broker.migration.from_kafka.source import PATIENCE_S, Source
 from logmq.broker.migration.from_kafka.survey import Surveyor
 from logmq.broker.migration.from_kafka.target import Target
 from logmq.config import Config
@@ -36,6 +36,9 @@ class Move:
         self.data_dir = data_dir
         self.clock = MovedClock(SYSTEM_CLOCK.now_ms())
         self.topics = Selection([f"{topic}*"])
+        self.groups = Selection()
+        self.patience_s = PATIENCE_S
+        self.retries: list[str] = []
 
     def run(
         self,
@@ -51,9 +54,13 @@ class Move:
                 stack.callback(directory.close)
                 config = Config(data_dir=self.data_dir)
                 engine = await LocalEngine.open(directory, config, ("", 0), stack, print, opens_epoch=False)
-                surveyor = Surveyor(Source(self.source.address, {}), self.topics, Selection(), self.clock)
+                source = Source(self.source.address, {}, self.retries.append, self.patience_s)
+                surveyor = Surveyor(source, self.topics, self.groups, self.clock)
                 target = Target(engine.meta, engine.store)
-                migration = KafkaMigration(surveyor, surveyor.survey(), target, Compression.ZSTD)
+                seen_groups = await target.seen_groups() if await engine.meta.topics() else []
+                migration = KafkaMigration(
+                    surveyor, surveyor.survey(seen_groups, is_last=finish), target, Compression.ZSTD
+                )
 
                 await migration.prepare()
                 before_copy()

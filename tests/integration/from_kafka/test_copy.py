@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
 import subprocess
@@ -12,6 +13,7 @@ from itertools import count
 from pathlib import Path
 from random import Random
 
+import aiokafka
 import confluent_kafka
 import pytest
 from bench.kafka import apache
@@ -138,23 +140,29 @@ def test_groups_continue_at_their_next_record(source: Cluster, move: Move, name:
 
 
 def test_the_metadata_of_commits_is_copied_exactly(source: Cluster, move: Move, name: str) -> None:
-    """confluent-kafka commits a NUL after each text. Texts without one, as from Java, it reads with stray bytes.
-
-    So the test also copies the copy, and reads the stored rows.
-    """
+    """confluent-kafka commits a NUL after each text. Texts without one, as from Java, it reads with stray bytes."""
     texts = ["é" * (size % 2) + "x" * size for size in range(60)]
     source.create(name, len(texts))
     with source.consumer(name) as consumer:
         offsets = [TopicPartition(name, index, 0, text) for index, text in enumerate(texts)]
         consumer.commit(offsets=offsets, asynchronous=False)
-    move.run(finish=True)
-    with move.copy() as copy:
-        second = Move(copy, name, move.data_dir.with_name("second"))
-        second.run(finish=True)
 
-    data = (second.data_dir / "__consumer_offsets.log").read_bytes()
+    async def commit_without_nul() -> None:
+        offsets = {aiokafka.TopicPartition(name, index): (0, text) for index, text in enumerate(texts)}
+        async with aiokafka.AIOKafkaConsumer(
+            bootstrap_servers=source.address, group_id=f"{name}-java", enable_auto_commit=False
+        ) as consumer:
+            consumer.assign(list(offsets))
+            await consumer.commit(offsets)
+
+    asyncio.run(commit_without_nul())
+    move.run(finish=True)
+
+    data = (move.data_dir / "__consumer_offsets.log").read_bytes()
     rows = [json.loads(row) for row in frames.cut(data, *frames.walk(data))]
-    assert {row["partition"]: row.get("metadata", "") for row in rows} == dict(enumerate(texts))
+    stored = {(row["group"], row["partition"]): row.get("metadata", "") for row in rows}
+    assert [stored[name, index] for index in range(len(texts))] == [f"{text}\0" for text in texts]
+    assert [stored[f"{name}-java", index] for index in range(len(texts))] == texts
 
 
 @pytest.mark.release
@@ -208,6 +216,17 @@ def test_retention_counts_from_the_original_times(source: Cluster, move: Move, n
         assert copy.values(name) == [b"old"]
         assert logmq("topic", "alter", name, "--set=retention.ms=1d", f"--server={copy.address}")[0] == 0
         until(lambda: not copy.values(name))
+
+
+def test_old_records_expire_without_waiting_for_the_newest(source: Cluster, move: Move, name: str) -> None:
+    source.create(name)
+    ages_s = [70 * 3600, 48 * 3600, 60]
+    source.send(name, [{"value": b"%d" % age_s, "timestamp": int(time.time() - age_s) * 1000} for age_s in ages_s])
+    move.run(finish=True)
+
+    with move.copy("--retention-check-interval-ms=100") as copy:
+        assert logmq("topic", "alter", name, "--set=retention.ms=60h", f"--server={copy.address}")[0] == 0
+        until(lambda: copy.values(name) == [b"172800", b"60"])
 
 
 # -- between two runs --------------------------------------------------------------------------------------------------
@@ -267,7 +286,8 @@ def test_the_last_report_has_the_notes_of_killed_and_refused_runs(source: Cluste
 def test_kafka_deletes_records_during_a_run(source: Cluster, move: Move, name: str, start: int) -> None:
     source.create(name)
     source.send_numbers(name, range(100))
-    move.run(finish=True, before_copy=lambda: source.delete_records(name, start))
+    notes = move.run(finish=True, before_copy=lambda: source.delete_records(name, start)).notes
+    assert notes == [f"Kafka has deleted the offsets 0 to {start - 1} of {name}/0 while they were copied"]
     move.check_copy()
 
 
@@ -353,6 +373,15 @@ def test_a_compacted_topic_is_not_copied_anew_without_need(source: Cluster, move
     assert move.run().record_counts == {name: 1}
 
 
+def test_a_last_record_that_kafka_has_compacted_is_no_lost_tail(source: Cluster, move: Move, name: str) -> None:
+    source.create(name, settings=COMPACTED_SOON)
+    source.send(name, [{"key": b"a", "value": b"1"}])
+    move.run()
+    source.send(name, [{"key": b"a", "value": b"2"}])
+    compact_until_gone(source, name, b"a", left_count=1)
+    assert not move.run().notes
+
+
 # -- the last run ------------------------------------------------------------------------------------------------------
 
 
@@ -376,7 +405,8 @@ def test_the_finish_is_refused_while_kafka_is_in_use(source: Cluster, move: Move
 
     source.create(name)
     source.send_numbers(name, range(5))
-    assert objections(after_copy=lambda: source.send_numbers(name, [5])) == f"topic {name} is still being written to"
+    written = f"topic {name} is still being written to; if you need no copy of it, add --exclude-topic {name}"
+    assert objections(after_copy=lambda: source.send_numbers(name, [5])) == written
     assert objections(after_copy=lambda: source.create(f"{name}2")) == f"topic {name}2 has just been created"
     assert "still committing" in objections(after_copy=lambda: source.commit(name, name, {0: 1}))
     with source.consumer(name) as consumer:

@@ -81,7 +81,7 @@ def to_local(cluster: str, objects: str | None, data_dir: Path, dry_run: bool) -
 @click.option(
     "--properties",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="A file of client properties for TLS and SASL, librdkafka's or Java's.",
+    help="A file of client properties, such as those for TLS and SASL, librdkafka's or Java's.",
 )
 @new_data_dir_option(help="The new data directory.")
 @new_cluster_option(help="Copy into this empty cluster instead. Stop its brokers first.")
@@ -131,15 +131,13 @@ def from_kafka(
         raise MigrationRefused(f"reading Kafka needs the package confluent-kafka: {install_advice('kafka')}")
 
     from logmq.broker.migration.from_kafka.errors import SourceUnreachable  # noqa: PLC0415
-    from logmq.broker.migration.from_kafka.properties import read_properties  # noqa: PLC0415
     from logmq.broker.migration.from_kafka.selection import Selection  # noqa: PLC0415
-    from logmq.broker.migration.from_kafka.source import Source  # noqa: PLC0415 - an extra
     from logmq.broker.migration.from_kafka.survey import Surveyor  # noqa: PLC0415
-    from logmq.cli.copying.from_kafka import look  # noqa: PLC0415
+    from logmq.cli.copying.from_kafka import look, source_at  # noqa: PLC0415 - an extra
     from logmq.records.batches import Compression  # noqa: PLC0415
 
     try:
-        source = Source(address, read_properties(properties) if properties else {})
+        source = source_at(address, properties)
         surveyor = Surveyor(source, Selection(topics, excluded_topics), Selection(groups, excluded_groups))
         codec = Compression[compression.upper()]
         if dry_run:
@@ -156,13 +154,19 @@ async def _copy_kafka(surveyor: Surveyor, target: _Location, codec: Compression,
     from logmq.broker.migration.from_kafka.target import Target  # noqa: PLC0415
     from logmq.cli.copying.from_kafka import check_obstacles, run  # noqa: PLC0415
 
-    await _check_empty(target)  # before it is opened, which would recover the logs of a broker
-    survey = await asyncio.to_thread(surveyor.survey)
-    check_obstacles(survey)
-    async with AsyncExitStack() as stack:
+    async def open_target() -> Target:
         engine = await target.open(stack)
         filled = Target(engine.meta, engine.store, _table_partition_count(target))
         _maintain(engine.store, stack)
+        return filled
+
+    is_begun = await _check_empty(target)  # before it is opened, which would recover the logs of a broker
+    async with AsyncExitStack() as stack:
+        filled = await open_target() if is_begun else None  # a first run that is refused leaves nothing behind
+        seen_groups = await filled.seen_groups() if filled else []
+        survey = await asyncio.to_thread(surveyor.survey, seen_groups, is_last=finish)
+        check_obstacles(survey)
+        filled = filled or await open_target()
         await run(surveyor, survey, filled, codec, finish=finish, force=force)
 
 
@@ -282,8 +286,8 @@ def _run_resumable(work: Coroutine[Any, Any, T]) -> T:
         raise SystemExit(ExitCode.INTERRUPTED) from None
 
 
-async def _check_empty(target: _Location) -> None:
-    """Refuse a target with topics, unless they are those of an unfinished migration. Raises: MigrationRefused."""
+async def _check_empty(target: _Location) -> bool:
+    """Return whether a target holds an unfinished migration. Raises: MigrationRefused: it holds other topics."""
     from logmq.broker.migration import MARK  # noqa: PLC0415
 
     names = await target.topic_names()
@@ -293,6 +297,7 @@ async def _check_empty(target: _Location) -> None:
             f"the target holds topics already ({', '.join(filled[:5])}). A finished copy looks like this: if an earlier"
             " run has finished, start LogMQ on the target. Otherwise, choose an empty one"
         )
+    return MARK in names
 
 
 async def _list(source: _Location, target: _Location) -> None:

@@ -5,26 +5,39 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
+from pathlib import Path
 
 import click
 
+from logmq.broker.migration.from_kafka.admin import SourceTopic
 from logmq.broker.migration.from_kafka.migration import KafkaMigration
+from logmq.broker.migration.from_kafka.properties import read_properties
 from logmq.broker.migration.from_kafka.sizes import estimate_sizes
-from logmq.broker.migration.from_kafka.source import SourceGroup, SourceTopic
-from logmq.broker.migration.from_kafka.survey import Survey, Surveyor, cautions, obstacles, open_transactions
+from logmq.broker.migration.from_kafka.source import Source
+from logmq.broker.migration.from_kafka.survey import Survey, Surveyor, cautions, lag_of, obstacles, open_transactions
 from logmq.broker.migration.from_kafka.target import Target
 from logmq.cli.output.terminal import Cell, ProgressLine, print_table, visible_text
-from logmq.config import Config, topic_settings
 from logmq.config.quantities import show_duration, show_size
 from logmq.errors import MigrationRefused
 from logmq.records.batches import Compression
 
-_DEFAULTS = Config()
 _TOPIC_HEADERS = ("topic", "partitions", "cleanup", "retention", "offsets")
 _NO_SIZES = (
     "no records were read to estimate sizes, since Kafka seems never to have had a consumer. Any consumer makes it"
     " create its empty topic __consumer_offsets, and so will the copy"
 )
+
+
+def source_at(address: str, properties: Path | None) -> Source:
+    """The cluster, which says on standard error what it ignores and what it retries. Raises: InvalidConfig, OSError."""
+    used, unused = read_properties(properties) if properties else ({}, [])
+    if unused:
+        _say(f"not used of {properties}: {', '.join(unused)}")
+    return Source(address, used, on_retry=lambda reason: _say(f"trying again; {reason}"))
+
+
+def _say(text: str) -> None:
+    click.echo(visible_text(f"logmq: {text}"), err=True)
 
 
 def check_obstacles(survey: Survey) -> None:
@@ -39,11 +52,11 @@ def check_obstacles(survey: Survey) -> None:
 def look(surveyor: Surveyor, compression: Compression) -> None:
     """Print what a run would copy, and what it would not keep. Raises: MigrationRefused."""
     survey = surveyor.survey()
-    may_read = surveyor.source.has_had_consumers()
+    may_read = survey.has_had_consumers
     sizes = estimate_sizes(surveyor.source, survey.topics.values(), compression) if may_read else {}
     rows = [(*_topic_cells(survey, topic), sizes.get(topic.name, "unknown")) for topic in survey.topics.values()]
 
-    _print_title(surveyor, survey, "nothing was written")
+    _print_title(survey, "nothing was written")
     _print_topics((*_TOPIC_HEADERS, "estimated bytes"), rows)
     _print_groups(survey)
     _print_list("Not copied", surveyor.omissions(survey))
@@ -78,7 +91,7 @@ async def run(
         )
         for topic in survey.topics.values()
     ]
-    _print_title(surveyor, survey, "the copy is finished" if finish else "the copy is not finished yet")
+    _print_title(survey, "the copy is finished" if finish else "the copy is not finished yet")
     _print_topics((*_TOPIC_HEADERS, "new records", "bytes"), rows)
     _print_groups(survey)
     _print_list("Not copied", omissions)
@@ -104,13 +117,13 @@ def _codec_notes(compression: Compression) -> list[str]:
     return [f"the copy is compressed with {codec}, for which kafka-python, aiokafka and KafkaJS need a further package"]
 
 
-def _print_title(surveyor: Surveyor, survey: Survey, state: str) -> None:
+def _print_title(survey: Survey, state: str) -> None:
     time = datetime.fromtimestamp(survey.time_ms // 1000, UTC)
-    click.echo(visible_text(f"Kafka cluster {surveyor.source.cluster_id} at {time:%Y-%m-%d %H:%M:%S} UTC: {state}"))
+    click.echo(visible_text(f"Kafka cluster {survey.cluster_id} at {time:%Y-%m-%d %H:%M:%S} UTC: {state}"))
 
 
 def _topic_cells(survey: Survey, topic: SourceTopic) -> tuple[Cell, ...]:
-    settings = topic_settings(_DEFAULTS, survey.settings[topic.name].overrides)
+    settings = survey.settings[topic.name].effective
     limits = []
     if settings.has_retention and settings.retention_ms is not None:
         limits.append(show_duration(settings.retention_ms))
@@ -131,15 +144,10 @@ def _print_topics(headers: Sequence[str], rows: Sequence[Sequence[Cell]]) -> Non
 
 
 def _print_groups(survey: Survey) -> None:
-    rows = [(group.name, len(group.commits), _lag(survey, group)) for group in survey.groups if group.commits]
+    rows = [(group.name, len(group.commits), lag_of(survey, group)) for group in survey.groups if group.commits]
     if rows:
         click.echo()
         print_table(("group", "partitions", "lag"), rows)
-
-
-def _lag(survey: Survey, group: SourceGroup) -> int:
-    commits = group.commits.items()
-    return sum(survey.topics[topic].bounds[index].lag(commit.offset) for (topic, index), commit in commits)
 
 
 def _print_list(title: str, lines: Iterable[str]) -> None:

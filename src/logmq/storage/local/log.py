@@ -130,7 +130,7 @@ class PartitionLog:
         Raises: OSError, after which nothing has changed.
         """
         position = self.tail.end.position
-        if position and position + size > self.spec.segment_size_max_bytes:
+        if position and (position + size > self.spec.segment_size_max_bytes or appends[0].begins_segment):
             self.roll()
         segment = self.segments[-1]
         tail = self.tail

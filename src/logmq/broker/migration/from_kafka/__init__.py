@@ -7,13 +7,16 @@
     survey.py       what is to be copied, and what cannot be kept
     selection.py    the topics and groups that the user has chosen
     settings.py     a topic's settings in Kafka, as settings of LogMQ
-    reading.py      Kafka's records, through a consumer
+    tails.py        whether Kafka's partitions still end as their copies do
+    reading.py      ranges of Kafka's records
     batching.py     those records as batches, with empty batches in their gaps
-    source.py       Kafka's topics, bounds and groups, through an admin client
+    fetching.py     the consumer
+    source.py       the cluster, which is asked in a child process, and again after a failure
+    snapshot.py     the questions of one survey
+    admin.py        Kafka's topics, bounds and groups, through an admin client
     commits.py      the committed offsets of groups
-    users.py        the names of users
     properties.py   the user's file of client properties
     errors.py       the refusals that a caller treats in a special way
 
-reading.py, source.py, commits.py and users.py use confluent-kafka, which is optional. Their calls block.
+The files from tails.py on need confluent-kafka, which is optional. Their calls block.
 """

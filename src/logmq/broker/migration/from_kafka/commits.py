@@ -1,8 +1,9 @@
 """Reads the committed offsets of groups, with exactly the metadata that was committed.
 
 confluent-kafka takes the metadata for a C string, although librdkafka does not terminate it, so stray bytes may follow
-the text. Only a line in librdkafka's debug log has the true size. A group that has any metadata is therefore read
-again, by a client with that log.
+the text, and the text ends at a NUL. Its own consumers commit a NUL at the end, and need that byte. Only a line in
+librdkafka's debug log has the true size. A group that has any metadata is therefore read again, by a client with that
+log.
 """
 
 from __future__ import annotations
@@ -18,7 +19,6 @@ from confluent_kafka import KafkaError, KafkaException, admin
 from logmq.errors import MigrationRefused
 from logmq.model import TopicPartition
 
-_TIMEOUT_S = 60.0
 _SIZE_LINE = re.compile(r"OffsetFetchResponse: (\S+) \[(\d+)\] offset .* metadata (-?\d+) byte")
 
 
@@ -27,6 +27,8 @@ class Commit(NamedTuple):
 
     offset: int
     metadata: str
+    is_cut: bool = False
+    """Whether the text has a NUL before its end, after which it cannot be read."""
 
 
 class _SizeLog:
@@ -43,16 +45,17 @@ class _SizeLog:
 class CommitReader:
     """Its calls block. Not thread-safe."""
 
-    def __init__(self, client: Any, client_properties: Mapping[str, Any]) -> None:
+    def __init__(self, client: Any, client_properties: Mapping[str, Any], timeout_s: float) -> None:
         """`client` is an admin client with these properties."""
         self._client = client
         self._client_properties = client_properties
+        self._timeout_s = timeout_s
         self._log = _SizeLog()
         self._logging_client: Any = None
 
     def request(self, groups: Sequence[str]) -> dict[str, Future[Any]]:
         """Ask for the offsets of these groups at once. Pass each answer to `commits`."""
-        return {group: _request(self._client, group) for group in groups}
+        return {group: _request(self._client, group, self._timeout_s) for group in groups}
 
     def commits(self, group: str, answer: Future[Any]) -> dict[TopicPartition, Commit]:
         """The offsets in the answer for a group. Raises: KafkaException, MigrationRefused."""
@@ -64,7 +67,7 @@ class CommitReader:
             logging = {"debug": "topic", "log_level": 7, "logger": self._log}
             self._logging_client = admin.AdminClient({**self._client_properties, **logging})
         self._log.sizes.clear()
-        found = _offsets_in(_request(self._logging_client, group))
+        found = _offsets_in(_request(self._logging_client, group, self._timeout_s))
         self._logging_client.poll(0)  # passes the lines to the logger
 
         sizes = self._log.sizes
@@ -73,15 +76,18 @@ class CommitReader:
                 f"confluent-kafka {kafka.__version__} cannot read the metadata of group {group} reliably: install"
                 " version 2.16, or leave the group out with --exclude-group"
             )
-        return {
-            partition: Commit(offset, metadata[: sizes[partition]].decode("utf-8", "replace"))
-            for partition, (offset, metadata) in found.items()
-        }
+        return {partition: _commit(offset, text, sizes[partition]) for partition, (offset, text) in found.items()}
 
 
-def _request(client: Any, group: str) -> Future[Any]:
+def _commit(offset: int, text: bytes, size: int) -> Commit:
+    """`text` is the C string at the start of `size` bytes of metadata."""
+    metadata = (text + b"\0")[: max(0, size)]
+    return Commit(offset, metadata.decode("utf-8", "replace"), is_cut=len(metadata) < size)
+
+
+def _request(client: Any, group: str, timeout_s: float) -> Future[Any]:
     request = [kafka.ConsumerGroupTopicPartitions(group)]  # a call takes only one group
-    answer: Future[Any] = client.list_consumer_group_offsets(request, request_timeout=_TIMEOUT_S)[group]
+    answer: Future[Any] = client.list_consumer_group_offsets(request, request_timeout=timeout_s)[group]
     return answer
 
 

@@ -5,8 +5,16 @@ from __future__ import annotations
 from logmq.errors import MigrationRefused
 
 
-class SourceUnreachable(MigrationRefused):
-    """The Kafka cluster does not answer."""
+class TemporaryRefusal(MigrationRefused):
+    """Kafka may give an answer later, as when a leader is moving."""
+
+    def __init__(self, subject: str, reason: str) -> None:
+        super().__init__(f"{subject}: {reason}")
+        self.subject = subject
+
+
+class SourceUnreachable(TemporaryRefusal):
+    """The Kafka cluster, or one of its brokers, does not answer."""
 
 
 class WrongCopy(MigrationRefused):

@@ -23,6 +23,8 @@ class Entry(Struct, frozen=True):
     """The shortest `delete.retention.ms` that was seen since `time_ms`; None if the topic has not been compacted."""
     is_wrong: bool = False
     """Whether the copy was found to differ from Kafka's topic, so that the next run has to start it over."""
+    epochs: dict[int, tuple[int, int]] = {}
+    """By partition, the offset and Kafka's leader epoch of the last record that a complete run has copied."""
 
     def may_lack_tombstones(self, ends: tuple[int, ...], now_ms: int) -> bool:
         """Whether Kafka, whose partitions now end at `ends`, may have dropped a tombstone before it was copied.
@@ -39,5 +41,7 @@ class Ledger(Struct):
 
     source: str
     topics: dict[str, Entry] = {}
+    groups: list[str] = []
+    """The groups that any run has seen in the copied topics. Kafka may not list them all in the last run."""
     notes: list[str] = []
     """What has happened to the copy in any run, for the report of the last one."""

@@ -15,13 +15,14 @@ from contextlib import aclosing
 from msgspec.structs import replace
 
 from logmq.broker.groups.entries import OffsetEntry, StoredOffset
-from logmq.broker.migration.from_kafka.batching import Piece
+from logmq.broker.migration.from_kafka.admin import SourceTopic
+from logmq.broker.migration.from_kafka.batching import Periods, Piece
 from logmq.broker.migration.from_kafka.errors import WrongCopy
 from logmq.broker.migration.from_kafka.growths import mark_growths
 from logmq.broker.migration.from_kafka.ledger import Entry, Ledger
 from logmq.broker.migration.from_kafka.reading import Wanted, read
-from logmq.broker.migration.from_kafka.source import SourceTopic
-from logmq.broker.migration.from_kafka.survey import Survey, Surveyor, activity, open_transactions
+from logmq.broker.migration.from_kafka.survey import Survey, Surveyor, activity, lag_of, open_transactions
+from logmq.broker.migration.from_kafka.tails import Tail, changed_tails
 from logmq.broker.migration.from_kafka.target import Target
 from logmq.errors import MigrationRefused
 from logmq.model import TopicMetadata, TopicPartition
@@ -29,6 +30,8 @@ from logmq.records.batches import Compression
 
 QUIET_MS = 5_000
 """For how long the last run watches the source at least. By default, consumers commit at this interval."""
+_STREAMS_QUIET_FACTOR = 7
+"""A group with `group.protocol=streams` shows only by its commits that it runs, and commits every 30 s by default."""
 
 Advance = Callable[[int, int], None]
 """Called with the numbers of offsets and of records that have just been copied."""
@@ -44,7 +47,7 @@ class KafkaMigration:
         self._surveyor = surveyor
         self._target = target
         self._compression = compression
-        self._ledger = Ledger(f"kafka:{surveyor.source.cluster_id}")
+        self._ledger = Ledger(f"kafka:{survey.cluster_id}")
         self._wanted: dict[TopicPartition, Wanted] = {}
         self._passing_notes: list[str] = []
         """Those that a later run finds again, if they still hold."""
@@ -68,16 +71,16 @@ class KafkaMigration:
         held = await self._target.topics()
         await self._remove_unwanted(held)
 
-        entries = {}
-        for name, topic in self.survey.topics.items():
-            entry = self._entry_of(topic) if name in held else None
-            if entry is not None and (reason := self._reason_to_start_over(topic, held[name], entry)):
-                await self._keep_notes([f"topic {name} was copied anew, because {reason}"])
-                await self._target.drop(held.pop(name).name)
-                entry = None
-            entries[name] = entry or self._new_entry(topic, tuple(one.log_start_offset for one in topic.bounds))
+        for name, reason in (await self._reasons_to_start_over(held)).items():
+            await self._keep_notes([f"topic {name} was copied anew, because {reason}"])
+            await self._target.drop(held.pop(name).name)
+
         # After the drops and before the new topics, so that a topic of the target never has another copy's entry.
-        self._ledger.topics = entries
+        self._ledger.topics = {
+            name: self._entry_of(topic) if name in held else self._new_entry(topic, topic.starts)
+            for name, topic in self.survey.topics.items()
+        }
+        self._remember_groups(self.survey)
         await self._target.save(self._ledger)
 
         for name, topic in self.survey.topics.items():
@@ -113,7 +116,41 @@ class KafkaMigration:
         retentions = entry.tombstone_retention_ms, self.survey.settings[topic.name].tombstone_retention_ms
         return replace(entry, tombstone_retention_ms=min((one for one in retentions if one is not None), default=None))
 
-    def _reason_to_start_over(self, topic: SourceTopic, held: TopicMetadata, entry: Entry) -> str | None:
+    def _remember_groups(self, survey: Survey) -> None:
+        self._ledger.groups = sorted({*self._ledger.groups, *(group.name for group in survey.groups)})
+
+    async def _reasons_to_start_over(self, held: Mapping[str, TopicMetadata]) -> dict[str, str]:
+        """Why the copies of some topics cannot be continued."""
+        reasons = {}
+        tails: dict[TopicPartition, Tail] = {}
+        for name, topic in self.survey.topics.items():
+            if name not in held:
+                continue
+            if reason := self._reason_to_start_over(topic, held[name]):
+                reasons[name] = reason
+            else:
+                tails |= {one: tail for one in held[name].partitions() if (tail := await self._tail_of(one))}
+
+        changed = await asyncio.to_thread(changed_tails, self._surveyor.source, tails) if tails else []
+        return reasons | {one.topic: f"Kafka no longer has the last copied records of {one}" for one in changed}
+
+    async def _tail_of(self, partition: TopicPartition) -> Tail | None:
+        """The end of a partition's copy, from its last record on; None if Kafka has deleted all that was copied."""
+        start = self.survey.topics[partition.topic].starts[partition.index]
+        end = self._target.end(partition)
+        if end <= start:
+            return None
+
+        entry = self._entry_of(self.survey.topics[partition.topic])
+        is_compacted = entry.tombstone_retention_ms is not None
+        record = await self._target.last_record(partition)
+        if record is None or record.offset < start:
+            return Tail(start, end, None, None, is_compacted)
+        offset, epoch = entry.epochs.get(partition.index, (None, None))
+        return Tail(record.offset, end, record, epoch if offset == record.offset else None, is_compacted)
+
+    def _reason_to_start_over(self, topic: SourceTopic, held: TopicMetadata) -> str | None:
+        entry = self._entry_of(topic)
         if entry.is_wrong:
             return "an earlier run has found a difference"
         if entry.id != topic.id or held.partition_count > len(topic.bounds):
@@ -144,13 +181,12 @@ class KafkaMigration:
         )
 
     async def _find_wanted(self, topic: SourceTopic) -> None:
+        periods = Periods.of(self.survey.settings[topic.name].effective, self.survey.time_ms)
         for partition, bounds in topic.partitions():
             start = self._target.end(partition)
-            # Without an id, only the last record tells whether the topic is still the same.
-            if start < bounds.last_stable_offset or topic.id is None:
+            if start < bounds.last_stable_offset:
                 last_copied = await self._target.last_record(partition)
-                if start < bounds.last_stable_offset or last_copied is not None:
-                    self._wanted[partition] = Wanted(start, bounds.last_stable_offset, last_copied)
+                self._wanted[partition] = Wanted(start, bounds.last_stable_offset, last_copied, periods)
 
     # -- the copy ------------------------------------------------------------------------------------------------------
 
@@ -161,7 +197,10 @@ class KafkaMigration:
                 async for pieces in rounds:
                     await self._target.append(pieces)
                     for piece in pieces:
-                        self.record_counts[piece.partition.topic] += piece.record_count
+                        topic, index = piece.partition
+                        self.record_counts[topic] += piece.record_count
+                        if piece.last_epoch is not None:
+                            self._ledger.topics[topic].epochs[index] = piece.last_epoch
                         advance(piece.next_offset - piece.first_offset, piece.record_count)
         except WrongCopy as error:
             self._condemn(error.topic)
@@ -200,7 +239,7 @@ class KafkaMigration:
 
     async def check(self) -> None:
         """End a run that is not the last: see what Kafka has changed meanwhile, and store what is certain now."""
-        _, doubts = await self._compare()
+        _, doubts = await self._compare(is_last=False)
         self._passing_notes += [*doubts, *open_transactions(self.survey)]
 
     async def finish(self, *, force: bool, quiet_ms: int = QUIET_MS) -> None:
@@ -209,9 +248,11 @@ class KafkaMigration:
         Raises: MigrationRefused: the source is in use, or the copy may be incomplete, and there is no `force`.
         """
         if not force:
+            if any(not group.is_consumer_group and lag_of(self.survey, group) for group in self.survey.groups):
+                quiet_ms *= _STREAMS_QUIET_FACTOR
             elapsed_ms = self._surveyor.clock.now_ms() - self.survey.time_ms
             await asyncio.sleep(min(quiet_ms, quiet_ms - elapsed_ms) / 1000)
-        later, doubts = await self._compare()
+        later, doubts = await self._compare(is_last=True)
 
         objections = [*doubts, *open_transactions(later), *activity(self.survey, later)]
         if objections and not force:
@@ -227,15 +268,17 @@ class KafkaMigration:
         await self._target.store_commits(self._commits())
         await self._target.release()
 
-    async def _compare(self) -> tuple[Survey, list[str]]:
+    async def _compare(self, *, is_last: bool) -> tuple[Survey, list[str]]:
         """Survey Kafka again and update the ledger. Returns that survey, and the doubts about single topics."""
         copied_ms = self._surveyor.clock.now_ms()
-        later = await asyncio.to_thread(self._surveyor.survey)
+        later = await asyncio.to_thread(self._surveyor.survey, self._ledger.groups, is_last=is_last)
+        self._remember_groups(later)
         for name, topic in self.survey.topics.items():
             if not _continues(topic, later.topics.get(name)):
                 self._condemn(name)
                 await self._target.save(self._ledger)
                 raise WrongCopy(name, "a topic was deleted, recreated or truncated in Kafka during this run")
+        await self._keep_notes(list(self._deleted_during_run(later)))
         await self._follow_starts(later)
 
         doubts = []
@@ -248,9 +291,16 @@ class KafkaMigration:
                     " delete.retention.ms, and Kafka has compacted the topic meanwhile; the next run copies it anew"
                 )
             else:
-                self._ledger.topics[name] = self._new_entry(topic, topic.stable_ends)
+                epochs = self._ledger.topics[name].epochs
+                self._ledger.topics[name] = replace(self._new_entry(topic, topic.stable_ends), epochs=epochs)
         await self._target.save(self._ledger)
         return later, doubts
+
+    def _deleted_during_run(self, later: Survey) -> Iterator[str]:
+        for partition, wanted in self._wanted.items():
+            end = min(wanted.end, later.topics[partition.topic].starts[partition.index])
+            if wanted.start < end:
+                yield f"Kafka has deleted the offsets {wanted.start} to {end - 1} of {partition} while they were copied"
 
     async def _has_lost_records(self, topic: SourceTopic) -> bool:
         """Whether Kafka no longer has all records that were copied. If it has, no tombstone for them can be missing."""
@@ -270,7 +320,7 @@ class KafkaMigration:
         now_ms = self._surveyor.clock.now_ms()
         entries = []
         for group in self.survey.groups:
-            for partition, (offset, metadata) in group.commits.items():
+            for partition, (offset, metadata, _) in group.commits.items():
                 end = self._target.end(partition)
                 if offset > end:
                     self._passing_notes.append(

@@ -7,20 +7,30 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
+from typing import NamedTuple
 
 import confluent_kafka as kafka
 
 from logmq.errors import InvalidConfig
 from logmq.values.text import NotText, TextDecoder
 
-_CONNECTING = ("security.", "ssl.", "ssl_", "sasl.", "enable.ssl.", "enable.sasl.", "broker.", "api.version.")
-"""How the names of the properties that are used begin. An application's file has many others, such as its group."""
+_CONNECTING = ("security.", "ssl.", "ssl_", "sasl.", "enable.ssl.", "enable.sasl.", "https.", "broker.", "api.version.")
+"""How the names of the properties begin in which a mistake stops the command."""
+_NOT_USED = (
+    *("bootstrap.", "metadata.broker.", "allow.auto.", "topic.", "default.topic."),
+    *("group.", "session.", "heartbeat.", "max.poll.", "partition.", "auto.", "enable.auto.", "offset.", "share."),
+    *("isolation.", "enable.partition.", "check.crcs", "consume.", "fetch.", "max.partition.", "queued.", "receive."),
+    *("message.", "delivery.", "transaction", "enable.idempotence", "enable.gapless."),
+    *("log.", "statistics.", "plugin."),
+)
+"""How the names of the properties begin that the copy depends on, or that would make its clients do something."""
 _JAAS = "sasl.jaas.config"
+_JAVA_CALLBACK = "sasl.client.callback.handler.class"
 _JAVA_ONLY = (
     _JAAS,
-    "sasl.client.callback.handler.class",
+    _JAVA_CALLBACK,
     "sasl.login.",
     "security.providers",
     "ssl.enabled.protocols",
@@ -49,8 +59,16 @@ _ESCAPED = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 _PEM_BLOCK = re.compile(r"(-----BEGIN [^-]+-----)(.*?)(-----END [^-]+-----)", re.DOTALL)
 
 
-def read_properties(path: Path) -> dict[str, str]:
-    """The properties for TLS and SASL in a file. Raises: InvalidConfig, OSError."""
+class Properties(NamedTuple):
+    """The contents of a file."""
+
+    used: dict[str, str]
+    unused: list[str]
+    """The names of the other properties, or their lines: an unknown name could be a part of a password."""
+
+
+def read_properties(path: Path) -> Properties:
+    """The properties in a file that the copy can use. Raises: InvalidConfig, OSError."""
     try:
         lines = TextDecoder(translates_line_ends=True).decode(path.read_bytes(), last=True).split("\n")
     except NotText as error:
@@ -64,20 +82,40 @@ def read_properties(path: Path) -> dict[str, str]:
         if match is None:
             raise InvalidConfig(f"line {number} of {path} is not of the form name=value")
         name, value = match.groups()
-        if not name.startswith(_CONNECTING):
-            continue
-        if name != _JAAS and not _is_secret(name) and _FURTHER_PROPERTY.search(value):
+        if name.startswith(_CONNECTING) and name != _JAAS and not _is_secret(name) and _FURTHER_PROPERTY.search(value):
             raise InvalidConfig(f"line {number} of {path} has several properties: put each on a line of its own")
         found[name] = _unescaped(value.strip()) if is_java else value.strip()
         line_numbers[name] = number
 
-    properties = _translated(found)
+    _check_mechanism(found)
+    used = _translated(found)
+    unused = []
     for name, number in line_numbers.items():
-        if name in properties and not _is_accepted(name, properties[name]):
+        if name not in used:  # it was translated
+            continue
+        # Asking about a plugin would load it, and names without a dot are those of callbacks and of the log.
+        is_usable = ("." in name or name.startswith(_CONNECTING)) and not name.startswith("plugin.")
+        is_known = is_usable and _is_accepted(name, used[name])
+        if name.startswith(_CONNECTING) and not is_known:
             raise InvalidConfig(
                 f"line {number} of {path} has a name or a value that librdkafka does not know: correct or remove it"
             )
-    return properties
+        if not is_known or name.startswith(_NOT_USED):
+            del used[name]
+            unused.append(name if is_known else f"line {number}")
+    return Properties(used, unused)
+
+
+def _check_mechanism(found: Mapping[str, str]) -> None:
+    """Refuse the logins that librdkafka lacks. Raises: InvalidConfig."""
+    mechanism = found.get("sasl.mechanism") or found.get("sasl.mechanisms")
+    module = next(iter(found.get(_JAAS, "").split()), "")
+    advice = "give the command a listener with SCRAM, PLAIN or client certificates"
+    if mechanism == "AWS_MSK_IAM" or module.endswith("IAMLoginModule") or "msk" in found.get(_JAVA_CALLBACK, ""):
+        raise InvalidConfig(f"librdkafka cannot log in with MSK's IAM: {advice}")
+    is_kerberos = mechanism == "GSSAPI" or module.endswith("Krb5LoginModule")
+    if is_kerberos and not _is_accepted("builtin.features", "sasl_gssapi"):
+        raise InvalidConfig(f"this build of confluent-kafka cannot log in with Kerberos: {advice}")
 
 
 def _is_accepted(name: str, value: str) -> bool:
@@ -94,9 +132,12 @@ def _is_accepted(name: str, value: str) -> bool:
     raise AssertionError("confluent-kafka refuses a callback that is not callable")
 
 
-def secrets_in(properties: dict[str, str]) -> list[str]:
-    """The values that must never be shown."""
-    return [value for name, value in properties.items() if value and _is_secret(name)]
+def without_secrets(text: str, properties: Mapping[str, str]) -> str:
+    """The text of a client's error, without the values that must never be shown."""
+    for name, value in properties.items():
+        if value and _is_secret(name):
+            text = text.replace(value, "***")
+    return text
 
 
 def _is_secret(name: str) -> bool:

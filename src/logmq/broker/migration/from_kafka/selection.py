@@ -14,6 +14,16 @@ class Selection:
     included: Sequence[str] = ()
     excluded: Sequence[str] = ()
 
+    @property
+    def names(self) -> list[str]:
+        """The included items that are no patterns."""
+        return [one for one in self.included if not set(one) & set("*?[")]
+
+    @property
+    def is_only_names(self) -> bool:
+        """Whether all that is chosen is in `names`."""
+        return bool(self.included) and len(self.names) == len(self.included)
+
     def has(self, name: str) -> bool:
         """Whether this name is chosen."""
         return (not self.included or _matches(name, self.included)) and not self.excludes(name)

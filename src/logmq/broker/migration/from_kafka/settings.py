@@ -12,16 +12,18 @@ from logmq.config.kinds import INT64_MAX
 from logmq.config.topics import TOPIC_SETTINGS
 from logmq.errors import InvalidSetting
 from logmq.limits import GIB
-from logmq.model import SettingValue
+from logmq.model import SettingValue, TopicSettings
 
 if TYPE_CHECKING:
-    from logmq.broker.migration.from_kafka.source import SourceSetting
+    from logmq.broker.migration.from_kafka.admin import SourceSetting
 
 _DEFAULTS = Config()
 _ALWAYS_SET = frozenset(
     {"cleanup.policy", "retention.ms", "retention.bytes", "message.timestamp.type", "max.message.bytes"}
 )
 """Set even if they are LogMQ's defaults, since the new broker may be started with other defaults."""
+_DECIDING = ("cleanup.policy", "retention.", "delete.retention.", "min.compaction.", "message.timestamp.type")
+"""How the settings begin that decide which records are kept."""
 _DIFFERENCE = "message.timestamp.difference.max.ms"
 _TIME_LIMITS = ("message.timestamp.before.max.ms", "message.timestamp.after.max.ms")
 
@@ -37,9 +39,19 @@ class Translation:
     """LogMQ lacks these, or does not allow their values."""
 
     @property
+    def effective(self) -> TopicSettings:
+        """The topic's settings at a broker with LogMQ's defaults."""
+        return topic_settings(_DEFAULTS, self.overrides)
+
+    @property
+    def indispensable(self) -> list[str]:
+        """The lost settings without which the copy might lose records."""
+        return [one for one in self.lost if one.startswith(_DECIDING)]
+
+    @property
     def tombstone_retention_ms(self) -> int | None:
         """For how long Kafka keeps a tombstone at least; None if the topic is not compacted."""
-        settings = topic_settings(_DEFAULTS, self.overrides)
+        settings = self.effective
         return settings.delete_retention_ms if settings.is_compacted else None
 
 
@@ -75,6 +87,8 @@ def _in_current_terms(settings: Mapping[str, SourceSetting]) -> dict[str, str]:
             if texts.get(name, str(INT64_MAX)) == str(INT64_MAX):
                 texts[name] = difference
 
+    if "cleanup.policy" in texts:  # Kafka allows a word to be repeated
+        texts["cleanup.policy"] = ",".join(dict.fromkeys(map(str.strip, texts["cleanup.policy"].split(","))))
     if texts.get("retention.bytes", "").startswith("-"):  # any negative number means no limit
         texts["retention.bytes"] = "-1"
     size_max = texts.get("max.message.bytes", "")

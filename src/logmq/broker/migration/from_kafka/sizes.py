@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection
 
+from logmq.broker.migration.from_kafka.admin import SourceTopic
 from logmq.broker.migration.from_kafka.reading import Wanted, read
-from logmq.broker.migration.from_kafka.source import Source, SourceTopic
+from logmq.broker.migration.from_kafka.source import Source
 from logmq.model import TopicPartition
 from logmq.records.batches import Compression
 

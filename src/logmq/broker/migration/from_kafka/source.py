@@ -1,298 +1,108 @@
-"""What a Kafka cluster says about its topics, groups, users and settings. No call changes the cluster."""
+"""The Kafka cluster that is copied, and how it is asked.
+
+Each question gets a new admin client in a child process, and is repeated if it fails. A client that lives longer loses
+its connections and keeps outdated leaders, and librdkafka crashes on several answers: if a coordinator has moved, if
+the list of users is refused, or if there are over 100,000 ACLs.
+"""
 
 from __future__ import annotations
 
+import os
+import pickle
+import subprocess
+import sys
 import time
-import warnings
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from concurrent.futures import Future
-from contextlib import contextmanager
-from dataclasses import dataclass
-from typing import Any, NamedTuple
+from collections.abc import Callable, Mapping
+from itertools import count
+from typing import TypeVar
 
-import confluent_kafka as kafka
-from confluent_kafka import KafkaError, KafkaException, admin
+from logmq.broker.migration.from_kafka.admin import Admin
+from logmq.broker.migration.from_kafka.errors import SourceUnreachable, TemporaryRefusal
+from logmq.errors import LogMQError, MigrationRefused
+from logmq.runtime.clock import SYSTEM_CLOCK
+from logmq.runtime.pacing import Backoff
 
-from logmq.broker.migration.from_kafka.commits import Commit, CommitReader
-from logmq.broker.migration.from_kafka.errors import SourceUnreachable
-from logmq.broker.migration.from_kafka.properties import secrets_in
-from logmq.broker.migration.from_kafka.users import list_users
-from logmq.errors import InvalidConfig, MigrationRefused
-from logmq.model import OFFSETS_TOPIC, Bounds, TopicPartition
+T = TypeVar("T")
 
-_TIMEOUT_S = 60.0
-_CONNECT_TIMEOUT_S = 10.0
-_POLL_S = 0.02
-_LOAD_POLL_S = 0.2
-_GROUPS_AT_ONCE = 200
-_NO_TOPIC_ID = "A" * 22
-"""What brokers before Kafka 2.8 have for an id."""
-_LOGIN_ERRORS = (KafkaError._AUTHENTICATION, KafkaError._SSL)
-_CONFIGURED = {
-    admin.ConfigSource.DYNAMIC_BROKER_CONFIG.value,
-    admin.ConfigSource.DYNAMIC_DEFAULT_BROKER_CONFIG.value,
-    admin.ConfigSource.STATIC_BROKER_CONFIG.value,
-}
-
-
-class SourceSetting(NamedTuple):
-    """The value that a setting has for a topic, and whether it was set for that topic."""
-
-    value: str
-    is_own: bool
-
-
-@dataclass(frozen=True, slots=True)
-class SourceTopic:
-    """A topic at one moment. `bounds` has an item for each partition."""
-
-    name: str
-    id: str | None
-    bounds: tuple[Bounds, ...]
-
-    def partitions(self) -> Iterator[tuple[TopicPartition, Bounds]]:
-        """Each partition with its bounds."""
-        return ((TopicPartition(self.name, index), bounds) for index, bounds in enumerate(self.bounds))
-
-    @property
-    def stable_ends(self) -> tuple[int, ...]:
-        """Where each partition ends, or has its first open transaction."""
-        return tuple(bounds.last_stable_offset for bounds in self.bounds)
-
-    @property
-    def offset_count(self) -> int:
-        """The offsets that can be copied, with or without a record."""
-        return sum(bounds.last_stable_offset - bounds.log_start_offset for bounds in self.bounds)
-
-
-@dataclass(frozen=True, slots=True)
-class SourceGroup:
-    """A group at one moment."""
-
-    name: str
-    commits: Mapping[TopicPartition, Commit]
-    has_members: bool
-    assigned_topics: frozenset[str]
+PATIENCE_S = 60.0
+"""For how long a question is repeated. Kafka notices a dead broker after nine seconds, and then elects new leaders."""
+_FIRST_PATIENCE_SHARE = 0.25
+"""A cluster that has never answered probably has another address."""
+_PAUSE_S, _PAUSE_MAX_S = 0.2, 3.0
+_ATTEMPTS_MIN = 2
 
 
 class Source:
-    """A connection to the cluster. Its calls block, and raise MigrationRefused if the cluster refuses or is silent."""
+    """Blocks, and is used by one thread at a time."""
 
-    def __init__(self, address: str, properties: Mapping[str, str]) -> None:
-        """Connect and log in. Raises: InvalidConfig, SourceUnreachable, MigrationRefused."""
-        self._secrets = secrets_in(dict(properties))
-        self._last_error: KafkaError | None = None
-        self.client_properties: dict[str, Any] = {
+    def __init__(
+        self,
+        address: str,
+        properties: Mapping[str, str],
+        on_retry: Callable[[str], None] = lambda reason: None,
+        patience_s: float = PATIENCE_S,
+    ) -> None:
+        """`on_retry` gets each new reason for which a question is repeated. Nothing is sent yet."""
+        self.client_properties: dict[str, str] = {
+            "client.id": "logmq-migrate",
             **properties,
             "bootstrap.servers": address,
-            "client.id": "logmq-migrate",
-            "allow.auto.create.topics": False,
-            "log_level": 0,
-            "error_cb": self._note_error,
+            "allow.auto.create.topics": "false",
+            "log_level": "0",
         }
         """For any client of this cluster."""
-        try:
-            self._admin = admin.AdminClient(self.client_properties)
-        except KafkaException as error:
-            raise InvalidConfig(f"the client properties cannot be used: {self.reason(error.args[0])}") from None
+        self._on_retry = on_retry
+        self._patience_s = patience_s
+        self._has_answered = False
 
-        cluster = self._connect(address)
-        self.cluster_id: str = cluster.cluster_id or address
-        self._node_id: int = cluster.nodes[0].id
-        self._may_describe = admin.AclOperation.DESCRIBE in (cluster.authorized_operations or ())
-        self._commit_reader = CommitReader(self._admin, self.client_properties)
+    def ask(self, question: Callable[[Admin], T]) -> T:
+        """Call `question`, which must be picklable, until it succeeds. Raises: MigrationRefused, InvalidConfig."""
+        began_s = SYSTEM_CLOCK.monotonic()
+        backoff = Backoff(_PAUSE_S, _PAUSE_MAX_S)
+        reasons = set()
+        for attempt in count(1):
+            try:
+                return self.ask_once(question)
+            except TemporaryRefusal as error:
+                is_absent = isinstance(error, SourceUnreachable) and not self._has_answered
+                patience_s = self._patience_s * (_FIRST_PATIENCE_SHARE if is_absent else 1)
+                if attempt >= _ATTEMPTS_MIN and SYSTEM_CLOCK.monotonic() - began_s >= patience_s:
+                    raise
+                if error.subject not in reasons:
+                    reasons.add(error.subject)
+                    self._on_retry(str(error))
+            time.sleep(backoff.next_pause_s())
+        raise AssertionError("the attempts have no end")
 
-    def _note_error(self, error: KafkaError) -> None:
-        if error.code() != KafkaError._ALL_BROKERS_DOWN:  # the error before it has the cause
-            self._last_error = error
+    def ask_once(self, question: Callable[[Admin], T]) -> T:
+        """Call `question` in one child process. Raises: TemporaryRefusal, MigrationRefused, InvalidConfig."""
+        request = pickle.dumps((self.client_properties, question))
+        done = subprocess.run([sys.executable, "-P", "-m", __name__], input=request, capture_output=True, check=False)
+        if done.returncode < 0:
+            raise TemporaryRefusal("librdkafka has crashed on an answer of Kafka", f"signal {-done.returncode}")
+        if done.returncode:
+            last_line = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+            raise MigrationRefused(f"the process that asks Kafka has failed: {last_line}")
 
-    def _connect(self, address: str) -> Any:
-        described = self._admin.describe_cluster(include_authorized_operations=True, request_timeout=_CONNECT_TIMEOUT_S)
-        while not described.done():
-            time.sleep(_POLL_S)
-            self._admin.poll(0)
-            if self._last_error is not None and self._last_error.code() in _LOGIN_ERRORS:
-                raise MigrationRefused(f"cannot log in to Kafka: {self.reason(self._last_error)}")
-        try:
-            return described.result()
-        except KafkaException as error:
-            reason = self.reason(self._last_error or error.args[0])
-            raise SourceUnreachable(
-                f"cannot reach Kafka at {address}: {reason}; if it needs TLS or a login, pass --properties"
-            ) from None
-
-    def reason(self, error: KafkaError) -> str:
-        """The text of a client's error, without any password."""
-        text = str(error.str())
-        for secret in self._secrets:
-            text = text.replace(secret, "***")
-        return text
-
-    @contextmanager
-    def asking(self, action: str) -> Iterator[None]:
-        """Turn a client's errors into MigrationRefused, whose message begins with "cannot" and `action`."""
-        try:
-            yield
-        except KafkaException as error:
-            raise MigrationRefused(f"cannot {action} in Kafka: {self.reason(error.args[0])}") from None
-
-    def _result(self, future: Future[Any], action: str) -> Any:
-        with self.asking(action):
-            return future.result()
-
-    # -- topics --------------------------------------------------------------------------------------------------------
-
-    def topic_names(self) -> list[str]:
-        """All topics that the user may describe."""
-        with self.asking("list the topics"):
-            return sorted(self._admin.list_topics(timeout=_TIMEOUT_S).topics)
-
-    def topics(self, names: Sequence[str]) -> dict[str, SourceTopic]:
-        """The ids and bounds of topics.
-
-        The ids are read first, so a topic that is recreated meanwhile has another id at the next call.
-        """
-        if not names:
-            return {}
-        futures = self._admin.describe_topics(kafka.TopicCollection(list(names)), request_timeout=_TIMEOUT_S)
-        described = {name: self._result(futures[name], f"describe topic {name}") for name in names}
-        partitions = {
-            name: [TopicPartition(name, index) for index in range(len(topic.partitions))]
-            for name, topic in described.items()
-        }
-
-        everything = [partition for those in partitions.values() for partition in those]
-        starts = self._offsets(everything, admin.OffsetSpec.earliest(), kafka.IsolationLevel.READ_UNCOMMITTED)
-        stable_ends = self._offsets(everything, admin.OffsetSpec.latest(), kafka.IsolationLevel.READ_COMMITTED)
-        ends = self._offsets(everything, admin.OffsetSpec.latest(), kafka.IsolationLevel.READ_UNCOMMITTED)
-
-        found = {}
-        for name, topic in described.items():
-            bounds = [Bounds(starts[one], ends[one], max(starts[one], stable_ends[one]), 0) for one in partitions[name]]
-            topic_id = str(topic.topic_id)
-            found[name] = SourceTopic(name, None if topic_id == _NO_TOPIC_ID else topic_id, tuple(bounds))
-        return found
-
-    def _offsets(self, partitions: Sequence[TopicPartition], spec: Any, isolation: Any) -> dict[TopicPartition, int]:
-        wanted = {kafka.TopicPartition(*partition): spec for partition in partitions}
-        futures = self._admin.list_offsets(wanted, isolation_level=isolation, request_timeout=_TIMEOUT_S)
-        offsets = {}
-        for one, future in futures.items():
-            partition = TopicPartition(one.topic, one.partition)
-            offsets[partition] = self._result(future, f"list the offsets of {partition}").offset
-            if offsets[partition] < 0:
-                raise MigrationRefused(f"Kafka does not know the offsets of {partition}: check that it has a leader")
-        return offsets
-
-    def topic_settings(self, names: Collection[str]) -> dict[str, dict[str, SourceSetting]]:
-        """The settings of topics, with those that they inherit from the broker."""
-        if not names:
-            return {}
-        resources = [admin.ConfigResource(admin.ResourceType.TOPIC, name) for name in names]
-        found = {}
-        for resource, future in self._admin.describe_configs(resources, request_timeout=_TIMEOUT_S).items():
-            entries = self._result(future, f"read the settings of topic {resource.name}")
-            found[resource.name] = {
-                name: SourceSetting(entry.value, entry.source == admin.ConfigSource.DYNAMIC_TOPIC_CONFIG.value)
-                for name, entry in entries.items()
-                if entry.value is not None
-            }
-        return found
-
-    # -- groups --------------------------------------------------------------------------------------------------------
-
-    def group_names(self) -> tuple[list[str], list[str]]:
-        """The consumer groups, and all other groups: those for shares, Kafka Streams, and Kafka Connect's workers.
-
-        This waits for coordinators that are loading, as they are after a broker's start or Kafka's first consumer.
-        """
-        with self.asking("list the groups"):
-            for _ in range(int(_TIMEOUT_S / _LOAD_POLL_S)):
-                try:
-                    return self._list_groups()
-                except KafkaException as error:
-                    if error.args[0].code() != KafkaError.COORDINATOR_LOAD_IN_PROGRESS:
-                        raise
-                time.sleep(_LOAD_POLL_S)
-            return self._list_groups()
-
-    def _list_groups(self) -> tuple[list[str], list[str]]:
-        listed = self._admin.list_consumer_groups(request_timeout=_TIMEOUT_S).result()
-        if listed.errors:
-            raise KafkaException(listed.errors[0])
-        consumer_groups = {group.group_id for group in listed.valid}
-
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore", DeprecationWarning)  # no other call lists the groups of other types
-            every_group = {group.id for group in self._admin.list_groups(timeout=_TIMEOUT_S)}
-        return sorted(consumer_groups), sorted(every_group - consumer_groups)
-
-    def has_had_consumers(self) -> bool:
-        """Whether the cluster is known to have its topic for committed offsets.
-
-        If it lacks that topic, reading records makes it create the topic: each consumer of librdkafka looks for a
-        coordinator, even if it joins no group. A user who may not describe the topic may still see groups.
-        """
-        return OFFSETS_TOPIC in self.topic_names() or any(self.group_names())
-
-    def groups(self, consumer_groups: Sequence[str], other_groups: Sequence[str]) -> list[SourceGroup]:
-        """The committed offsets of groups. Only consumer groups tell whether they have members."""
-        commits = self._commits([*consumer_groups, *other_groups])
-        found = [SourceGroup(name, commits[name], False, frozenset()) for name in other_groups]
-        for names in _portions(consumer_groups):
-            futures = self._admin.describe_consumer_groups(names, request_timeout=_TIMEOUT_S)
-            for name in names:
-                members = self._result(futures[name], f"describe group {name}").members
-                topics = frozenset(one.topic for member in members for one in member.assignment.topic_partitions)
-                found.append(SourceGroup(name, commits[name], bool(members), topics))
-        return sorted(found, key=lambda group: group.name)
-
-    def _commits(self, groups: Sequence[str]) -> dict[str, dict[TopicPartition, Commit]]:
-        found: dict[str, dict[TopicPartition, Commit]] = {}
-        for names in _portions(groups):
-            for name, answer in self._commit_reader.request(names).items():
-                with self.asking(f"read the offsets of group {name}"):
-                    found[name] = self._commit_reader.commits(name, answer)
-        return found
-
-    # -- what is never copied ------------------------------------------------------------------------------------------
-
-    def _check_may_describe(self) -> None:
-        if not self._may_describe:
-            raise MigrationRefused("the user lacks the right Describe for the cluster")
-
-    def users(self) -> list[str]:
-        """The users with SCRAM credentials."""
-        self._check_may_describe()
-        return list_users({name: value for name, value in self.client_properties.items() if not callable(value)})
-
-    def acls(self) -> list[str]:
-        """The access rules, each as a line of text."""
-        self._check_may_describe()  # librdkafka takes a refusal for an empty list
-        anything: Any = None
-        every_rule = admin.AclBindingFilter(
-            admin.ResourceType.ANY,
-            anything,
-            admin.ResourcePatternType.ANY,
-            anything,
-            anything,
-            admin.AclOperation.ANY,
-            admin.AclPermissionType.ANY,
-        )
-        rules = self._result(self._admin.describe_acls(every_rule, request_timeout=_CONNECT_TIMEOUT_S), "list the ACLs")
-        return sorted(
-            f"{rule.permission_type.name} {rule.principal} from {rule.host} to {rule.operation.name}"
-            f" {rule.restype.name} {rule.name} ({rule.resource_pattern_type.name})"
-            for rule in rules
-        )
-
-    def broker_setting_names(self) -> list[str]:
-        """The settings that an operator has given to one of the brokers."""
-        resource = admin.ConfigResource(admin.ResourceType.BROKER, str(self._node_id))
-        (future,) = self._admin.describe_configs([resource], request_timeout=_CONNECT_TIMEOUT_S).values()
-        entries = self._result(future, "list the broker's settings")
-        return sorted(name for name, entry in entries.items() if entry.source in _CONFIGURED)
+        answer: T | LogMQError = pickle.loads(done.stdout)
+        if isinstance(answer, LogMQError):
+            raise answer
+        self._has_answered = True
+        return answer
 
 
-def _portions(names: Sequence[str]) -> list[list[str]]:
-    return [list(names[start : start + _GROUPS_AT_ONCE]) for start in range(0, len(names), _GROUPS_AT_ONCE)]
+def _answer() -> None:
+    properties, question = pickle.load(sys.stdin.buffer)
+    try:
+        admin = Admin(properties)
+        admin.connect()
+        answer = question(admin)
+    except LogMQError as error:
+        answer = error
+    pickle.dump(answer, sys.stdout.buffer)
+    sys.stdout.flush()
+    os._exit(0)  # closing the client would wait for brokers that are down
+
+
+if __name__ == "__main__":
+    _answer()

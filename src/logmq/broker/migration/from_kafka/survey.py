@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 from logmq.broker.groups.offsets import check_group_name
+from logmq.broker.migration.from_kafka.admin import Admin, SourceGroup, SourceTopic
 from logmq.broker.migration.from_kafka.selection import Selection
 from logmq.broker.migration.from_kafka.settings import Translation, translate
-from logmq.broker.migration.from_kafka.source import Source, SourceGroup, SourceTopic
+from logmq.broker.migration.from_kafka.snapshot import take_snapshot
+from logmq.broker.migration.from_kafka.source import Source
 from logmq.config import Config
 from logmq.errors import InvalidGroupName, MigrationRefused
 from logmq.limits import GROUP_COUNT_MAX, GROUP_NAME_SIZE_MAX, OFFSET_METADATA_SIZE_MAX, PARTITION_COUNT_MAX
-from logmq.model import INTERNAL_TOPICS
 from logmq.runtime.clock import SYSTEM_CLOCK, Clock
-
-_INTERNAL = INTERNAL_TOPICS | {"__cluster_metadata", "__remote_log_metadata"}
-"""Kafka's own topics. Some have the names of LogMQ's, but other formats."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,11 +27,16 @@ class Survey:
     settings: Mapping[str, Translation]
     groups: Sequence[SourceGroup]
     """The groups that read those topics, with only their offsets in those topics."""
-    other_topics: Sequence[str]
-    other_groups: Sequence[str]
+    other_topics: Sequence[str] = ()
+    other_groups: Sequence[str] = ()
     """The topics and groups that were not chosen."""
-    groups_without_offsets: Sequence[str]
+    groups_without_offsets: Sequence[str] = ()
     """The chosen groups that are no consumer groups and have no offsets."""
+    gone_groups: Sequence[str] = ()
+    """The groups that an earlier run has seen, and for which their coordinators have no offsets."""
+    has_nameless_group: bool = False
+    has_had_consumers: bool = True
+    cluster_id: str = ""
 
 
 class Surveyor:
@@ -44,52 +48,53 @@ class Surveyor:
         self.clock = clock
         self._groups = groups
 
-    def survey(self) -> Survey:
-        """The current state of the chosen topics and groups."""
+    def survey(self, seen_groups: Collection[str] = (), *, is_last: bool = False) -> Survey:
+        """The current state of the chosen topics and groups. The last run needs an answer for all `seen_groups`."""
         time_ms = self.clock.now_ms()
-        consumer_groups, other_types = self.source.group_names()
-        group_names = [*consumer_groups, *other_types]
-        topic_names = [name for name in self.source.topic_names() if name not in _INTERNAL]
-        _check_matched("topic", self.topics, topic_names)
-        _check_matched("group", self._groups, group_names)
+        required = frozenset(seen_groups) if is_last else None
+        found = self.source.ask(partial(take_snapshot, topics=self.topics, groups=self._groups, required=required))
 
-        # Groups come first, so that no committed offset is beyond the end of its partition.
-        chosen = self._groups.has
-        groups = self.source.groups(list(filter(chosen, consumer_groups)), list(filter(chosen, other_types)))
-        topics = self.source.topics(list(filter(self.topics.has, topic_names)))
-        settings = self.source.topic_settings(topics)
+        with_offsets = {group.name for group in found.groups if group.commits}
+        _check_matched("topic", self.topics, found.topic_names)
+        _check_matched("group", self._groups, {*found.group_names, *with_offsets, *seen_groups})
 
-        without_offsets = {group.name for group in groups if not group.commits}
+        without_offsets = [group for group in found.groups if not group.commits]
         return Survey(
             time_ms=time_ms,
-            topics=topics,
-            settings={name: translate(settings[name]) for name in topics},
-            groups=[group for one in groups if (group := _within(one, topics)) is not None],
-            other_topics=[name for name in topic_names if name not in topics],
-            other_groups=sorted(name for name in group_names if not chosen(name)),
-            groups_without_offsets=[name for name in other_types if name in without_offsets],
+            topics=found.topics,
+            settings={name: translate(found.settings[name]) for name in found.topics},
+            groups=[group for one in found.groups if (group := _within(one, found.topics)) is not None],
+            other_topics=[name for name in found.topic_names if name not in found.topics],
+            other_groups=sorted(name for name in found.group_names if not self._groups.has(name)),
+            groups_without_offsets=[group.name for group in without_offsets if not group.is_consumer_group],
+            gone_groups=[group.name for group in without_offsets if group.name in (required or ())],
+            has_nameless_group="" in found.group_names and self._groups.has(""),
+            has_had_consumers=found.has_had_consumers,
+            cluster_id=found.cluster_id,
         )
 
     def omissions(self, survey: Survey) -> list[str]:
         """All that the copy will lack, in lines for the report."""
+        ask = self.source.ask_once
         return [
             *_line("topics that were not chosen", survey.other_topics),
             *_line("groups that were not chosen", survey.other_groups),
             *_line("share groups, and other groups without committed offsets", survey.groups_without_offsets),
+            *_line("groups that an earlier run has seen, and whose offsets are gone in Kafka", survey.gone_groups),
             *_setting_lines("which LogMQ lacks or does not allow", survey, lambda one: one.lost),
             *_setting_lines("which makes no difference in LogMQ", survey, lambda one: one.ignored),
-            *_if_allowed("users", lambda: _line("users with SCRAM credentials", self.source.users())),
-            *_if_allowed("ACLs", lambda: [f"ACL: {rule}" for rule in self.source.acls()]),
+            *_if_allowed("users", lambda: _line("users with SCRAM credentials", ask(Admin.users))),
+            *_if_allowed("ACLs", lambda: [f"ACL: {rule}" for rule in ask(Admin.acls)]),
             *_if_allowed("the broker's settings", self._broker_lines),
             "quotas, the settings of groups, and users other than SCRAM's, which this command cannot list",
         ]
 
     def _broker_lines(self) -> list[str]:
         title = "the broker's settings, except where the copied topics inherit them"
-        return _line(title, self.source.broker_setting_names())
+        return _line(title, self.source.ask_once(Admin.broker_setting_names))
 
 
-def _check_matched(kind: str, selection: Selection, names: Sequence[str]) -> None:
+def _check_matched(kind: str, selection: Selection, names: Collection[str]) -> None:
     if unmatched := selection.unmatched(names):
         raise MigrationRefused(f"Kafka has no {kind} that matches {unmatched[0]!r}, or the user may not describe it")
 
@@ -133,6 +138,14 @@ def obstacles(survey: Survey) -> Iterator[str]:
                 f"topic {topic.name} has {len(topic.bounds):,} partitions, and LogMQ allows {PARTITION_COUNT_MAX:,}:"
                 " leave it out with --exclude-topic"
             )
+    for name, translation in survey.settings.items():
+        for setting in translation.indispensable:
+            yield (
+                f"topic {name} has {setting}, which decides what is kept and which LogMQ does not allow: change it in"
+                " Kafka, or leave the topic out with --exclude-topic"
+            )
+    if survey.has_nameless_group:
+        yield "a group has an empty name, so its offsets cannot be read: leave the group out with --exclude-group ''"
     if len(survey.groups) > GROUP_COUNT_MAX:
         yield f"there are {len(survey.groups):,} groups, and LogMQ allows {GROUP_COUNT_MAX:,}: choose some with --group"
     for group in survey.groups:
@@ -165,6 +178,19 @@ def cautions(survey: Survey) -> Iterator[str]:
     for group in survey.groups:
         if any(len(commit.metadata.encode()) > OFFSET_METADATA_SIZE_MAX for commit in group.commits.values()):
             yield f"group {group.name} commits more metadata than LogMQ allows ({OFFSET_METADATA_SIZE_MAX:,} bytes)"
+        if any(commit.is_cut for commit in group.commits.values()):
+            yield f"group {group.name} commits metadata that contains a NUL, and is copied only up to that character"
+        if not group.is_consumer_group:
+            yield (
+                f"group {group.name} uses group.protocol=streams, and Kafka does not tell this command whether it runs:"
+                " stop its application before the last run, and give it group.protocol=classic for LogMQ"
+            )
+
+
+def lag_of(survey: Survey, group: SourceGroup) -> int:
+    """The offsets that a group has not committed yet."""
+    commits = group.commits.items()
+    return sum(survey.topics[topic].bounds[index].lag(commit.offset) for (topic, index), commit in commits)
 
 
 def open_transactions(survey: Survey) -> Iterator[str]:
@@ -185,13 +211,18 @@ def activity(before: Survey, after: Survey) -> Iterator[str]:
         if earlier is None:
             yield f"topic {name} has just been created"
         elif _ends(topic) != _ends(earlier):
-            yield f"topic {name} is still being written to"
+            yield f"topic {name} is still being written to; if you need no copy of it, add --exclude-topic {name}"
         elif after.settings[name] != before.settings[name]:
             yield f"the settings of topic {name} have just been changed"
 
     earlier_commits = {group.name: group.commits for group in before.groups}
     for group in after.groups:
-        if group.has_members:
+        if group.has_members and group.has_lasting_members:
+            yield (
+                f"group {group.name} still has members. Static members and Kafka Streams stay in their group until"
+                " their session.timeout.ms has passed (45 s by default), so if they have stopped, wait for that"
+            )
+        elif group.has_members:
             yield f"group {group.name} still has members"
         elif group.commits != earlier_commits.get(group.name):
             yield f"group {group.name} is still committing offsets"

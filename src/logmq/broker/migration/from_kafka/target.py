@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Mapping, Sequence
+from itertools import zip_longest
 
 import msgspec
 
@@ -65,6 +66,12 @@ class Target:
         if ledger.source != source:
             raise MigrationRefused(mark.OTHER_SOURCE)
         return ledger
+
+    async def seen_groups(self) -> list[str]:
+        """The groups that earlier runs have seen. The store must have the mark."""
+        await mark.await_lead(self._store, await self._meta.topics())
+        row = await mark.read_mark(self._store)
+        return [] if row is None else msgspec.json.decode(row, type=Ledger).groups
 
     async def _await_drops(self) -> None:
         """A cluster finishes in the background the drops that a killed run has begun."""
@@ -144,13 +151,18 @@ class Target:
             await asyncio.gather(*(self._store.trim(*one) for one in moved[first : first + _TRIMS_AT_ONCE]))
 
     async def append(self, new_pieces: Sequence[Piece]) -> None:
-        """Store at most one piece for each partition, and read the pieces back.
+        """Store pieces in their order, and read them back.
 
         The store gives each append the next offsets. So a call must have ended before the next begins: after a failed
         append, the following one would get its offsets. Raises: WrongCopy: the store returns other bytes.
         """
-        if not new_pieces:
-            return
+        by_partition: dict[TopicPartition, list[Piece]] = {}
+        for piece in new_pieces:
+            by_partition.setdefault(piece.partition, []).append(piece)
+        for step in zip_longest(*by_partition.values()):
+            await self._append_one_each([piece for piece in step if piece is not None])
+
+    async def _append_one_each(self, new_pieces: Sequence[Piece]) -> None:
         for piece in new_pieces:
             assert piece.first_offset == self.end(piece.partition), "each piece continues its log"
         await wait_for_capacity(self._store)
@@ -225,7 +237,15 @@ def _append_of(piece: Piece) -> Append:
     found = CODECS[Format.BATCH].walk(piece.data)
     # Retention counts from this time. Records without a time get that of the commit, but a gap must not.
     latest_ms = max(header.max_timestamp_ms for _, header in batches.headers(piece.data)) if piece.record_count else 0
-    return Append(piece.partition, piece.data, found.starts, found.offsets, found.offset_count, latest_ms)
+    return Append(
+        piece.partition,
+        piece.data,
+        found.starts,
+        found.offsets,
+        found.offset_count,
+        latest_ms,
+        begins_segment=piece.begins_period,
+    )
 
 
 def _without_epochs(data: bytes) -> list[tuple[int, bytes]]:

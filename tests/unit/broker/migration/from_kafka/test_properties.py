@@ -15,7 +15,7 @@ PEM = b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
 
 def read(directory: Path, text: str, encoding: str = "utf-8") -> dict[str, str]:
     (directory / "client.properties").write_bytes(text.encode(encoding))
-    return read_properties(directory / "client.properties")
+    return read_properties(directory / "client.properties").used
 
 
 @pytest.mark.parametrize("encoding", ["utf-16", "latin-1"])
@@ -25,7 +25,7 @@ def test_a_file_in_another_encoding_is_refused(tmp_path: Path, encoding: str) ->
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
-def test_librdkafkas_values_are_literal_and_only_those_for_connecting_count(tmp_path: Path, encoding: str) -> None:
+def test_librdkafkas_values_are_literal_and_those_of_the_copy_stay(tmp_path: Path, encoding: str) -> None:
     text = "sasl.username = zoë\r\n# comment\r\n\r\nsasl.password=a\\n=b#\\\r\nisolation.level=read_uncommitted\r\n"
     assert read(tmp_path, text, encoding) == {"sasl.username": "zoë", "sasl.password": "a\\n=b#\\"}
 
@@ -48,8 +48,11 @@ def test_a_jaas_line_becomes_a_login(tmp_path: Path, options: str, password: str
     [
         (
             'sasl.jaas.config=com.sun.security.auth.module.Krb5LoginModule required password="hunter2";',
-            "PLAIN and SCRAM",
+            "Kerberos|SCRAM",
         ),
+        ('sasl.jaas.config=org.example.OwnLoginModule required password="hunter2";', "PLAIN and SCRAM"),
+        ("sasl.mechanism=AWS_MSK_IAM", "MSK's IAM: give the command a listener with SCRAM"),
+        ("sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required;", "MSK's IAM"),
         (f'{PLAIN} password="hunter2";', "needs username"),
         ('acks=all\n"hunter2";', "line 2"),
         ("acks=all\nsecurity.protocol=SASL_PLAINTEXT sasl.password=hunter2", "line 2"),
@@ -63,6 +66,13 @@ def test_errors_do_not_show_passwords(tmp_path: Path, text: str, message: str) -
     with pytest.raises(InvalidConfig, match=message) as error:
         read(tmp_path, text)
     assert "hunter2" not in str(error.value)
+
+
+def test_whatever_librdkafka_knows_is_passed_on_and_the_rest_is_reported(tmp_path: Path) -> None:
+    used = {"https.ca.location": "probe", "socket.keepalive.enable": "true", "connections.max.idle.ms": "180000"}
+    lines = ["group.id=billing", "hunter2.x", "debug=all", "plugin.library.paths=x", *map("=".join, used.items())]
+    (tmp_path / "file").write_text("\n".join(lines))
+    assert read_properties(tmp_path / "file") == (used, ["group.id", "line 2", "line 3", "line 4"])
 
 
 def test_pem_and_pkcs12_stores_are_used_and_jks_stores_get_advice(tmp_path: Path) -> None:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from logmq.broker.migration.from_kafka.admin import SourceSetting
 from logmq.broker.migration.from_kafka.settings import translate
-from logmq.broker.migration.from_kafka.source import SourceSetting
 from logmq.config.kinds import INT64_MAX
 
 
@@ -31,3 +31,10 @@ def test_the_former_limit_on_timestamps_applies_to_each_direction_without_its_ow
     own = {"message.timestamp.difference.max.ms": "1000", "message.timestamp.after.max.ms": "5"}
     found = translate(settings(own, {"message.timestamp.before.max.ms": str(INT64_MAX)}))
     assert found.overrides == {"message.timestamp.before.max.ms": 1000, "message.timestamp.after.max.ms": 5}
+
+
+def test_a_setting_that_decides_what_is_kept_is_copied_or_named() -> None:
+    found = translate(settings({"cleanup.policy": "compact, compact"}, {"retention.ms": "1000"}))
+    assert (found.overrides["cleanup.policy"], found.indispensable) == ("compact", [])
+    found = translate(settings({"cleanup.policy": "archive", "segment.bytes": "14"}, {}))
+    assert found.indispensable == ["cleanup.policy=archive"]

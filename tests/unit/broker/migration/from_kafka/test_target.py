@@ -9,10 +9,10 @@ from random import Random
 import pytest
 
 from logmq.broker.migration.contents import pieces
-from logmq.broker.migration.from_kafka.batching import Batcher
+from logmq.broker.migration.from_kafka.batching import Batcher, Periods
 from logmq.broker.migration.from_kafka.errors import WrongCopy
 from logmq.broker.migration.from_kafka.target import Target
-from logmq.config import Config
+from logmq.config import DAY, Config, topic_settings
 from logmq.errors import MigrationRefused
 from logmq.limits import DECOMPRESSED_SIZE_MAX
 from logmq.model import TopicPartition
@@ -56,9 +56,9 @@ async def test_any_records_are_stored_at_their_offsets(tmp_path: Path, compressi
             expected.append(record)
             batcher.add(record, has_append_time=record.timestamp_ms > 0 and rng.random() < 0.3)
             if rng.random() < 0.05:
-                await target.append([batcher.take()])
+                await target.append(batcher.take())
         batcher.end_at(offset + 10)
-        await target.append([batcher.take()])
+        await target.append(batcher.take())
 
     async with AsyncExitStack() as stack:
         engine = await open_engine(tmp_path, stack)
@@ -76,7 +76,7 @@ async def test_a_piece_that_is_stored_at_other_offsets_is_noticed(tmp_path: Path
     async with AsyncExitStack() as stack:
         target = await target_of(await open_engine(tmp_path, stack))
         with pytest.raises(WrongCopy):
-            await target.append([batcher.take()._replace(first_offset=0, next_offset=1)])
+            await target.append([batcher.take()[0]._replace(first_offset=0, next_offset=1)])
 
 
 async def test_the_copy_is_not_taken_for_a_directory_of_the_first_release(tmp_path: Path) -> None:
@@ -94,3 +94,14 @@ def test_a_record_that_logmq_could_not_read_is_refused() -> None:
     batcher.add(BatchRecord(7, 0, None, bytes(DECOMPRESSED_SIZE_MAX)), has_append_time=False)
     with pytest.raises(MigrationRefused, match="offset 7 of orders/0"):
         batcher.take()
+
+
+@pytest.mark.parametrize("retention_ms", [1, 60_000, 7 * DAY])
+def test_times_of_any_range_make_few_segments(retention_ms: int) -> None:
+    now_ms = 1000 * DAY
+    periods = Periods.of(topic_settings(Config(), {"retention.ms": retention_ms, "segment.ms": 1}), now_ms)
+    times_ms = sorted([*range(0, 2 * now_ms, DAY), *range(now_ms - retention_ms, now_ms, 1 + retention_ms // 500)])
+    batcher = Batcher(PARTITION, 0, Compression.NONE, periods)
+    for offset, time_ms in enumerate(times_ms):
+        batcher.add(BatchRecord(offset, time_ms, None, b"x"), has_append_time=False)
+    assert 2 <= len(batcher.take()) <= 40

@@ -85,7 +85,8 @@ def follow(steps: list[tuple[str, str, str | None]], tmp_path: Path) -> None:
                 command = [sys.executable, "-m", *code.removesuffix("&").split()]
                 terminals.enter_context(running(command, tmp_path, server.address))
             else:
-                printed = shell(f"exec 2>&1; {code}", tmp_path, {"LOGMQ_SERVER": server.address})
+                line = code.replace("localhost:8080", server.address)
+                printed = shell(f"exec 2>&1; {line}", tmp_path, {"LOGMQ_SERVER": server.address})
                 assert shown is None or printed == shown, code
 
 

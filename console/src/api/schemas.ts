@@ -681,6 +681,9 @@ export interface components {
             tasks: string[] | null;
             release: string | null;
             problem: string | null;
+            schedules: {
+                [key: string]: string[];
+            } | null;
         };
         FoundJobs: {
             jobs: components["schemas"]["FoundJob"][];

@@ -106,7 +106,8 @@ def ordered(broker: Broker, count: int) -> None:
     broker.step(f"read {count:,} ordered jobs", broker.take)  # it finds no free key, and so reads them all
     broker.tell("reject", receipt=held[0])
     broker.step(
-        "retry one dead job, and take it", lambda: (broker.tell("jobs/retry", states=["failed"]), broker.take())
+        "retry one dead job, and take it",
+        lambda: (broker.tell("jobs/retry", states=["failed"], out_of_order=True), broker.take()),
     )
     broker.step("list 1,000 of them", lambda: broker.call("GET", f"{_QUEUE}/jobs?state=ready&limit=1000"))
     broker.tell("done", receipt=held[1])

@@ -15,6 +15,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from tests.integration.line_client import LineClient
 from tests.unit.cli.logmq_command import logmq
 
+from logmq import ServerError
 from logmq.testing import Broker
 
 NUMBERS = count()
@@ -104,12 +105,16 @@ def test_the_first_message_decides(logmq_broker: Broker, http: httpx.Client, top
     assert format_of(http, topic) == format
 
 
-@pytest.mark.parametrize("setting", ["message.timestamp.type=LogAppendTime", "message.timestamp.before.max.ms=1d"])
+def test_a_time_that_the_topic_does_not_allow_is_refused(logmq_broker: Broker, topic: str) -> None:
+    ask(logmq_broker, f"CREATE {topic} message.timestamp.before.max.ms=1d")
+    with pytest.raises(ServerError, match=r"message\.timestamp\.before\.max\.ms"):
+        by_python(logmq_broker, topic, timestamp=from_now(days=-3))
+
+
 def test_a_time_that_would_not_be_kept_leaves_the_topic_plain(
-    logmq_broker: Broker, http: httpx.Client, topic: str, setting: str
+    logmq_broker: Broker, http: httpx.Client, topic: str
 ) -> None:
-    """The message is stored, although a batch topic might refuse it."""
-    ask(logmq_broker, f"CREATE {topic} {setting}")
+    ask(logmq_broker, f"CREATE {topic} message.timestamp.type=LogAppendTime")
     by_python(logmq_broker, topic, timestamp=from_now(days=-3))
     assert format_of(http, topic) == "plain"
 

@@ -276,7 +276,7 @@ class Clients:
                     job = self._random.choice(jobs)
                     if state is JobState.DEAD:
                         self.history.sent_back[job.record.value].append(self._clock.monotonic())
-                        await queues.retry(GROUP, TOPIC, [job.id], [state])
+                        await queues.retry(GROUP, TOPIC, [job.id], [state], is_out_of_order=True)
                         continue
                     ending = Ending(job.record.value, "cancel", float("inf"), self._clock.monotonic())
                     self.history.endings.append(ending)

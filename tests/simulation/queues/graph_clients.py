@@ -159,7 +159,7 @@ class GraphClients:
                     job = random.choice(jobs)
                     if state is JobState.DEAD or (state is JobState.DELAYED and random.random() < 0.6):
                         self.history.jobs[json.loads(job.record.value)["id"]].was_retried |= state is JobState.DEAD
-                        await queues.retry(GROUP, topic, [job.id], [state])
+                        await queues.retry(GROUP, topic, [job.id], [state], is_out_of_order=True)
                     else:
                         await queues.cancel(GROUP, topic, [job.id], [state])
             await asyncio.sleep(random.uniform(0, 0.5))

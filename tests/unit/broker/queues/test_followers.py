@@ -211,7 +211,7 @@ async def test_a_failed_job_that_is_retried_waits_for_all_that_run(rig: Rig, sou
     await rig.ack(failed, outcome=Outcome.REJECT)
     running = await prefetch(rig, 2, free_slots=1)
     assert offsets(running) == [1, 2, 3]
-    await rig.broker.queues.retry(GROUP, TOPIC, [failed.id])
+    await rig.broker.queues.retry(GROUP, TOPIC, [failed.id], is_out_of_order=True)
     await reload(rig, source)
     for job in running:
         assert await prefetch(rig, free_slots=1) == []

@@ -80,7 +80,7 @@ async def test_a_job_that_lends_its_key_to_a_retried_dead_job_keeps_its_attempts
     await rig.send(call(1), call(2), key=b"a", exclusive="x")
     await rig.ack(*await rig.take(), outcome=Outcome.REJECT)
     second = await rig.take()
-    await rig.broker.queues.retry(GROUP, TOPIC, [JobId(0, 0)])
+    await rig.broker.queues.retry(GROUP, TOPIC, [JobId(0, 0)], is_out_of_order=True)
     await rig.ack(*second, outcome=Outcome.RETRY, duration_ms=0)
 
     first = await rig.take(2, wait_ms=5000)

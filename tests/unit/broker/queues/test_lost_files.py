@@ -102,7 +102,7 @@ async def test_a_kafka_group_skips_nothing_and_keeps_its_defaults(rig: SingleRig
     await rig.send(b"a", b"b")
     await rig.restart_on(logs_alone(await rig.files()))
     assert await rig.values(is_kafka=True) == [b"a", b"b"]
-    assert (await rig.report()).dead_letter_topic is None
+    assert rig.broker.queue_registry.is_kafka_only(GROUP)
 
 
 @pytest.mark.parametrize("meta", ["lost", "older"])

@@ -122,7 +122,7 @@ async def test_after_a_restart_keys_are_read_only_up_to_the_first_job_that_may_s
     dead, free, _ = await rig.take(3)
     await rig.ack(dead, outcome=Outcome.REJECT)
     assert await rig.values() == [b"running"]
-    await rig.broker.queues.retry(GROUP, TOPIC, [dead.id])
+    await rig.broker.queues.retry(GROUP, TOPIC, [dead.id], is_out_of_order=True)
     await rig.ack(free)
 
     await rig.restart()

@@ -74,7 +74,7 @@ async def test_an_ordered_queue_moves_few_jobs_at_a_time(rig: Rig, monkeypatch: 
     (first,), (other,) = await rig.take(), await rig.take()
     await rig.ack(first, outcome=Outcome.REJECT)
     (second,) = await rig.take(2)
-    await rig.broker.queues.retry(GROUP, TOPIC, [first.id])
+    await rig.broker.queues.retry(GROUP, TOPIC, [first.id], is_out_of_order=True)
     assert (other.value, second.value, await rig.take()) == (b"other key", b"1", [])
     await rig.ack(second)
     await rig.configure(queue_key_order=False)

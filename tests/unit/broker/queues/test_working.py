@@ -444,7 +444,7 @@ async def test_topics_take_turns_whatever_other_groups_and_empty_queues_do(rig: 
 
 @on_one_broker
 async def test_kafka_clients_get_kafka_s_defaults(rig: Rig) -> None:
-    """They start at the end, retry at once and keep no dead letters, until another kind of worker joins."""
+    """They start at the end and retry at once, five times. Unlike in Kafka, they keep dead letters."""
     await rig.create()
     await rig.send(b"old")
     assert await rig.values(is_kafka=True) == []
@@ -453,9 +453,9 @@ async def test_kafka_clients_get_kafka_s_defaults(rig: Rig) -> None:
         (job,) = await rig.take(is_kafka=True)
         assert (job.value, job.attempt) == (b"a", attempt)
         await rig.ack(job, outcome=Outcome.RETRY)
-    assert await rig.counts() == (1, 0, 0, 0)
+    assert await rig.counts() == (1, 0, 0, 1)
     await rig.ack(*await rig.take(), outcome=Outcome.REJECT)
-    assert [letter.value for letter in await rig.read()] == [b"b"]
+    assert [letter.value for letter in await rig.read()] == [b"a", b"b"]
 
 
 @on_one_broker

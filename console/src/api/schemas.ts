@@ -164,7 +164,6 @@ export interface components {
         };
         ProducedAnswer: {
             offsets: components["schemas"]["Placed"][];
-            hint?: string | null;
         };
         Placed: {
             partition: number;
@@ -255,7 +254,6 @@ export interface components {
         };
         TransactionAnswer: {
             offsets: components["schemas"]["TopicPlaced"][];
-            hint?: string | null;
         };
         TopicPlaced: {
             topic: string;

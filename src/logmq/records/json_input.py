@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
 from datetime import UTC, datetime
 
 _POSITION = re.compile(r"\(byte (\d+)\)")
@@ -23,13 +22,9 @@ def syntax_problem(data: bytes, error: Exception) -> str:
     return str(error)
 
 
-def seconds_warning(timestamps_ms: Iterable[float | None]) -> str | None:
-    """A warning about the first timestamp that seems to be in seconds; None if there is none."""
-    for timestamp_ms in timestamps_ms:
-        if timestamp_ms is not None and _SECONDS_MIN <= timestamp_ms < _SECONDS_MAX:
-            day = datetime.fromtimestamp(timestamp_ms / 1000, UTC).date()
-            return (
-                f"timestamp_ms {timestamp_ms:.0f} is {day}, so retention by age will delete the record soon;"
-                " if the number is in seconds, multiply it by 1000"
-            )
-    return None
+def seconds_problem(timestamp_ms: float) -> str | None:
+    """Why a timestamp seems to be in seconds, so that retention would delete its record; None if it does not."""
+    if not _SECONDS_MIN <= timestamp_ms < _SECONDS_MAX:
+        return None
+    day = datetime.fromtimestamp(timestamp_ms / 1000, UTC).date()
+    return f"{timestamp_ms:.0f} is {day}; if the number is in seconds, multiply it by 1000"

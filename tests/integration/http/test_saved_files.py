@@ -44,18 +44,19 @@ def test_a_number_that_json_lacks_is_named(post: Post, word: str) -> None:
 
 def test_whole_numbers_may_have_a_decimal_point(post: Post, logmq_broker: Broker, logmq_topic: str) -> None:
     """pandas writes them so. A fraction is still refused."""
-    assert "hint" not in post('"value": 1, "timestamp_ms": 1767225600000.0, "partition": 0.0, "offset": 7.0')
+    assert "detail" not in post('"value": 1, "timestamp_ms": 1767225600000.0, "partition": 0.0, "offset": 7.0')
     assert "multiple of 1" in json.dumps(post('"value": 2, "timestamp_ms": 1767225600000.5'))
     stored = httpx.get(f"http://{logmq_broker.address}/topics/{logmq_topic}/records", verify=False).json()["records"]
     assert [(each["value"], each["timestamp_ms"]) for each in stored[1:]] == [("1", 1_767_225_600_000)]
 
 
-def test_a_timestamp_in_seconds_gets_a_hint(post: Post) -> None:
-    """The record is stored, as in Kafka, and the producer learns what will happen to it."""
-    assert "is 1970-01-21, so retention" in post('"value": 1, "timestamp_ms": 1767225600')["hint"]
+def test_a_timestamp_in_seconds_is_refused_unless_it_was_exported(post: Post) -> None:
+    """Retention would delete the record at once."""
+    assert "is 1970-01-21; if the number is in seconds" in json.dumps(post('"value": 1, "timestamp_ms": 1767225600'))
+    assert "1970" not in json.dumps(post('"value": 1, "timestamp_ms": 1767225600, "offset": 7'))
 
 
-def test_a_timestamp_in_seconds_as_a_parameter_gets_a_hint(logmq_broker: Broker, logmq_topic: str) -> None:
+def test_a_timestamp_in_seconds_as_a_parameter_is_refused(logmq_broker: Broker, logmq_topic: str) -> None:
     """Here the body is the value."""
     url = f"http://{logmq_broker.address}/topics/{logmq_topic}/records?timestamp_ms=1767225600"
-    assert "1970-01-21" in httpx.post(url, content="one").json()["hint"]
+    assert "1970-01-21" in httpx.post(url, content="one").json()["detail"]

@@ -304,13 +304,15 @@ def test_a_line_without_a_value_is_refused_but_an_exported_tombstone_is_not(shel
 
 
 def test_records_as_python_and_pandas_write_them(shell: Shell) -> None:
-    """A whole number may end in .0, seconds get a warning, and NaN is named."""
+    """A whole number may end in .0, seconds are refused, and NaN is named."""
     as_records = ("--format", "json")
     assert "warning" not in shell.load("a", '{"value": 1, "timestamp_ms": 1767225600000.0}', *as_records)
-    assert "1767225600 is 1970-01-21" in shell.load("a", '{"value": 1, "timestamp_ms": 1767225600}', *as_records)
+    assert "1767225600 is 1970-01-21" in shell.load(
+        "a", '{"value": 1, "timestamp_ms": 1767225600}', *as_records, code=1
+    )
     assert "line 2 was refused: this is not JSON: NaN" in shell.load("a", '{}\n{"value": NaN}\n', *as_records, code=1)
     assert "use --format jsonl" in shell.load("a", '{"id": 1}', *as_records, code=1)
-    assert shell.stored("timestamp_ms") == [1_767_225_600_000, 1_767_225_600]
+    assert shell.stored("timestamp_ms") == [1_767_225_600_000]
 
 
 # -- whole files and arrays --------------------------------------------------------------------------------------------
@@ -375,12 +377,10 @@ def test_nothing_of_a_faulty_array_is_stored(shell: Shell, content: str | bytes,
         (b'{\n  "a": 1\n}\n', "--format whole"),
     ],
 )
-def test_multi_line_json_is_split_with_a_warning(shell: Shell, content: bytes, advice: str) -> None:
-    """Scripts may rely on the splitting. They can say so with --format raw."""
-    warning, _ = shell.load("a", content).splitlines()
-    assert warning.endswith(advice)
+def test_multi_line_json_needs_a_format(shell: Shell, content: bytes, advice: str) -> None:
+    assert advice in shell.load("a", content, code=1)
+    shell.load("a", content, "--format", "raw")
     assert len(shell.stored()) == content.count(b"\n")
-    assert "warning" not in shell.load("a", content, "--format", "raw")
 
 
 @pytest.mark.parametrize("content", ['{"a": 1}\n{"a": 2}\n', "[INFO] started,\n", "[1, 2]\n[3]\n", "a\x01b\n", "{}\n"])

@@ -333,7 +333,7 @@ class ProduceJob:
             raise UnusableInput(f"{error}. The lines before line {stored_count + 1:,} are stored") from None
 
     def _check_guess(self, source: InputFile, first: LineChunk) -> None:
-        """Say so if the first lines plainly do not have the format that was guessed. Raises: UnusableInput."""
+        """Refuse an input whose first lines plainly lack the format that was guessed. Raises: UnusableInput."""
         form = self.recipe.form
         if form is MessageFormat.JSONL and is_exported_record(first.lines[0]):
             raise UnusableInput(
@@ -341,7 +341,7 @@ class ProduceJob:
                 " or --format jsonl to store each line as a value"
             )
         if form is MessageFormat.RAW and source.encoding != BYTES and (advice := format_advice(first.lines)):
-            self._say(f"logmq: warning: {source.name} {advice}")
+            raise UnusableInput(f"{source.name} {advice}")
 
     def store_table(self, source: InputFile, options: CsvOptions) -> None:
         """Check a whole CSV file, say how it is understood, and store its rows."""

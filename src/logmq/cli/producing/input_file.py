@@ -53,7 +53,7 @@ def format_advice(first_lines: Sequence[bytes]) -> str | None:
     start = b"\n".join(first_lines)
     if _MULTI_LINE_JSON.match(start):
         advice = USE_ARRAY if start.lstrip().startswith(b"[") else USE_WHOLE
-        return f"looks like JSON on several lines, but each line becomes a message; {advice}"
+        return f"looks like JSON on several lines: {advice}; to send each line, use --format raw"
     return None
 
 

@@ -24,7 +24,7 @@ from logmq.cli.producing.split_keys import SplitKeys
 from logmq.client.address import Address
 from logmq.client.records import partition_count
 from logmq.errors import LogMQError
-from logmq.records.json_input import seconds_warning, syntax_problem
+from logmq.records.json_input import syntax_problem
 from logmq.remote.writing import RecordRefused, RecordWriter
 from logmq.wire.http.producing import NewRecord, Placed
 
@@ -96,15 +96,14 @@ class RecordMaker:
         self._headers = [{"name": name, "value": text} for name, text in recipe.headers]
         self.split_keys = SplitKeys(keeps_partitions=recipe.partition is None and not recipe.spreads)
         self.warning: str | None = None
-        """A warning about the records so far, such as timestamps that seem to be in seconds."""
+        """A warning about the order of the records so far."""
 
     def records_of(self, lines: Sequence[bytes]) -> Sequence[Any]:
         """The record of each line, as its fields or as JSON. Raises: UnusableLine."""
         if self._recipe.form is not MessageFormat.JSON:
             return _each(self._record_for, lines)
         heads = _heads_of(lines)
-        times = [head.timestamp_ms for head in heads if type(head.timestamp_ms) in {int, float}]
-        self.warning = self.warning or seconds_warning(times) or self._order_warning(heads)
+        self.warning = self.warning or self._order_warning(heads)
         if self._recipe.partition is not None or self._recipe.spreads:
             return [self._placed(_fields_in(line)) for line in lines]
         return [

@@ -110,8 +110,6 @@ class ProducedAnswer(Struct, frozen=True, omit_defaults=True):
     """The partition and offset of each record, in the order of the request."""
 
     offsets: list[Placed]
-    hint: str | None = None
-    """A warning, if the client probably meant to store something else."""
 
 
 class LinesAnswer(Struct, frozen=True, omit_defaults=True):
@@ -119,8 +117,6 @@ class LinesAnswer(Struct, frozen=True, omit_defaults=True):
 
     count: int
     partitions: list[Range]
-    hint: str | None = None
-    """A warning, if the client probably meant to store something else."""
 
 
 PRODUCE_RECORDS = Call("POST", "/topics/{topic}/records", query=ProduceQuery, body=NewRecords, answer=ProducedAnswer)

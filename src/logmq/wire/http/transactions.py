@@ -43,8 +43,6 @@ class TransactionAnswer(Struct, frozen=True, omit_defaults=True):
     """The partition and offset of each record, in the order of the request."""
 
     offsets: list[TopicPlaced]
-    hint: str | None = None
-    """A warning, if the client probably meant to store something else."""
 
 
 RUN_TRANSACTION = Call("POST", "/transactions", body=NewTransaction, answer=TransactionAnswer)

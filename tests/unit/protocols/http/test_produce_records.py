@@ -151,16 +151,15 @@ async def test_a_record_without_a_value_is_refused(http: HttpStage) -> None:
         assert '"value": null' in answer.json()["detail"]
 
 
-async def test_records_sent_without_their_type_are_a_value_with_a_hint(http: HttpStage) -> None:
-    """`curl -d` declares a form, so the body is stored as a raw value. The response says which header to add."""
+async def test_records_sent_without_their_type_are_refused(http: HttpStage) -> None:
+    """`curl -d` declares a form, so the body would be stored as a raw value. The response says which header to add."""
     for headers in ({"content-type": "application/x-www-form-urlencoded"}, {}):
         answer = await http.post("t", b'{"key": "k", "value": 1}', headers=headers)
-        assert answer.json()["offsets"]
-        assert "stored as the value; to store it as a record, send it with" in answer.json()["hint"]
+        assert (answer.status_code, "Content-Type: application/json" in answer.json()["detail"]) == (400, True)
     for body in (b'{"total": 1}', b'{"value": 1, "unit": "m"}', b'{"key": "k"}', b"[1]", b"{", b""):
         assert (await http.post("t", body)).json().keys() == {"offsets"}
     assert (await http.post("t", b'{"value": 1}', headers={"content-type": "text/plain"})).json().keys() == {"offsets"}
-    assert values(await http.read("t", count=3)) == ['{"key": "k", "value": 1}'] * 2 + ['{"total": 1}']
+    assert values(await http.read("t", count=1)) == ['{"total": 1}']
 
 
 async def test_a_form_with_files_is_refused(http: HttpStage) -> None:

@@ -26,6 +26,7 @@ from logmq.protocols.http.records.lines import produce_lines
 from logmq.protocols.http.records.new_records import (
     FieldNames,
     advise,
+    check_timestamp,
     contents_of,
     is_like_records,
     job_headers,
@@ -47,7 +48,6 @@ from logmq.protocols.http.requests.bodies import (
 )
 from logmq.protocols.http.requests.long_poll import cancel_on_disconnect, wait_for_client
 from logmq.protocols.http.requests.negotiation import negotiate_type
-from logmq.records.json_input import seconds_warning
 from logmq.records.records import BatchRecord
 from logmq.runtime.transit import Share
 from logmq.security.access import Operation, ResourceType
@@ -72,9 +72,9 @@ _LINES = frozenset({NDJSON, "application/ndjson", "application/jsonl"})
 _FORM = "application/x-www-form-urlencoded"
 """The type that curl declares for a body by default."""
 _FORM_WITH_FILES = "multipart/form-data"
-_HINT = (
-    "the whole body was stored as the value; to store it as a record, send it with the header Content-Type:"
-    " application/json, as curl --json does"
+_UNDECLARED_RECORDS = (
+    "the body looks like records, but has no type; to store it as records, send Content-Type: application/json, as curl"
+    " --json does, and to store it as one value, Content-Type: application/octet-stream"
 )
 
 
@@ -102,8 +102,7 @@ async def produce_records(request: Request) -> Response:
     body = await body_of(request)
     is_small = len(body) <= HTTP_SLICE_SIZE and body.count(b"{") <= HTTP_RECORDS_AT_ONCE_MAX
     contents, names = _contents_in(body) if is_small else await asyncio.to_thread(_contents_in, body)
-    hint = seconds_warning([content.timestamp_ms for content in contents])
-    return await _store(request, contents, names, query.partition, precondition, hint)
+    return await _store(request, contents, names, query.partition, precondition)
 
 
 async def _store(
@@ -112,12 +111,11 @@ async def _store(
     names: FieldNames,
     partition: int | None,
     precondition: Precondition | None,
-    hint: str | None,
 ) -> Response:
     context, session, topic = context_of(request), session_of(request), request.path_params["topic"]
     if precondition is None:
         placed = await produce_contents(context, session, topic, contents, partition=partition, names=names)
-        return answer_json(ProducedAnswer(placed, hint))
+        return answer_json(ProducedAnswer(placed))
 
     condition = precondition.for_records(contents)
     partitions = {partition if content.partition is None else content.partition for content in contents}
@@ -131,7 +129,7 @@ async def _store(
         seen = stored.seen_after(condition)
         last = LastIs(condition.key, stored.partition, stored.offsets[-1], stored.timestamp_ms, seen)
         headers = etag_header(context.broker, topic, last)
-    return answer_json(ProducedAnswer(placed, hint), headers=headers)
+    return answer_json(ProducedAnswer(placed), headers=headers)
 
 
 def _contents_in(body: bytes) -> tuple[list[Content], FieldNames]:
@@ -166,8 +164,13 @@ async def _produce_value(
     """Store the body as a value. Its type becomes a header, except in plain topics, which store only values."""
     context, body = context_of(request), await body_of(request)
     session = session_of(request)
-    topic = await topic_for(context, session, request.path_params["topic"])
     is_declared = kind not in {"", _FORM}
+    if not is_declared and len(body) <= HTTP_SLICE_SIZE and is_like_records(body):
+        raise InvalidInput(_UNDECLARED_RECORDS)
+    if query.timestamp_ms is not None:
+        check_timestamp(query.timestamp_ms)
+
+    topic = await topic_for(context, session, request.path_params["topic"])
     kept = is_declared and topic.format is Format.BATCH
     headers = (("content-type", request.headers["content-type"].encode("latin-1")),) if kept else ()
     content = Content(
@@ -176,9 +179,7 @@ async def _produce_value(
         (*headers, *job_headers(query)),
         timestamp_ms=query.timestamp_ms,
     )
-    is_odd = not is_declared and len(body) <= HTTP_SLICE_SIZE and is_like_records(body)
-    hint = _HINT if is_odd else seconds_warning([query.timestamp_ms])
-    return await _store(request, [content], only_record, query.partition, precondition, hint)
+    return await _store(request, [content], only_record, query.partition, precondition)
 
 
 # -- reading ---------------------------------------------------------------------------------------------------------

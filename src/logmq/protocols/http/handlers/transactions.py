@@ -18,7 +18,6 @@ from logmq.protocols.http.records.new_records import contents_of
 from logmq.protocols.http.records.producing import RecordWriter, check_record_count, places_of
 from logmq.protocols.http.requests.bodies import answer_json, body_of, check_object_count, decoded, utf8_of
 from logmq.protocols.ingest import EncodedRecords
-from logmq.records.json_input import seconds_warning
 from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
 from logmq.storage.calls import wait_for_capacity
@@ -48,8 +47,7 @@ async def run_transaction(request: Request) -> Response:
     for topic, numbers in by_topic.items():
         found = places_of([(one, next(stored)) for one in prepared[topic]])
         places.update(zip(numbers, [TopicPlaced(topic, one.partition, one.offset) for one in found], strict=True))
-    hint = seconds_warning([record.timestamp_ms for record in body.records])
-    return answer_json(TransactionAnswer([places[number] for number in range(len(places))], hint))
+    return answer_json(TransactionAnswer([places[number] for number in range(len(places))]))
 
 
 async def _prepared(

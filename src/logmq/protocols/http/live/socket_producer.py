@@ -22,7 +22,6 @@ from logmq.protocols.http.problems import InvalidInput, problem_of
 from logmq.protocols.http.records.new_records import contents_of
 from logmq.protocols.http.records.producing import check_record_count, produce_contents
 from logmq.protocols.http.requests.bodies import check_object_count, decoded
-from logmq.records.json_input import seconds_warning
 from logmq.security.session import Session
 from logmq.wire.http.producing import NewRecord, Placed
 
@@ -41,7 +40,6 @@ class Produced(msgspec.Struct, frozen=True, omit_defaults=True, tag="produced", 
 
     id: msgspec.Raw
     offsets: list[Placed]
-    hint: str | None = None
 
 
 class _Identified(msgspec.Struct, frozen=True):
@@ -112,8 +110,7 @@ class SocketProducer:
             placed = await produce_contents(
                 self._context, self._session, self._topic_name, contents, partition=self._partition
             )
-            hint = seconds_warning([content.timestamp_ms for content in contents])
-            return msgspec.json.encode(Produced(message.id, placed, hint))
+            return msgspec.json.encode(Produced(message.id, placed))
         except LogMQError as error:
             return problem_message(problem_of(error), _id_of(text))
 

@@ -20,7 +20,7 @@ from logmq.protocols.http.problems import Fault, InvalidInput, invalid_input, pr
 from logmq.protocols.http.records.new_records import advise, contents_of
 from logmq.protocols.http.records.producing import PendingRecords, RecordWriter
 from logmq.protocols.http.records.slices import LineSplitter, slices_of
-from logmq.records.json_input import seconds_warning, syntax_problem
+from logmq.records.json_input import syntax_problem
 from logmq.security.session import Session
 from logmq.wire.http.producing import LinesAnswer, NewRecord, Range
 
@@ -32,7 +32,6 @@ class LinesProducer:
         self._writer = RecordWriter(context, session, topic_name, partition)
         self._pending: PendingRecords | None = None
         self._ranges: dict[int, Range] = {}
-        self._hint: str | None = None
         self._begun_count = 0
         """Records handed to the broker."""
 
@@ -50,7 +49,6 @@ class LinesProducer:
         await self.finish()
         self._pending = await self._writer.begin(contents, self._name)
         self._begun_count += len(contents)
-        self._hint = self._hint or seconds_warning([content.timestamp_ms for content in contents])
 
     async def finish(self) -> LinesAnswer:
         """Wait until all is durable. Raises: LogMQError."""
@@ -62,7 +60,7 @@ class LinesProducer:
                 first, count = (added.first_offset, 0) if known is None else (known.first_offset, known.count)
                 self._ranges[added.partition] = Range(added.partition, first, added.last_offset, count + added.count)
         ranges = [self._ranges[index] for index in sorted(self._ranges)]
-        return LinesAnswer(self.stored_count, ranges, self._hint)
+        return LinesAnswer(self.stored_count, ranges)
 
     def _name(self, index: int) -> str:
         return f"records[{self._begun_count + index}]."

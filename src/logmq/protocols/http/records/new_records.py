@@ -23,7 +23,7 @@ from logmq.broker.producing.contents import Content, Headers
 from logmq.errors import InvalidJobHeader
 from logmq.protocols.http.problems import InvalidInput, NotAnObject, UnknownField
 from logmq.records.job_headers import DEDUP_ID, DELAY, DUE, PRIORITY, with_due_time
-from logmq.records.json_input import MISSING_VALUE
+from logmq.records.json_input import MISSING_VALUE, seconds_problem
 from logmq.wire.http.producing import NO_TEXT, Header, NewRecord, ProduceQuery
 from logmq.wire.http.records import Base64
 
@@ -82,6 +82,8 @@ def contents_of(records: Sequence[NewRecord], names: FieldNames = nth_record) ->
             raw_key = None if key is NO_TEXT else _bytes_of(key, "key")
             if record.value is NO_TEXT and record.base64 is None:
                 raise InvalidInput(MISSING_VALUE, "value")
+            if timestamp_ms is not None and record.offset is None:  # an export keeps whatever time it has
+                check_timestamp(timestamp_ms)
             contents.append(
                 Content(
                     _bytes_of(record.value, "value") if record.base64 is None else _only_base64(record),
@@ -94,6 +96,12 @@ def contents_of(records: Sequence[NewRecord], names: FieldNames = nth_record) ->
     except InvalidInput as error:
         raise InvalidInput(str(error), f"{names(len(contents))}{error.field}") from None
     return contents
+
+
+def check_timestamp(timestamp_ms: float) -> None:
+    """Refuse a timestamp that seems to be in seconds. Raises: InvalidInput."""
+    if problem := seconds_problem(timestamp_ms):
+        raise InvalidInput(problem, "timestamp_ms")
 
 
 def job_headers(given: NewRecord | ProduceQuery) -> Headers:

@@ -19,7 +19,8 @@ from logmq.wire.http.schedules import is_tick
 from logmq.wire.job_records import as_uuid
 
 _NAMES = b',"names":'
-_STRICT = b',"strict":true}'
+_MARKS = (b',"remote":true}', b',"strict":true}')
+"""The last fields of a call besides its names, from the end."""
 _TICK_UUID = re.compile(rb'\{"id":"([0-9a-f]{32})",')
 _PART_OF_UUID = re.compile(r"[0-9a-fA-F-]{8}")
 _CELERY_NOTE = re.compile(rf', "{HIDES_ARGUMENTS}": (?:true|false)(?=, "properties": )'.encode())
@@ -43,8 +44,9 @@ def without_notes(message: BatchRecord, sought: str) -> BatchRecord:
         if name != LINE
     ]
     value = _value_without_names(message)
-    if value and value.endswith(_STRICT):
-        value = value.removesuffix(_STRICT) + b"}"
+    for mark in _MARKS:
+        if value and value.endswith(mark):
+            value = value.removesuffix(mark) + b"}"
     if value and is_tick(message.headers):
         value = _value_of_tick(value, sought)
     return replace(message, value=value, headers=tuple(headers))

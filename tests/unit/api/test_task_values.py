@@ -523,9 +523,9 @@ def test_a_dropped_field_does_not_hide_a_new_one():
 def test_a_job_of_release_0_14_loses_a_field_unless_its_task_was_strict_then():
     old, _ = versions_of_refund("dataclass")
     call = messages.decode(b'{"task":"shop.task","args":[{"order":7,"amount":5}],"names":["value"]}')
-    assert signature(old).arguments_of(call) == ([old(order=7)], {})
+    assert signature(old).arguments_of(call, lambda: True) == ([old(order=7)], {})
     with pytest.raises(TypeError, match="amount"):
-        signature(old, strict=True).arguments_of(call)
+        signature(old, strict=True).arguments_of(call, lambda: True)
 
 
 class Inputs(pydantic.BaseModel):

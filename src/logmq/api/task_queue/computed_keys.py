@@ -41,7 +41,7 @@ def computed_keys(attempt: Attempt, options: ConditionOptions, call: TaskCall, s
     if "exclusive" in without:
         options = options._replace(exclusive=False)
 
-    is_old = _may_be_from_0_14(attempt, stored)
+    is_old = may_be_from_0_14(attempt, stored)
     try:
         headers = options.headers(call, stored)
     except Exception:
@@ -58,8 +58,8 @@ def computed_keys(attempt: Attempt, options: ConditionOptions, call: TaskCall, s
     return ComputedKeys([(name, value or b"") for name, value in headers], max(sent_ms, due_ms or 0))
 
 
-def _may_be_from_0_14(attempt: Attempt, stored: Call) -> bool:
-    """Whether a release may have stored the call that did not say which options its caller had turned off.
+def may_be_from_0_14(attempt: Attempt, stored: Call) -> bool:
+    """Whether release 0.14 may have stored a call. Its callers did not say which options they had turned off.
 
     The queue knows when it was upgraded. A schedule or an outbox may still send an old call after that.
     """

@@ -6,7 +6,8 @@ Only `task` is required, so a schedule or any other producer can send one. `id` 
 `secrets` says which parts of the arguments are masked wherever the job is shown (wire/masking.py).
 `names` are those of the parameters that `args` were passed for. Searches use them. Without them, the caller did not
 know the task, so a worker computes the job's keys. `remote` says that such a caller has stated what it has turned off.
-`strict` says that a worker must not drop a field of an argument. It is left out if all arguments are scalars.
+`strict` tells a call in a schedule or an outbox from one of release 0.14, whose unknown fields a worker drops. It is
+left out if all arguments are scalars.
 Django's jobs have more fields.
 """
 

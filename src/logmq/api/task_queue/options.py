@@ -116,7 +116,7 @@ class TaskOptions(NamedTuple):
     timing: Timing | None
     keeps_result: bool
     strict: bool | None
-    """None if it is not given. The task is then strict, except with the fields of a job that does not ask for that."""
+    """None if it is not given. The task is then strict, except with the fields of a job from release 0.14."""
     dropped_fields: frozenset[str]
     has_own_name: bool
     topics: frozenset[str]

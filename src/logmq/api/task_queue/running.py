@@ -8,6 +8,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Awaitable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
 from msgspec.structs import replace
@@ -16,7 +17,7 @@ from logmq.api.jobs.handles import log_rejection
 from logmq.api.jobs.reasons import reason_text
 from logmq.api.jobs.snoozing import Snooze, has_only, snooze_if_asked
 from logmq.api.task_queue import failures
-from logmq.api.task_queue.computed_keys import computed_keys, lacks_keys
+from logmq.api.task_queue.computed_keys import computed_keys, lacks_keys, may_be_from_0_14
 from logmq.api.task_queue.current import AnyJob, TaskContext, task_context
 from logmq.api.task_queue.defined_task import definition_of
 from logmq.api.task_queue.deployments import Waits, next_delay_s, refuse
@@ -93,7 +94,7 @@ class TaskRunner:
             else:
                 stored = decode(attempt.record.value)
                 task = known = self._tasks[stored.task]
-                args, kwargs = known.signature.arguments_of(stored)
+                args, kwargs = known.signature.arguments_of(stored, partial(may_be_from_0_14, attempt, stored))
         except (ValueError, KeyError, TypeError):
             return None
         return task, _task_call(attempt.record, task, args, kwargs)
@@ -119,7 +120,7 @@ class TaskRunner:
         if self._unchecked_set_up:
             self._check_set_up(task.client)
         try:
-            args, kwargs = task.signature.arguments_of(call)
+            args, kwargs = task.signature.arguments_of(call, partial(may_be_from_0_14, job._attempt, call))
         except TypeError as error:
             self._leave_to_other_workers(job, str(error), covers_shape=not task.signature.takes_shape_of(call))
             return _nothing() if task.options.rules.is_async else None

@@ -190,9 +190,12 @@ class TaskSignature:
         sent, raw = argument
         return self._types[parameter].secret_paths(sent, bytes(raw))
 
-    def arguments_of(self, call: Call) -> tuple[list[Any], dict[str, Any]]:
-        """Check and decode the arguments of a call. Raises: TypeError."""
-        return self._convert(partial(self._decode_argument, call), call.args, call.kwargs)
+    def arguments_of(self, call: Call, is_old: Callable[[], bool] = lambda: False) -> tuple[list[Any], dict[str, Any]]:
+        """Check and decode the arguments of a call. Raises: TypeError.
+
+        `is_old` tells whether release 0.14 may have stored the call. It is asked only about an unknown field.
+        """
+        return self._convert(partial(self._decode_argument, call, is_old), call.args, call.kwargs)
 
     def takes_shape_of(self, call: Call) -> bool:
         """Whether the number and the names of a call's arguments fit, whatever their values."""
@@ -302,7 +305,7 @@ class TaskSignature:
             problem = f"what was stored does not fit {kind.name}: {why}"
             raise TypeError(f"{self._describe(parameter)} has the wrong type: {problem}") from None
 
-    def _decode_argument(self, call: Call, parameter: str, raw: Raw) -> Any:
+    def _decode_argument(self, call: Call, is_old: Callable[[], bool], parameter: str, raw: Raw) -> Any:
         """Decode one argument of a call. Raises: TypeError, also if a strict task would lose one of its fields."""
         stored = bytes(raw)
         value = self._decode(parameter, stored, hides_secrets=bool(call.secrets))
@@ -313,10 +316,10 @@ class TaskSignature:
 
         problem = f"{self._describe(parameter)} has the field {path.lstrip('.')}, which this worker's code lacks"
         remedy = f"if you have removed that field, give the task dropped_fields=[{path.rpartition('.')[2]!r}]"
-        if self._strict or call.strict:
+        if self._strict or call.strict or not is_old():
             raise TypeError(f"{problem}; {remedy}")
-        # Release 0.14 has stored the job, and its application may have removed the field long ago.
-        self._warn_once(parameter, f'a job without "strict" runs although {problem}')
+        # The application may have removed the field long ago, when that needed no declaration.
+        self._warn_once(parameter, f"a job from before the upgrade of LogMQ runs although {problem}")
         return value
 
 

@@ -238,7 +238,8 @@ def test_variable_parameters_are_announced_too(broker):
 def test_the_notes_in_a_call_match_no_search(broker):
     task, _ = task_of(broker, list[int])
     task.enqueue([7])
-    for text in ("strict", "names"):
+    broker.remote_task("log_in").enqueue([7])
+    for text in ("strict", "names", "remote"):
         assert found_by(broker, text, "tasks", "tasks.queue.default", "ready") == [0, 0]
 
 

@@ -10,7 +10,7 @@ from tests.unit.broker.queues.test_lost_files import PARTITION, fill_segments, o
 
 from logmq.broker.queues.core import outcomes
 from logmq.storage.local.names import log_name
-from logmq.wire.jobs import Outcome
+from logmq.wire.jobs import Outcome, WorkerProfile
 
 
 @on_one_broker
@@ -49,3 +49,12 @@ async def test_no_job_overtakes_a_missing_segment(rig: SingleRig, was_read: bool
 
     await rig.restart_on(await rig.files() | only(files, segment))
     assert await work(rig) == [b"a", b"b", b"c", b"d", b"e", b"f"]
+
+
+@on_one_broker
+async def test_no_job_overtakes_a_missing_segment_for_a_handler_with_the_default(rig: SingleRig) -> None:
+    bases = await fill_segments(rig)
+    await rig.configure(queue_key_order="true")
+    await rig.restart_on(without(await rig.files(), log_name(PARTITION, bases[1])))
+    assert await rig.values(profile=WorkerProfile(unskipping=(TOPIC,))) == []
+    assert await rig.values() != [], "a worker whose handler may skip goes on"

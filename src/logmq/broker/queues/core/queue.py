@@ -205,7 +205,8 @@ class QueueGate(Protocol):
 class Queue:
     """Hands out the jobs of one queue and tracks their locks. Not thread-safe."""
 
-    _last_lock_keeps_keyed = False
+    last_taker = WorkerProfile()
+    """The worker that has last asked for jobs with a take, as all workers of an ordered queue do."""
 
     def __init__(self, state: QueueState, log: StateLog, context: QueueContext, gate: QueueGate) -> None:
         """Start to serve a queue whose state has been created or loaded."""
@@ -618,11 +619,9 @@ class Queue:
 
     @property
     def keeps_keyed(self) -> bool:
-        """Whether the handler of any worker, or of the last one that took jobs, never gives up on events with keys."""
-        if self._last_lock_keeps_keyed:
-            return True
-        demands = itertools.chain(self.registered, self.waiters)
-        return self.settings.is_ordered and any(self.state.topic in one.request.profile.unskipping for one in demands)
+        """Whether the handler of the last taker, or of a registered worker, never gives up on events with keys."""
+        profiles = itertools.chain([self.last_taker], (demand.request.profile for demand in self.registered))
+        return self.settings.is_ordered and any(self.state.topic in one.unskipping for one in profiles)
 
     @property
     def _stops_for_unreadable_jobs(self) -> bool:
@@ -1059,7 +1058,6 @@ class Queue:
         lock.user = request.user
         lock.release = request.profile.release
         lock.keeps_keyed = self.settings.is_ordered and self.state.topic in request.profile.unskipping
-        self._last_lock_keeps_keyed = lock.keeps_keyed
         for topic, handler in request.profile.handlers:
             is_new = topic == self.state.topic and handler != self.state.summary.handler
             if is_new and not is_task_queue(self.state.group, topic):

@@ -329,6 +329,7 @@ class ServedQueue:
             if not 0 <= index < topic.partition_count:
                 await queue.context.logs.topics.find_partition(TopicPartition(topic.name, index))
                 topic = queue.topic()
+        queue.last_taker = handout.request.profile
         self.intake.note_take()
         queue.advance()
         self.intake.enter_arrivals()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
 from tests.simulation.product.simulation import on_both_engines, on_one_broker
 
 from logmq.broker.reporting.loss_watch import CHECK_INTERVAL_S, SHOWN_S
@@ -119,6 +120,7 @@ async def test_a_restart_that_outlasts_the_retention_is_reported(simulation, cap
     assert warnings(caplog) == [("billing", 9)] and len(problems(simulation)) == 1
 
 
+@pytest.mark.slow
 @on_both_engines
 async def test_a_group_that_is_idle_for_weeks_keeps_its_offset_and_hears_of_its_loss(simulation):
     mq = simulation.client()

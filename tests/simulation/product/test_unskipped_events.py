@@ -49,6 +49,7 @@ async def failed(queue) -> list[str]:
     return [job.id for job in await queue.list_jobs("failed")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"batch_size": 10}])
 @on_one_broker
 async def test_an_event_with_a_key_outlasts_an_outage_and_one_without_fails(simulation: Simulation, options) -> None:

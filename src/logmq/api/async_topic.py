@@ -403,7 +403,8 @@ class AsyncTopic(TopicHandle[T]):
         - `raise_errors` makes the first failed job stop the worker, and raises its exception.
         - `lifespan` returns a context manager within which the jobs run: once for the worker, or once in each child.
         - `keep_context` lets a job leave its context variables to the next one in its child. It needs `processes`.
-        - `stuck_timeout` is how long a worker with too many stuck jobs waits for one to end. `None` waits for ever.
+        - `stuck_timeout` is how long a worker waits for a stuck job that keeps its key, or for one of too many stuck
+          jobs to end. `None` waits for ever.
         - `abandon_pools` lets the program exit without waiting for any pool of `concurrent.futures`, if a job had to be
           given up.
 

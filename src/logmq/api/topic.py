@@ -400,7 +400,8 @@ class Topic(TopicHandle[T]):
         - `lifespan` returns a context manager within which the jobs run: once for the worker, or once in each child.
         - `keep_context` chooses whether a job leaves its context variables to the next one on its thread. By default,
           a thread keeps only the settings of `decimal`.
-        - `stuck_timeout` is how long a worker with too many stuck jobs waits for one to end. `None` waits for ever.
+        - `stuck_timeout` is how long a worker waits for a stuck job that keeps its key, or for one of too many stuck
+          jobs to end. `None` waits for ever.
         - `abandon_pools` lets the program exit without waiting for any pool of `concurrent.futures`, if a job had to be
           given up.
 

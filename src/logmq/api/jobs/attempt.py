@@ -105,7 +105,7 @@ class Attempt(Struct, eq=False):
     has_crashed: bool = False
     """Whether an earlier attempt has lost its worker."""
     upgraded_ms: int = 0
-    """See `Taken`."""
+    """Messages with earlier timestamps were stored by a release whose workers computed no keys."""
     is_resumable: bool = False
     """Whether its task or handler has that option."""
     is_hopeless: bool = False

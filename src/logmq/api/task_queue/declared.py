@@ -322,7 +322,7 @@ def delete_other_schedules(topic: Topic[Any], prefix: str, wanted: Collection[st
 
 
 def declared_by_workers(topic: Topic[Any], names: set[str]) -> set[str]:
-    """Those of these schedules of a queue's topic that a connected worker declares, or may. Raises: LogMQError."""
+    """Select the schedules of a queue's topic that a connected worker declares, or may. Raises: LogMQError."""
     if not names:
         return set()
     runner = topic._runner()

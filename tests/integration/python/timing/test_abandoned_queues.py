@@ -12,8 +12,8 @@ from tests.integration.broker import run
 from tests.support.waiting import until
 
 import logmq
-from logmq.api.task_queue import declared
 from logmq.api.task_queue.abandoned import find_abandoned
+from logmq.api.task_queue.declared import check_all
 
 HOUR_S = 3600
 
@@ -61,26 +61,39 @@ def running(log, queue: str):
     worker.result()
 
 
-def test_a_schedule_stays_until_the_last_worker_that_declares_it_has_gone(version, monkeypatch):
-    monkeypatch.setattr(declared, "CHECK_S", 0.05)
-    first, second, stop = version(nightly="default"), version(mail="default"), threading.Event()
-    with ThreadPoolExecutor() as pool, ExitStack() as stopping:
-        stopping.callback(stop.set)
-        with running(first, "default"):
-            assert start(second, name="second") == {"default": ["task:nightly"]}
-            pool.submit(second.work, name="second", stop=stop)
-            until(lambda: len(first.queues("tasks")[0].workers) == 2)
-            assert scheduled(first) == {"default": ["task:nightly"]}
-        until(lambda: scheduled(second) == {})
+def started_by_hand(log):
+    """Do what a worker does about its schedules at its start. Returns a function that makes so many of its checks."""
+    (own,) = log._tasks.declarations(log, ["tasks.queue.default"])
+    own.start()
+
+    def check(count: int) -> dict[str, list[str]]:
+        for _ in range(count):
+            check_all([own], threading.Event())
+        return scheduled(log)
+
+    return check
 
 
-def test_a_worker_sets_its_missing_schedule_again(version, monkeypatch):
-    monkeypatch.setattr(declared, "CHECK_S", 0.05)
+def test_a_schedule_stays_until_the_last_worker_that_declares_it_has_gone(version):
+    first, second = version(nightly="default"), version(mail="default")
+    with running(first, "default"):
+        assert start(second, name="second") == {"default": ["task:nightly"]}
+        check = started_by_hand(second)
+        assert check(5) == {"default": ["task:nightly"]}
+
+    until(lambda: not second.queues("tasks")[0].workers)
+    assert check(2) == {"default": ["task:nightly"]}  # the worker may only be reconnecting
+    assert check(1) == {}
+
+
+def test_a_worker_sets_its_missing_schedule_again(version):
     log, operator = version(nightly="default"), version()
-    with running(log, "default"):
-        for _ in range(2):
-            operator.topic("tasks.queue.default").delete_schedule("task:nightly")
-            until(lambda: scheduled(operator) == {"default": ["task:nightly"]})
+    start(log)
+    check = started_by_hand(log)
+    for _ in range(2):
+        check(1)
+        operator.topic("tasks.queue.default").delete_schedule("task:nightly")
+        assert check(1) == {"default": ["task:nightly"]}
 
 
 def test_a_queue_that_no_task_uses_is_drained_by_name(version):

@@ -42,7 +42,7 @@ class Created(_Change, frozen=True, tag=1):
     tokens: list[Range] = []
     last_start_ms: int = 0
     upgraded_ms: int | None = None
-    """See `Upgraded`. It is None in the rows of releases before 0.15, and 0 for a queue that they have never had."""
+    """The time of `Upgraded`; None in the rows of releases before 0.15, and 0 for a queue that they never had."""
 
 
 class Deleted(_Change, frozen=True, tag=2):

@@ -24,6 +24,9 @@ EXEMPT = {"tiny_limits.py", "planted_bugs.py", Path(__file__).name}
 """The models draw random limits and plant wrong ones on purpose."""
 
 KEPT = {
+    "the timer runs in a library's native code, whose clock cannot be moved": {
+        "integration/backup/test_stores.py": "_REQUEST_TIMEOUT_S",
+    },
     "the test is about an error's message, which is the same after the retries": {
         "integration/cluster/test_postgresql_services.py": "_START_TIMEOUT_S",
     },

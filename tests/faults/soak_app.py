@@ -54,7 +54,7 @@ def fail(token: str) -> None:
     raise ValueError(token)
 
 
-@mq.task(name="fail_until_repaired", max_attempts=1)
+@mq.task(name="fail_until_repaired", retry_on=())
 def fail_until_repaired(token: str, repair: Path) -> str:
     _note(token)
     if not repair.exists():

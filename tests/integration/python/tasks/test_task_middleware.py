@@ -367,10 +367,10 @@ def hang_and_raise(how: str):
     [(hang, None), (hang_async, None)]
     + [pytest.param(function, 1, marks=pytest.mark.slow) for function in (hang, hang_async, hang_and_raise)],
 )
-def test_a_time_limit_is_retried_whatever_retry_on_says_and_reported_once(log, tmp_path, function, processes):
+def test_a_time_limit_is_retried_whichever_errors_retry_on_names_and_reported_once(log, tmp_path, function, processes):
     failures = Failures(tmp_path / "failures")
     log.middleware = [Tenants(), failures]
-    job = log.task(max_attempts=2, backoff=0, retry_on=(), time_limit=0.1)(function).enqueue("hang")
+    job = log.task(max_attempts=2, backoff=0, retry_on=ZeroDivisionError, time_limit=0.1)(function).enqueue("hang")
 
     may_end.clear()
     log.work(timeout=0, processes=processes)

@@ -892,11 +892,15 @@ def a_backlog_of_quick_jobs_is_prefetched(facts: Facts) -> Findings:
 @rule
 def a_prefetched_job_starts_soon_or_not_at_all(facts: Facts) -> Findings:
     """Pauses, cancellations and priorities take effect at most that much later. (jobs/workers.md#prefetching)"""
+    all_runs = [run for job in facts.jobs for run in job.runs]
     for job, handout, run, _ in facts.prefetches:
         if run is None or facts.has_fault(handout.time_s, run.started_s):
             continue
         may_have_measured_fault = facts.has_fault(0, run.started_s)
-        if run.started_s - handout.time_s > (_WAIT_MAX_S + MOMENT_S if may_have_measured_fault else facts.wait_max_s):
+        # A worker trusts the shortest of five round trips. Its first one alone may have waited for another.
+        run_count = sum(one.worker == run.worker and one.started_s < handout.time_s for one in all_runs)
+        wait_max_s = facts.wait_max_s * (2 if run_count < 5 else 1)
+        if run.started_s - handout.time_s > (_WAIT_MAX_S + MOMENT_S if may_have_measured_fault else wait_max_s):
             yield f"{job} has started {run.started_s - handout.time_s:.3f} s after it was prefetched", [job]
 
 

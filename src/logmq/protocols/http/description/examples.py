@@ -269,6 +269,7 @@ EXAMPLES: Mapping[tuple[str, str], Example] = {
                     "tasks": ["shop.send_receipt"],
                     "release": "2.4.1",
                     "problem": None,
+                    "schedules": {"tasks.queue.default": ["task:shop.clean_up"]},
                 }
             ]
         }

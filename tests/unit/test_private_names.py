@@ -82,7 +82,13 @@ def test_every_allowed_name_is_guarded() -> None:
     others = {"_protobuf", "_socket", "_clear", "_run_exitfuncs", "_thread_shutdown", "_shutdown_locks", "_tstate_lock"}
     others |= {"_create_worker_context", "_initializer"}
     others |= {"_use_prebuilt"}  # of compiled code; tests/unit/api/test_task_library_types.py fails without it
-    others |= {"_ALL_BROKERS_DOWN", "_AUTHENTICATION", "_PARTITION_EOF", "_SSL"}  # documented codes of KafkaError
+    others |= {
+        "_ALL_BROKERS_DOWN",
+        "_AUTHENTICATION",
+        "_PARTITION_EOF",
+        "_SSL",
+        "_UNSUPPORTED_FEATURE",
+    }  # of KafkaError
     others |= {"_usock"}  # of pg8000, which the tests do not install
     others |= {"_ConnectionRecord__pool"}  # it is not spelled out; tests/integration/databases fails without it
     others |= {"_Session__binds", "_ShardedSession__shards"}  # likewise, with tests/integration/outbox/test_sessions.py

@@ -63,7 +63,7 @@ def test_tunnels_are_off_by_default(broker):
 def test_tunnels_need_authentication_even_on_the_loopback_address(tmp_path):
     broker = BrokerProcess(tmp_path, "--websocket-tunnel", await_ready=False)
     assert broker.wait() != 0
-    assert "anyone who reaches the router" in broker.output.text
+    assert "anyone who reaches the proxy" in broker.output.text
 
 
 @pytest.mark.parametrize("origin", ["https://other.example", "https://friend.example", "http://127.0.0.1:{}", "null"])

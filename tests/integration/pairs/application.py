@@ -116,13 +116,13 @@ if DJANGO_BACKENDS:
     ENQUEUE |= {name: django_task.using(backend=name).enqueue for name in DJANGO_BACKENDS}
 
 
-def has_succeeded(kind: str, job) -> bool:
+def result_of(kind: str, job) -> object:
     if kind in OWN_KINDS:
-        return job.result(timeout=60) is None
+        return job.result(timeout=60)
     if kind == "celery":
-        return job.get(timeout=60) is None
+        return job.get(timeout=60)
     job.refresh()
-    return job.return_value is None
+    return job.return_value
 
 
 # -- the additions -----------------------------------------------------------------------------------------------------
@@ -188,8 +188,9 @@ def check() -> None:
                 break
     work()
 
-    for (first, _), job in jobs.items():
-        assert has_succeeded(first, job)
+    for (first, second), job in jobs.items():
+        result = result_of(first, job)  # the uuid of the job that the task has returned
+        assert mq.job(result).status().state == "failed" if second in OWN_KINDS else result is None, (first, second)
     traces = reported("trace")
     assert [route for route, _ in traces] == routes, traces
     # Celery has an instrumentor of its own.

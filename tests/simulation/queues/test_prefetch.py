@@ -81,7 +81,7 @@ async def test_the_broker_counts_a_time_limit_from_the_start_of_the_job(
     frozen = asyncio.Event()
     limit_s = own_limit_s or 10
     await rig.create()
-    await rig.configure(share_delivery_count_limit=1)
+    await rig.configure(queue_backoff_ms=3_600_000, queue_backoff_max_ms=3_600_000)
     await rig.send(b"%f" % waited_s, b"1000 %f" % limit_s, b"0 1")
     async with connected(rig) as network:
         worker = Worker(network, prefetch=2, time_limit=10, lock_time=LOCK_S)
@@ -105,7 +105,7 @@ async def test_a_worker_whose_event_loop_is_blocked_loses_its_prefetched_jobs(
 
     monkeypatch.setattr(machine, "_REFRESH_S", 3600)
     await rig.create()
-    await rig.configure(share_delivery_count_limit=1)
+    await rig.configure(queue_backoff_ms=3_600_000, queue_backoff_max_ms=3_600_000)
     await rig.send(b"100", b"0")
     async with connected(rig) as network:
         worker = Worker(network, prefetch=1, time_limit=10, lock_time=LOCK_S)
@@ -134,23 +134,21 @@ async def test_a_cancelled_job_does_not_start(rig: SingleRig) -> None:
 
 @on_one_broker
 async def test_a_suspect_runs_alone_in_a_worker_that_holds_nothing_else(rig: SingleRig) -> None:
+    """It is in its last attempt, so it waits at the broker until the prefetched jobs have run."""
     await rig.create()
     await rig.configure(share_delivery_count_limit=2, queue_backoff_ms=0)
-    await rig.send(b"5", *[b"5"] * 4)
+    await rig.send(*[b"5"] * 5)
     await rig.take(1, lock_ms=1000)
     async with connected(rig) as network:
         worker = Worker(network, concurrency=2, prefetch=5)
-        await asyncio.sleep(7)
-        assert (worker.offsets, await running(rig)) == ([1, 2, 0], [0])
+        await asyncio.sleep(2)
+        await rig.send(*[b"5"] * 2)
+        await asyncio.sleep(10)
+        assert (worker.offsets, await running(rig)) == ([1, 2, 3, 4, 0], [0])
         await asyncio.sleep(10)
         await worker.stop()
-    assert [(attempt.record.offset, attempt.number) for attempt in worker.started] == [
-        (1, 1),
-        (2, 1),
-        (0, 2),
-        (3, 1),
-        (4, 1),
-    ]
+    started = [(attempt.record.offset, attempt.number) for attempt in worker.started]
+    assert started == [(1, 1), (2, 1), (3, 1), (4, 1), (0, 2), (5, 1), (6, 1)]
 
 
 @on_one_broker

@@ -69,7 +69,8 @@ def changing(default, annotation):
 class Shape:
     """The type of a tree for its sender and for its worker, and the fields of its leaves and of its other nodes."""
 
-    def __init__(self, kind, *, annotation=None, later=None, leaf=None, inner=None, has_fault=False):
+    def __init__(self, kind, *, annotation=None, later=None, leaf=None, inner=None, has_fault=False, dropped_fields=()):
+        self.dropped_fields = dropped_fields
         self.kind = annotation or kind
         self.later = later or self.kind
         self.has_fault = has_fault
@@ -100,7 +101,7 @@ SHAPES = {
     "a refusal of the leaves": Shape(Open, leaf={"label": float("nan")}, has_fault=True),
     "a new default": Shape(changing("old", str), later=changing("new", str)),
     "an outdated None": Shape(changing(None, str | None), later=changing("new", str)),
-    "a dropped field": Shape(Plain, later=WithLeaf, leaf={"label": "a"}),
+    "a dropped field": Shape(Plain, later=WithLeaf, leaf={"label": "a"}, dropped_fields=["label"]),
 }
 
 
@@ -128,7 +129,7 @@ def counted(function, *arguments):
 
 
 def calls_by_step(shape, value):
-    sender, worker = signature(shape.kind), signature(shape.later)
+    sender, worker = signature(shape.kind), signature(shape.later, dropped_fields=shape.dropped_fields)
     counts = {}
     counts["argument"], call = counted(sender.call_of, [value], {})
     counts["result"], _ = counted(sender.encode_result, value)

@@ -7,7 +7,7 @@ import msgspec
 from logmq.broker.queues.state import changes
 from logmq.broker.queues.state.changes import MessagesRead, PartitionNote, QueueNote, Untagged
 from logmq.broker.queues.state.runs import Bookmark
-from logmq.broker.queues.state.values import Anchor, Block, Ending, Failure, Range, SettingsCopy
+from logmq.broker.queues.state.values import Anchor, Block, Destination, Ending, Failure, Range, SettingsCopy
 from logmq.broker.queues.state.zones import Zone
 from logmq.broker.queues.storing.rows import changes_in, row_of
 from logmq.broker.queues.storing.state_log import decode_row
@@ -67,6 +67,8 @@ ADDED_SINCE = [
     changes.FactsSet(7, 2, {"batch_limits": b"j"}),
     changes.FactsSet(7, 2, {"returns": b"j"}),
     changes.FactsSet(7, 2, {"bookmarks": {4: Bookmark(b"1", 8, 3, 8), 5: None}}),
+    changes.LettersCopied(7, 2, (Destination("dlq", 1, 0), {4: 9})),
+    changes.Upgraded(7, 5),
     changes.SnoozesKept(7, [(JOB, "later")]),
     changes.Indexed(7, [Block(2, 1, 0, 9, Range(1, 2), Range(3, 4), None)]),
 ]

@@ -244,7 +244,7 @@ async def test_offsets_of_topics_that_are_read(client: AdminSession) -> None:
 
 
 async def test_the_timer_ends_sessions(client: AdminSession) -> None:
-    """A silent member expires without any request, and the group's offsets stay until their retention ends."""
+    """A silent member expires without any request, and the group's offsets stay however long it is idle."""
     await beat(client)
     await commit(client, member_id="a", generation_id_or_member_epoch=1)
     client.clock.ms += SESSION_MS
@@ -257,7 +257,7 @@ async def test_the_timer_ends_sessions(client: AdminSession) -> None:
     client.clock.ms += 8 * 24 * 3_600_000
     await client.expire("billing")
     await client.expire("billing")
-    assert not client.broker.groups.of("billing").exists("billing")
+    assert client.broker.groups.of("billing").exists("billing")
 
 
 async def test_a_restart_goes_unnoticed(tmp_path: Path) -> None:

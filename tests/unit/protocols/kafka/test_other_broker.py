@@ -25,6 +25,7 @@ def test_a_rule_is_listed_and_deleted() -> None:
     async def test(cluster: Cluster) -> None:
         for server in cluster.servers:  # which turns the rules on, while the sessions keep all rights
             server._context().security.required = True
+            server._context().security.rules._is_wanted = True
         ask = balanced(cluster)
         await ask("create_acls")
         assert len((await ask("describe_acls")).resources) == 1

@@ -64,7 +64,7 @@ from logmq.wire.http.queues import (
     ParentsQuery,
     QueueAnswer,
 )
-from logmq.wire.http.tasks import short_name_warning
+from logmq.wire.http.tasks import short_name_problem
 from logmq.wire.job_state import CountedState, DroppedState, RetriedState
 from logmq.wire.jobs import JobId, JobReport
 
@@ -416,7 +416,7 @@ class QueueAdmin:
     async def set_limits(self, rate_limit: float | None, max_in_progress: int | None) -> None:
         """Replace this queue's own limits."""
         limits = [_encoded("rate_limit", rate_limit), _encoded("max_in_progress", max_in_progress)]
-        problem = short_name_warning(self._group, self._topic)
+        problem = short_name_problem(self._group, self._topic)
         if problem and (rate_limit or max_in_progress) and self._topic not in await self._admin.topics():
             raise ValueError(problem)
         await self._alter({limit_name(name, self._topic): value for name, value in limits})

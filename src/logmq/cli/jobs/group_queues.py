@@ -59,7 +59,7 @@ from logmq.wire.http.queues import (
     QueueAnswer,
 )
 from logmq.wire.http.records import RecordAnswer, bytes_of
-from logmq.wire.http.tasks import short_name_warning
+from logmq.wire.http.tasks import short_name_problem
 from logmq.wire.http.topics import DESCRIBE_TOPIC
 from logmq.wire.job_records import JobRecord
 from logmq.wire.job_state import COUNTED_STATES, CountedState, DroppedState, RetriedState, StalledTask, run_count
@@ -583,6 +583,9 @@ def settings(
         raise click.UsageError(f"{both[0]} cannot be both set and reset")
     changed |= dict.fromkeys(resets)
     suggest_before_creating()
+    for topic in {setting.partition(":")[2] for setting, _ in changes if ":" in setting}:
+        _check_topic(server, name, topic)
+
     if changed:
         request = ALTER_GROUP_SETTINGS(GroupSettingsChange({**changed}), group=name)
     else:
@@ -593,17 +596,16 @@ def settings(
         found = call(server, request).settings
         rows = [[one.name, one.value, one.source] for one in found if one.name in changed or not changed]
         print_table(["SETTING", "VALUE", "SOURCE"], rows)
-    for topic in {setting.partition(":")[2] for setting, _ in changes if ":" in setting}:
-        _warn_of_unknown_topic(server, name, topic)
 
 
-def _warn_of_unknown_topic(server: Address, group: str, topic: str) -> None:
-    """If a setting was made for a topic that does not exist, say which topic was probably meant."""
+def _check_topic(server: Address, group: str, topic: str) -> None:
+    """Say which topic may be meant, if a limit's topic does not exist. Raises: UsageError, for a short name."""
     try:
         call(server, DESCRIBE_TOPIC(topic=topic))
     except UnknownTopic:
-        warning = short_name_warning(group, topic)
-        for line in [f"logmq: {warning}"] if warning else corrections(server, [("topic", topic)]):
+        if problem := short_name_problem(group, topic):
+            raise click.UsageError(problem) from None
+        for line in corrections(server, [("topic", topic)]):
             click.echo(line, err=True)
     except LogMQError:
         pass  # the setting is made, even if this user may not describe the topic

@@ -381,11 +381,11 @@ def queue_name(group: str, topic: str) -> str:
     return topic.removeprefix(f"{group}.queue.")
 
 
-def short_name_warning(group: str, topic: str) -> str | None:
+def short_name_problem(group: str, topic: str) -> str | None:
     """What to say if a limit is set for a topic that does not exist, and the name may be that of a queue of tasks."""
     if group != DEFAULT_GROUP or topic.startswith(TASK_TOPIC_PREFIX):
         return None
-    problem = f"the limit has no effect, since there is no topic {topic}"
+    problem = f"the limit would have no effect, since there is no topic {topic}"
     return f"{problem}; for the queue {topic} of your tasks, set it for {TASK_TOPIC_PREFIX}{topic}"
 
 

@@ -422,6 +422,21 @@ def test_the_finish_is_refused_while_kafka_is_in_use(source: Cluster, move: Move
     move.check_copy()
 
 
+def test_the_finish_is_refused_if_a_group_would_lose_records_that_kafka_still_has(
+    source: Cluster, move: Move, name: str
+) -> None:
+    old = {"value": b"imported", "timestamp": int(time.time() - 30 * DAY_S) * 1000}
+    source.create(name)
+    source.send(name, [{"value": b"new"}, old, old, {"value": b"new"}])
+    source.commit(name, name, {0: 1})
+    with pytest.raises(MigrationRefused, match="would delete unread records") as refusal:
+        move.run(finish=True)
+    assert f"group {name} has not read {name}/0 from offset 1 on" in notes_of(refusal)
+
+    source.commit(name, name, {0: 3})
+    assert not move.run(finish=True).notes
+
+
 def test_an_offset_beyond_the_end_moves_to_the_end(source: Cluster, move: Move, name: str) -> None:
     source.create(name)
     source.send_numbers(name, range(5))

@@ -3,6 +3,7 @@
     migration.py    one run: which topics start over, the copy, the checks afterwards, and the release of the store
     target.py       the store that is filled: its topics, records and committed offsets
     ledger.py       what a run has to know about the earlier runs
+    expiry.py       the groups whose unread records a broker would delete at once
     sizes.py        estimates of the size of the copy
     survey.py       what is to be copied, and what cannot be kept
     selection.py    the topics and groups that the user has chosen

@@ -85,7 +85,7 @@ class Fetcher:
         elif now_s - self._heard_s > _SILENCE_MAX_S:
             raise SourceUnreachable(
                 f"Kafka has sent nothing of {min(self._partitions)} for {_SILENCE_MAX_S:.0f} s",
-                "check the partition's leader, and run the command again",
+                "the partition has no leader, or has just lost its last records; run the command again",
             )
         return messages
 

@@ -18,6 +18,7 @@ from logmq.broker.groups.entries import OffsetEntry, StoredOffset
 from logmq.broker.migration.from_kafka.admin import SourceTopic
 from logmq.broker.migration.from_kafka.batching import Periods, Piece
 from logmq.broker.migration.from_kafka.errors import WrongCopy
+from logmq.broker.migration.from_kafka.expiry import expiring_backlogs
 from logmq.broker.migration.from_kafka.growths import mark_growths
 from logmq.broker.migration.from_kafka.ledger import Entry, Ledger
 from logmq.broker.migration.from_kafka.reading import Wanted, read
@@ -32,6 +33,14 @@ QUIET_MS = 5_000
 """For how long the last run watches the source at least. By default, consumers commit at this interval."""
 _STREAMS_QUIET_FACTOR = 7
 """A group with `group.protocol=streams` shows only by its commits that it runs, and commits every 30 s by default."""
+_IN_USE = (
+    "Kafka is still in use. Stop its producers and consumers, and run the command again; or add --force, and lose what"
+    " they do from now on"
+)
+_EXPIRING = (
+    "LogMQ would delete unread records at its start. Let these groups catch up, raise retention.ms in Kafka, or leave"
+    " the groups out with --exclude-group, and run the command again"
+)
 
 Advance = Callable[[int, int], None]
 """Called with the numbers of offsets and of records that have just been copied."""
@@ -240,7 +249,8 @@ class KafkaMigration:
     async def check(self) -> None:
         """End a run that is not the last: see what Kafka has changed meanwhile, and store what is certain now."""
         _, doubts = await self._compare(is_last=False)
-        self._passing_notes += [*doubts, *open_transactions(self.survey)]
+        expiring = await expiring_backlogs(self.survey, self._target)
+        self._passing_notes += [*doubts, *open_transactions(self.survey), *expiring]
 
     async def finish(self, *, force: bool, quiet_ms: int = QUIET_MS) -> None:
         """End the last run: store the committed offsets, and release the store.
@@ -256,14 +266,11 @@ class KafkaMigration:
 
         objections = [*doubts, *open_transactions(later), *activity(self.survey, later)]
         if objections and not force:
-            refusal = MigrationRefused(
-                "the copy is not finished, because Kafka is still in use. Stop its producers and consumers, and run the"
-                " command again; or add --force, and lose what they do from now on"
-            )
-            for objection in objections:
-                refusal.add_note(f"  {objection}")
-            raise refusal
-        self._passing_notes += [f"finished by force, although {objection}" for objection in objections]
+            raise _refusal(_IN_USE, objections)
+        expiring = await expiring_backlogs(self.survey, self._target)
+        if expiring and not force:
+            raise _refusal(_EXPIRING, expiring)
+        self._passing_notes += [f"finished by force, although {objection}" for objection in [*objections, *expiring]]
 
         await self._target.store_commits(self._commits())
         await self._target.release()
@@ -329,6 +336,13 @@ class KafkaMigration:
                     )
                 entries.append(OffsetEntry(group.name, partition, StoredOffset(min(offset, end), now_ms, metadata)))
         return entries
+
+
+def _refusal(reason: str, objections: Sequence[str]) -> MigrationRefused:
+    refusal = MigrationRefused(f"the copy is not finished, because {reason}")
+    for objection in objections:
+        refusal.add_note(f"  {objection}")
+    return refusal
 
 
 def _continues(topic: SourceTopic, later: SourceTopic | None) -> bool:

@@ -47,6 +47,8 @@ class Registration(msgspec.Struct, frozen=True, omit_defaults=True):
     """A copy of what the state has, so that a queue whose state is lost does not start its jobs."""
     secret_parameters: frozenset[tuple[str, str]] = frozenset()
     """All that workers have ever announced in `WorkerProfile.secret_parameters`, since old jobs stay after them."""
+    forgot_ms: int = 0
+    """When the queue may last have forgotten failed jobs, whose letters must stay. See `queues/letters/erasure.py`."""
 
 
 def automatic_topics(group: str, topic: str, entry: Registration) -> set[str]:

@@ -11,6 +11,7 @@ from tests.simulation.product.simulation import Simulation, on_a_cluster, on_bot
 from tests.simulation.product.test_erased_copies import SETTINGS, pass_minutes, stored, succeed
 
 from logmq.broker.queues.letters import erasure
+from logmq.broker.queues.state.changes import Deleted, LettersCopied
 
 TOPIC = "shop.queue.default"
 LETTERS = f"dlq.{TOPIC}.shop"
@@ -112,16 +113,46 @@ async def test_only_the_letters_of_a_task_queue_s_own_jobs_go(simulation):
     assert await letters(simulation, "dlq.orders.shop") == ["event"]
 
 
+def served_queue(simulation: Simulation):
+    return simulation.hosts[0].broker.queues.coordinators.of("shop").find("shop", TOPIC)
+
+
 @on_one_broker(**SETTINGS)
 async def test_a_letter_is_found_although_it_is_copied_during_the_read(simulation):
     await fail(simulation, ["failed", "cancelled"])
-    served = simulation.hosts[0].broker.queues.coordinators.of("shop").find("shop", TOPIC)
+    served = served_queue(simulation)
     [destination] = served.queue.state.partitions[0].dead
     await change(simulation, "cancel", 1)
     await pass_minutes(simulation, 2)
 
     found = await simulation.hosts[0].party.start(served.dead_letters.lookup.read(0, destination, {0: 0}))
     assert (found[0].offset, b"failed" in found[0].value) == (2, True)
+
+
+async def restart_after(simulation: Simulation, *changes: Deleted | LettersCopied) -> None:
+    """Store changes that give the queue the state that damage to its rows would leave, and start the broker again."""
+    log = served_queue(simulation).queue.log
+
+    async def store() -> None:
+        for one in changes:
+            log.change(one)
+        await log.flush()
+
+    await simulation.hosts[0].party.start(store())
+    await simulation.stop_all_brokers(1, "kill")
+
+
+@on_one_broker(**SETTINGS)
+async def test_the_letters_of_jobs_that_a_queue_has_forgotten_stay(simulation):
+    await fail(simulation, ["forgotten"])
+    await restart_after(simulation, Deleted(served_queue(simulation).queue.state.number))
+    await asyncio.sleep(1)
+    await simulation.stop_all_brokers(1)  # after which the queue no longer reports the loss
+
+    await fail(simulation, ["cancelled"])
+    await change(simulation, "cancel", 1)
+    await pass_minutes(simulation, 3)
+    assert await letters(simulation) == ["forgotten"]
 
 
 async def crash_while_erasing(simulation: Simulation, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:

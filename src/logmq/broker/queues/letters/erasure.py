@@ -7,8 +7,9 @@ end of the log, a batch at a time:
     2. store `LettersCopied`    the new offsets of the letters that jobs refer to
     3. trim the log             once that, and the ends of the other jobs, are durable
 
-A crash in between leaves a job with two letters, which both go when the job has ended. Nothing else is stored: whether
-a letter can go follows from its headers and the queue's state.
+A crash in between leaves a job with two letters, which both go when the job has ended. Whether a letter can go follows
+from its headers and the queue's state. After a loss of that state, a forgotten job looks like a job that has ended, so
+the queue's entry keeps the time of the loss, and earlier letters stay.
 """
 
 from __future__ import annotations
@@ -64,6 +65,12 @@ class LetterErasure:
         self._due_s = 0.0
         queue.owner.after(Buried, self._count_buried)
 
+        has_doubts = not _DOUBTS.isdisjoint(queue.problems) and is_task_queue(self._state.group, self._state.topic)
+        self._loss_ms = self._context.clock.now_ms() if has_doubts else 0
+        """When the queue was loaded, if it may have forgotten jobs then."""
+        if has_doubts:
+            self._erasing.start()
+
     def tidy(self) -> None:
         """Start a round if a job may have given up its letter since the last round. To be called every few seconds."""
         is_due = self._context.clock.monotonic() >= self._due_s
@@ -98,14 +105,20 @@ class LetterErasure:
         """One round. After an error, a later round goes on."""
         self._due_s = self._context.clock.monotonic() + _PAUSE_S
         released_count = self._released_count()
-        if (first := self._destination()) is None:
-            return
-
         with suppress(LogMQError):
+            if self._loss_ms > self._stored_loss_ms():
+                await self._context.registry.update(self._state.group, self._state.topic, forgot_ms=self._loss_ms)
+            if (first := self._destination()) is None:
+                return
+
             for index in range(self._logs.topics.get(first.topic).partition_count):
                 if not await self._erase_in(first._replace(partition=index)):
                     return
             self._settled_count = released_count
+
+    def _stored_loss_ms(self) -> int:
+        entry = self._context.registry.of_group(self._state.group).get(self._state.topic)
+        return 0 if entry is None else entry.forgot_ms
 
     async def _erase_in(self, destination: Destination) -> bool:
         """Erase what can go from one partition. Returns False if a later round has to go on. Raises: LogMQError."""
@@ -160,10 +173,10 @@ class LetterErasure:
     def _can_go(self, letter: BatchRecord) -> bool:
         """Whether a message is the letter of a job that has ended.
 
-        If the queue was created again or its offsets were moved, it cannot tell what has become of the earlier jobs.
+        If the queue was created again, has lost state or had its offsets moved, it cannot tell that of earlier jobs.
         """
         id = job_of(letter, self._state)
-        if id is None or letter.timestamp_ms < self._state.version:
+        if id is None or letter.timestamp_ms < max(self._state.version, self._stored_loss_ms()):
             return False
         jobs = self._state.partitions.get(id.partition)
         return jobs is not None and jobs.has_read(id.offset) and jobs.state_of(id.offset) is None

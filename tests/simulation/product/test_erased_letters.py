@@ -155,6 +155,22 @@ async def test_the_letters_of_jobs_that_a_queue_has_forgotten_stay(simulation):
     assert await letters(simulation) == ["forgotten"]
 
 
+@on_one_broker(**SETTINGS)
+async def test_a_queue_that_has_forgotten_the_copies_finds_them_again(simulation):
+    await fail(simulation, ["failed", "retried", "cancelled"])
+    state = served_queue(simulation).queue.state
+    [destination] = state.partitions[0].dead
+    await change(simulation, "retry", 1)
+    await change(simulation, "cancel", 2)
+    await pass_minutes(simulation, 2)
+
+    await restart_after(simulation, LettersCopied(state.number, 0, (destination, {0: 0, 1: 1})))
+    assert await end_all(simulation, "done") == ["retried"]
+    await pass_minutes(simulation, 2)
+    await change(simulation, "retry", 0)
+    assert await end_all(simulation, "done") == ["failed"]
+
+
 async def crash_while_erasing(simulation: Simulation, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     """Jobs are cancelled, done and failed again, and brokers crash at random moments of the erasure."""
     random = Random(seed)

@@ -426,6 +426,7 @@ class DeadLetters:
                 await self._logs.refresh_bounds([partition])
                 start = self._logs.records.bounds(partition).log_start_offset
             if start > self._starts.get(destination, 0):
+                await self.lookup.find_copies(destination)
                 for index in list(partitions):
                     await self._forget_before(index, destination, start)
                 self._starts[destination] = start

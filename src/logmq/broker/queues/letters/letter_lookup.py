@@ -9,13 +9,18 @@ letter is looked for again whenever the queue is loaded.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
 
+from logmq.broker.consuming.reading import find_records
+from logmq.broker.queues.core.holds import may_delete
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.state.job_list import JobList
+from logmq.broker.queues.state.changes import LettersCopied
+from logmq.broker.queues.state.job_list import NEVER, JobList
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.values import Destination
+from logmq.config.groups import is_task_queue
 from logmq.errors import UnknownTopic
 from logmq.limits import READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
@@ -96,6 +101,8 @@ class LetterLookup:
 
     async def check(self) -> None:
         """Look for all letters that may have been lost or put back while the broker was stopped."""
+        for destination in sorted({one for jobs in self._state.partitions.values() for one, _ in letter_lists(jobs)}):
+            await self.find_copies(destination)
         for index, jobs in list(self._state.partitions.items()):
             for destination, letters in letter_lists(jobs):
                 if not destination.is_lost and (doubtful := await self._doubtful(destination, letters)):
@@ -150,6 +157,38 @@ class LetterLookup:
         else:
             jobs.relocate_letters(lost, destination, destination.lost())
         return found | await self.read(index, destination, copied) if copied else found
+
+    async def find_copies(self, destination: Destination) -> None:
+        """Give the jobs whose letters are before the start of their log the copies that erasure.py has made.
+
+        The queue's state has the places of those copies, unless damage has cost it its last rows.
+        """
+        topic = await self.topic_of(destination)
+        if topic is None or topic.id != destination.topic_id or not is_task_queue(self._state.group, self._state.topic):
+            return
+        partition = TopicPartition(destination.topic, destination.partition)
+        bounds = self._logs.records.bounds(partition)
+        lists = [pair for jobs in self._state.partitions.values() for pair in letter_lists(jobs)]
+        lowest = min([letters.lowest_value() for place, letters in lists if place == destination], default=NEVER)
+        if may_delete(topic) or lowest >= bounds.log_start_offset:
+            return
+
+        offset = bounds.log_start_offset
+        while offset < bounds.high_watermark:
+            page = await find_records(self._logs, partition, offset, _LETTERS_AT_ONCE, READ_SIZE)
+            self._refer_to_copies(page.records, destination, bounds.log_start_offset)
+            offset = max(offset + 1, page.next_offset)
+            await asyncio.sleep(0)
+
+    def _refer_to_copies(self, letters: Iterable[BatchRecord], destination: Destination, start: int) -> None:
+        copies = defaultdict[int, dict[int, int]](dict)
+        for letter in letters:
+            if (id := job_of(letter, self._state)) is None or (place := place_of(id, self._state)) is None:
+                continue
+            if place[0] == destination and place[1] < start:
+                copies[id.partition][id.offset] = letter.offset
+        for index, offsets in copies.items():
+            self._queue.apply(LettersCopied(self._state.number, index, (destination, offsets)))
 
     def report(self) -> None:
         """Show a problem for as long as any job's letter is lost."""

@@ -12,6 +12,7 @@ from tests.simulation.product.test_erased_copies import SETTINGS, pass_minutes, 
 
 from logmq.broker.queues.letters import erasure
 from logmq.broker.queues.state.changes import Deleted, LettersCopied
+from logmq.errors import Unavailable
 
 TOPIC = "shop.queue.default"
 LETTERS = f"dlq.{TOPIC}.shop"
@@ -169,6 +170,20 @@ async def test_a_queue_that_has_forgotten_the_copies_finds_them_again(simulation
     await pass_minutes(simulation, 2)
     await change(simulation, "retry", 0)
     assert await end_all(simulation, "done") == ["failed"]
+
+
+@on_one_broker(**SETTINGS)
+async def test_interrupted_rounds_leave_no_surplus_copies(simulation, monkeypatch):
+    async def refuse(*_):
+        raise Unavailable("the log cannot be trimmed now")
+
+    await fail(simulation, ["failed", "cancelled"])
+    with monkeypatch.context() as patch:
+        patch.setattr(simulation.hosts[0].broker.records, "trim", refuse)
+        await change(simulation, "cancel", 1)
+        await pass_minutes(simulation, 5)
+    await pass_minutes(simulation, 2)
+    assert await letters(simulation) == ["failed"]
 
 
 async def crash_while_erasing(simulation: Simulation, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:

@@ -7,7 +7,7 @@ end of the log, a batch at a time:
     2. store `LettersCopied`    the new offsets of the letters that jobs refer to
     3. trim the log             once that, and the ends of the other jobs, are durable
 
-A crash in between leaves a job with two letters, which both go when the job has ended. Whether a letter can go follows
+A crash in between leaves a job with two letters, of which later rounds keep the newer. Whether a letter can go follows
 from its headers and the queue's state. After a loss of that state, a forgotten job looks like a job that has ended, so
 the queue's entry keeps the time of the loss, and earlier letters stay.
 """
@@ -139,7 +139,7 @@ class LetterErasure:
                 if not self._may_trim(destination):
                     return False
                 page = await self._read(partition, offset, end)
-                await self._copy([letter for letter in page.records if not self._can_go(letter)], destination)
+                await self._copy([one for one in page.records if self._must_stay(one, destination)], destination)
                 if not self._may_trim(destination):
                     return False
                 await self._queue.log.flush()
@@ -180,6 +180,13 @@ class LetterErasure:
             return False
         jobs = self._state.partitions.get(id.partition)
         return jobs is not None and jobs.has_read(id.offset) and jobs.state_of(id.offset) is None
+
+    def _must_stay(self, letter: BatchRecord, destination: Destination) -> bool:
+        """Whether a message needs a copy. A letter needs none if its job has a later letter in the same log."""
+        id = job_of(letter, self._state)
+        place = None if id is None else place_of(id, self._state)
+        has_successor = place is not None and place[0] == destination and place[1] > letter.offset
+        return not (has_successor or self._can_go(letter))
 
     def _may_trim(self, destination: Destination) -> bool:
         """Whether the queue knows the place of each letter that it needs, and no job's record still needs a letter."""

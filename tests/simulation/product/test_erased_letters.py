@@ -186,6 +186,20 @@ async def test_interrupted_rounds_leave_no_surplus_copies(simulation, monkeypatc
     assert await letters(simulation) == ["failed"]
 
 
+@on_one_broker(**SETTINGS)
+async def test_many_failed_jobs_are_not_copied_for_each_job_that_ends(simulation):
+    await fail(simulation, [f"{number}{'x' * 500_000}" for number in range(4)])
+    for offset in range(4, 8):
+        await fail(simulation, ["cancelled"])
+        await change(simulation, "cancel", offset)
+        await pass_minutes(simulation, 2)
+    [dead] = served_queue(simulation).queue.state.partitions[0].dead.values()
+    assert dead.highest_value() < 16  # eight letters, and two copies of four
+
+    await pass_minutes(simulation, 10)
+    assert "cancelled" not in await letters(simulation)
+
+
 async def crash_while_erasing(simulation: Simulation, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     """Jobs are cancelled, done and failed again, and brokers crash at random moments of the erasure."""
     random = Random(seed)

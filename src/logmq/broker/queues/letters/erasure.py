@@ -41,7 +41,10 @@ from logmq.wire import protocol_3
 
 _PAUSE_S = 60.0
 _READ_RATE = 100_000
-"""After a round, the pause grows by a second for so many bytes read, which limits the cost of many failed jobs."""
+_COPY_RATE = 5_000
+"""After a round, the pause grows by a second for so many bytes read, and for so many bytes copied. That limits the
+cost of many failed jobs, whose copies also go into backups and object stores."""
+_PAUSE_MAX_S = 86_400.0
 _READERS_PAUSE_S = 3600.0
 """How long it takes to notice that the topic has lost its last reader."""
 _DOUBTS = frozenset({"state", "topic", "replaced"})
@@ -62,7 +65,8 @@ class LetterErasure:
         self._buried_count = 0
         self._settled_count: int | None = None
         """The `_released_count` that the last complete round began with."""
-        self._due_s = 0.0
+        self._began_s = self._pause_s = 0.0
+        """When the last round began, and how much later the next round may begin."""
         queue.owner.after(Buried, self._count_buried)
 
         has_doubts = not _DOUBTS.isdisjoint(queue.problems) and is_task_queue(self._state.group, self._state.topic)
@@ -73,7 +77,7 @@ class LetterErasure:
 
     def tidy(self) -> None:
         """Start a round if a job may have given up its letter since the last round. To be called every few seconds."""
-        is_due = self._context.clock.monotonic() >= self._due_s
+        is_due = self._context.clock.monotonic() >= self._began_s + min(self._pause_s, _PAUSE_MAX_S)
         if is_due and self._destination() is not None and self._released_count() != self._settled_count:
             self._erasing.start()
 
@@ -103,7 +107,8 @@ class LetterErasure:
 
     async def _run(self) -> None:
         """One round. After an error, a later round goes on."""
-        self._due_s = self._context.clock.monotonic() + _PAUSE_S
+        self._began_s = self._context.clock.monotonic()
+        self._pause_s = _PAUSE_S
         released_count = self._released_count()
         with suppress(LogMQError):
             if self._loss_ms > self._stored_loss_ms():
@@ -124,6 +129,8 @@ class LetterErasure:
         """Erase what can go from one partition. Returns False if a later round has to go on. Raises: LogMQError."""
         partition = TopicPartition(destination.topic, destination.partition)
         await self._logs.refresh_bounds([partition])
+        if not self._may_trim(destination):  # before the search, since some reasons last until a restart
+            return False
         offset = self._logs.records.bounds(partition).log_start_offset
         end = await self._end_of_erasable(destination, offset)
         if offset >= end:
@@ -131,7 +138,7 @@ class LetterErasure:
 
         is_named = is_named_by_a_group(self._context.group_settings, destination.topic)
         if is_named or await self._context.has_readers(destination.topic):
-            self._due_s += _READERS_PAUSE_S
+            self._pause_s += _READERS_PAUSE_S
             return False
 
         while offset < end:
@@ -167,7 +174,7 @@ class LetterErasure:
         page = await find_records(self._logs, partition, offset, min(DEAD_LETTERS_AT_ONCE, end - offset), READ_SIZE)
         if page.next_offset <= offset:
             raise Unavailable(f"{partition} ends before offset {end}")
-        self._due_s += sum(map(size_of, page.records)) / _READ_RATE
+        self._pause_s += sum(map(size_of, page.records)) / _READ_RATE
         return page
 
     def _can_go(self, letter: BatchRecord) -> bool:
@@ -203,6 +210,7 @@ class LetterErasure:
         if not letters:
             return
         data = encode([replace(letter, offset=number) for number, letter in enumerate(letters)])
+        self._pause_s += len(data) / _COPY_RATE
         latest_ms = max(letter.timestamp_ms for letter in letters)
         partition = TopicPartition(destination.topic, destination.partition)
         append = Append(partition, data, (0,), (0,), len(letters), latest_ms)

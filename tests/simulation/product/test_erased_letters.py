@@ -187,6 +187,20 @@ async def test_interrupted_rounds_leave_no_surplus_copies(simulation, monkeypatc
 
 
 @on_one_broker(**SETTINGS)
+async def test_the_letter_of_an_earlier_job_with_the_same_id_stays(simulation):
+    async with simulation.client() as mq:
+        await mq.queue("shop", TOPIC).create()
+        await mq.topic(TOPIC).send(json.dumps({"task": "t", "args": ["twice"]}), key="k")
+    await end_all(simulation, "reject")
+    await asyncio.sleep(2)
+    await succeed(simulation, "DELETE", QUEUE)
+    await fail(simulation, ["cancelled"])
+    await change(simulation, "cancel", 1)
+    await pass_minutes(simulation, 2)
+    assert await letters(simulation) == ["twice", "twice"]
+
+
+@on_one_broker(**SETTINGS)
 async def test_many_failed_jobs_are_not_copied_for_each_job_that_ends(simulation):
     await fail(simulation, [f"{number}{'x' * 500_000}" for number in range(4)])
     for offset in range(4, 8):

@@ -38,6 +38,7 @@ from logmq.records.records import BatchRecord, encode
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import Append
 from logmq.wire import protocol_3
+from logmq.wire.jobs import JobId
 
 _PAUSE_S = 60.0
 _READ_RATE = 100_000
@@ -177,20 +178,24 @@ class LetterErasure:
         self._pause_s += sum(map(size_of, page.records)) / _READ_RATE
         return page
 
-    def _can_go(self, letter: BatchRecord) -> bool:
-        """Whether a message is the letter of a job that has ended.
+    def _known_job(self, letter: BatchRecord) -> JobId | None:
+        """The job of a letter; None for any other message, and if the queue cannot tell what has become of the job.
 
-        If the queue was created again, has lost state or had its offsets moved, it cannot tell that of earlier jobs.
+        That holds for the jobs from before the queue was created again, lost its state, or had its offsets moved.
         """
-        id = job_of(letter, self._state)
-        if id is None or letter.timestamp_ms < max(self._state.version, self._stored_loss_ms()):
+        is_earlier = letter.timestamp_ms < max(self._state.version, self._stored_loss_ms())
+        return None if is_earlier else job_of(letter, self._state)
+
+    def _can_go(self, letter: BatchRecord) -> bool:
+        """Whether a message is the letter of a job that has ended."""
+        if (id := self._known_job(letter)) is None:
             return False
         jobs = self._state.partitions.get(id.partition)
         return jobs is not None and jobs.has_read(id.offset) and jobs.state_of(id.offset) is None
 
     def _must_stay(self, letter: BatchRecord, destination: Destination) -> bool:
         """Whether a message needs a copy. A letter needs none if its job has a later letter in the same log."""
-        id = job_of(letter, self._state)
+        id = self._known_job(letter)
         place = None if id is None else place_of(id, self._state)
         has_successor = place is not None and place[0] == destination and place[1] > letter.offset
         return not (has_successor or self._can_go(letter))

@@ -15,6 +15,7 @@ from tests.unit.protocols.http.http_session import HttpStage
 from tests.unit.protocols.http.queue_calls import move
 from tests.unit.protocols.http.secured_site import opened
 
+from logmq.limits import JOB_SEARCH_LOGS_MAX
 from logmq.wire.job_records import new_uuid
 
 
@@ -165,6 +166,26 @@ async def test_a_dry_run_also_counts_the_matches_that_its_change_leaves(http: Ht
     assert (await client.post("/jobs/cancel", json=body | {"preview": seen["preview"]})).json() == {"count": 2}
     queue = (await client.get(path_of("default"))).json()
     assert [queue[state] for state in ("ready", "delayed", "running", "failed")] == [2, 1, 1, 1]
+
+
+@pytest.mark.parametrize("has_preview", [True, False])
+async def test_a_change_covers_more_partitions_than_a_search(http: HttpStage, has_preview: bool) -> None:
+    client = http.client
+    count = JOB_SEARCH_LOGS_MAX + 2
+    assert (await client.post("/topics", json={"name": "tasks.queue.wide", "partitions": count})).is_success
+    records = [{"value": {"task": "mail"}, "partition": index} for index in range(count)]
+    assert (await client.post("/topics/tasks.queue.wide/records", json={"records": records})).is_success
+    await enqueue(client, "wide", "mail")
+    assert (await client.get("/jobs")).status_code == 400
+
+    body = {"task": "mail"}
+    if has_preview:
+        seen = (await client.post("/jobs/cancel", json={"dry_run": True, "also_count": ["failed"]})).json()
+        assert seen.get("count") == count + 1, seen
+        await enqueue(client, "wide", "mail")
+        body = {"preview": seen["preview"]}
+    assert (await client.post("/jobs/cancel", json=body)).json() == {"count": count + 1}
+    assert (await client.get(path_of("wide"))).json()["ready"] == (1 if has_preview else 0)
 
 
 async def test_a_change_by_topic_spares_the_queue_of_tasks_with_that_name(http: HttpStage) -> None:

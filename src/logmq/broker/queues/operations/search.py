@@ -19,7 +19,7 @@ from collections.abc import AsyncIterator, Collection, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from heapq import merge
-from itertools import chain, groupby, islice
+from itertools import chain, groupby, islice, product
 from operator import attrgetter, itemgetter
 from typing import NamedTuple
 from zlib import crc32
@@ -50,6 +50,8 @@ from logmq.wire.jobs import JobFilter, JobId, JobState
 
 _PLACE = struct.Struct(">Iq")
 """A number of a log's `Place` in a cursor, after a hash of the log's topic and number."""
+_PART_LENGTH = JOB_SEARCH_LOGS_MAX * _PLACE.size * 4 // 3
+"""The characters of a cursor that one page of a change covers. There, the place of each log is a single number."""
 _PREVIEW = re.compile(r"([0-9]{1,15})\.([0-9]{1,15})\.([A-Za-z0-9_-]*)")
 _DESCRIBED_PER_TURN = 10
 
@@ -138,12 +140,11 @@ class JobSearch:
         time_ms = await self._time_ms(group)
         states = sorted({*wanted.states, *other_states})
         counted = replace(wanted, states=states, skips_records=True, failed_by_ms=time_ms)
-        first_pages = [await self._page(group, [topic], counted, "", 0, False) for topic in topics]
-        cursor = "".join([page.next or "" for page in first_pages])
+        cursor = await self._first_cursor(group, topics, counted)
 
         by_state = Counter[str]()
-        for topic in topics if cursor else ():
-            async for jobs in self._pages(group, topic, counted, cursor):
+        for topic, part in product(topics, _parts_of(cursor)):
+            async for jobs in self._pages(group, topic, counted, part):
                 by_state.update([job.state for job in jobs])
         count = sum([number for state, number in by_state.items() if wanted.has_state(state)])
         return ChangedJobs(count, str(_Preview(count, time_ms, cursor)), dict(by_state) if other_states else None)
@@ -199,7 +200,8 @@ class JobSearch:
                 await served.prefetch_rules.settle()
 
         deadline_s = self._context.clock.monotonic() + JOB_SEARCH_TIME_S
-        logs = await _open_logs(queues, wanted, _places_in(cursor) if cursor else None)
+        is_limited = count_max > 0 or not wanted.skips_records  # a change divides its first cursor into parts
+        logs = await _open_logs(queues, wanted, _places_in(cursor) if cursor else None, is_limited=is_limited)
         async with self._searching:
             found = await self._merge(logs, count_max, deadline_s)
         jobs = [job for _, job in found]
@@ -239,6 +241,11 @@ class JobSearch:
         """By the clock that gives failures their times."""
         return self._context.clock.now_ms()
 
+    async def _first_cursor(self, group: str, topics: Sequence[str], wanted: JobSelection) -> str:
+        """Where the logs of these queues end now, however many there are."""
+        first_pages = [await self._page(group, [topic], wanted, "", 0, False) for topic in topics]
+        return "".join([page.next or "" for page in first_pages])
+
     async def _pages(self, group: str, topic: str, wanted: JobSelection, start: str) -> AsyncIterator[list[FoundJob]]:
         cursor: str | None = start
         while cursor is not None:
@@ -258,11 +265,13 @@ class JobSearch:
         is_out_of_order: bool,
     ) -> int:
         """Finds all jobs first, since changing some of them changes the states of others."""
-        children = [_Matches(topic, are_children=True) for topic in topics]
-        others = [_Matches(topic, are_children=False) for topic in topics]
+        cursor = await self._first_cursor(group, topics, wanted) if seen is None else seen.cursor
+        searches = list(product(topics, _parts_of(cursor)))
+        children = [_Matches(topic, are_children=True) for topic, _ in searches]
+        others = [_Matches(topic, are_children=False) for topic, _ in searches]
         have_dependencies = False
-        for topic, its_children, its_others in zip(topics, children, others, strict=True):
-            async for found in self._pages(group, topic, wanted, "" if seen is None else seen.cursor):
+        for (topic, part), its_children, its_others in zip(searches, children, others, strict=True):
+            async for found in self._pages(group, topic, wanted, part):
                 if is_retry:
                     child_ids = _failed_unstarted(found)
                 else:
@@ -329,13 +338,13 @@ def existing_queues(coordinator: QueueCoordinator, group: str, topics: list[str]
 
 
 async def _open_logs(
-    queues: list[ServedQueue], wanted: JobSelection, places: dict[int, Place] | None
+    queues: list[ServedQueue], wanted: JobSelection, places: dict[int, Place] | None, *, is_limited: bool
 ) -> list[SearchedLog]:
     """The logs to search: those in the `places` of a cursor, or all."""
     if places is None:
         await asyncio.gather(*map(bring_up_to_date, queues))
     logs = [log for served in queues for log in _logs_of(served, wanted) if places is None or _key_of(log) in places]
-    if len(logs) > JOB_SEARCH_LOGS_MAX:
+    if is_limited and len(logs) > JOB_SEARCH_LOGS_MAX:
         counted = f"{len(logs)} partitions of jobs and results, and a search covers at most {JOB_SEARCH_LOGS_MAX}"
         raise InvalidJobRequest(f"these queues have {counted}; name a queue")
     await asyncio.gather(*[log.open(None if places is None else places[_key_of(log)]) for log in logs])
@@ -416,6 +425,11 @@ def _key_of(log: SearchedLog) -> int:
 def _cursor_of(logs: Collection[SearchedLog]) -> str:
     numbers = [_PLACE.pack(_key_of(log), number) for log in logs for number in log.place]
     return urlsafe_b64encode(b"".join(numbers)).decode()
+
+
+def _parts_of(cursor: str) -> list[str]:
+    """Divide the cursor of a change into cursors that each have no more logs than a search covers."""
+    return [cursor[start : start + _PART_LENGTH] for start in range(0, len(cursor), _PART_LENGTH)]
 
 
 def _places_in(cursor: str) -> dict[int, Place]:

@@ -118,6 +118,16 @@ async def test_retrying_an_overtaken_event_needs_a_confirmation(simulation: Simu
     assert await retry(out_of_order=True) == 1
 
 
+@on_both_engines
+async def test_a_retry_that_stops_at_an_overtaken_event_says_what_it_has_done(simulation, monkeypatch) -> None:
+    monkeypatch.setattr("logmq.broker.queues.operations.search.JOBS_PER_STEP", 1)
+    queue = await send(simulation, alone="bob", old="ada", new="ada")
+    await Addresses(simulation, {"alone", "old"}).run(10, max_attempts=1)
+    with pytest.raises(logmq.JobOvertaken, match=r"after 1 of 2 jobs had been retried: job 0-1 .* was not retried"):
+        await simulation.client().retry_jobs("write", group="addresses")
+    assert await failed(queue) == ["0-1"]
+
+
 @on_one_broker
 async def test_an_event_is_not_overtaken_by_those_that_have_not_run(simulation: Simulation) -> None:
     queue = await send(simulation, first="ada", second="ada", other="bob", keyless=None, later=None)

@@ -41,7 +41,7 @@ from logmq.broker.queues.tools.search_records import Ended
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
-from logmq.errors import InvalidJobRequest, UnknownQueue, UnknownTopic
+from logmq.errors import InvalidJobRequest, JobOvertaken, UnknownQueue, UnknownTopic
 from logmq.limits import JOB_SEARCH_EXAMINED_MAX, JOB_SEARCH_LOGS_MAX, JOB_SEARCH_TIME_S, JOB_SEARCHES_MAX
 from logmq.runtime.turns import in_turns
 from logmq.wire import protocol_3
@@ -294,7 +294,13 @@ class JobSearch:
             steps = _oldest_first(children, others)
         count = 0
         for topic, ids in steps:
-            count += await self._change(group, topic, ids, sorted(held_as), is_retry, is_fresh, is_out_of_order)
+            try:
+                count += await self._change(group, topic, ids, sorted(held_as), is_retry, is_fresh, is_out_of_order)
+            except JobOvertaken as error:
+                if not count:
+                    raise
+                progress = f"stopped after {count:,} of {found_count:,} jobs had been retried"
+                raise JobOvertaken(f"{progress}: {error}") from None
         return count
 
     async def _dependencies_of(self, group: str, topic: str, jobs: list[FoundJob]) -> _Dependencies:

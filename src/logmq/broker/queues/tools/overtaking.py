@@ -22,8 +22,8 @@ from logmq.wire.jobs import JobId, JobState
 _SEARCHED_SIZE_MAX = 256 * MIB
 """Bytes of later messages that one request reads, in a few seconds."""
 _REMEDY = (
-    "nothing was retried. If the handler can cope with an old event, confirm that with out_of_order, or with"
-    " --out-of-order on the command line; otherwise cancel the job"
+    "the failed job was not retried. If the handler can cope with an old event, confirm that with out_of_order, or"
+    " with --out-of-order on the command line; otherwise cancel the job"
 )
 
 

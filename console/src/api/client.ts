@@ -77,6 +77,7 @@ export async function call<T>(path: string, request: Request = {}): Promise<T> {
 
 /** The answer, its body still to be read. Throws as `call` does. */
 export async function open(path: string, request: Request): Promise<Response> {
+  refuseDotSegments(path);
   const init: RequestInit = {
     method: request.method ?? "GET",
     headers: { Accept: "application/json", ...request.headers },
@@ -99,6 +100,13 @@ export async function open(path: string, request: Request): Promise<Response> {
   if (response.status === UNAUTHORIZED && path !== LOGIN) loginNeeded.value = true;
   if (!response.ok) throw refusalOf({ status: response.status, ...(await response.json().catch(() => ({}))) });
   return response;
+}
+
+/** A browser resolves `.` and `..` in a path, even if they are escaped, so the request would be about something else. */
+function refuseDotSegments(path: string): void {
+  const segments = path.split("?")[0]!.split("/");
+  const dots = segments.find((each) => each === "." || each === "..");
+  if (dots) throw new Error(`A browser cannot send the name “${dots}” in a URL. Use the logmq command instead.`);
 }
 
 /** A problem document (RFC 9457). An error from the schema registry has a `message`, and one from a proxy only a status. */

@@ -37,6 +37,11 @@ async function logIn(view: Console, user: string): Promise<void> {
   await view.page.getByRole("heading", { name: "Log in to LogMQ" }).waitFor({ state: "detached" });
 }
 
+test("the page of a group named .. says that a browser cannot ask for that name", async () => {
+  const { page } = await open("#/groups/..");
+  await page.getByRole("alert").getByText("A browser cannot send the name “..” in a URL").waitFor();
+});
+
 // -- searches ----------------------------------------------------------------------------------------------------------
 
 test("a search that a stopping broker has cut off says so, and runs again by itself", async () => {

@@ -51,7 +51,17 @@ export const createTopic = (topic: NewTopic) => call<Topic>("/topics", { method:
 export const changeTopic = (topic: string, change: Schemas["TopicChange"]) =>
   call<Topic>(`/topics/${segment(topic)}`, { method: "PATCH", body: change });
 
-export const emptyTopic = (topic: string) => call<void>(`/topics/${segment(topic)}/records`, { method: "DELETE" });
+/** Keeps a URL below the 8 KiB that proxies usually accept. */
+const ENDS_PER_REQUEST = 200;
+
+/** Deletes the messages that the topic had when it was described. */
+export async function emptyTopic({ name, created_ms, partitions }: Topic): Promise<void> {
+  const ends = partitions.map((each) => `${each.partition}:${each.last_stable_offset}`);
+  for (let start = 0; start < ends.length; start += ENDS_PER_REQUEST) {
+    const before = ends.slice(start, start + ENDS_PER_REQUEST).join();
+    await call<void>(`/topics/${segment(name)}/records${query({ before, created_ms })}`, { method: "DELETE" });
+  }
+}
 
 export const deleteTopic = (topic: string) => call<void>(`/topics/${segment(topic)}`, { method: "DELETE" });
 

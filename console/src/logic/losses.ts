@@ -10,6 +10,13 @@ export interface SettingChange {
   after: string;
 }
 
+export interface Loss {
+  /** A sentence that says what is deleted. */
+  effect: string;
+  /** Such as `up to 3 messages`. */
+  amount: string;
+}
+
 const isLowered = ({ name, before, after }: SettingChange) => limitOf(name, after) < limitOf(name, before);
 
 const settingOf = (topic: Topic, name: string) => topic.settings.find((each) => each.name === name)?.value ?? "";
@@ -27,12 +34,12 @@ export function retentionOf(topic: Topic, policy = settingOf(topic, "cleanup.pol
 const beyond = (name: string, value: string) => (name === "retention.ms" ? `the messages older than ${value}` : `the oldest messages beyond ${value} in a partition`);
 
 /** Null if the change deletes nothing. */
-export function topicLoss(topic: Topic, change: SettingChange): string | null {
+export function topicLoss(topic: Topic, change: SettingChange): Loss | null {
   const deleted = deletedMessages(topic, change);
   if (deleted === "") return null;
   const size = bytes(topic.size_bytes);
   const amount = topic.record_count === null ? `${size} of messages` : `${plural(topic.record_count, "message")} (${size})`;
-  return `The broker will delete ${deleted}. That may be up to ${amount}.`;
+  return { effect: `The broker will delete ${deleted}.`, amount: `up to ${amount}` };
 }
 
 function deletedMessages(topic: Topic, change: SettingChange): string {
@@ -61,22 +68,22 @@ export const unfinishedCount = (queues: readonly QueueRow[]) => queues.reduce((s
 export const failedCount = (queues: readonly QueueRow[]) => queues.reduce((sum, queue) => sum + queue.failed, 0);
 
 /** Null if the change deletes nothing. `results` has the group's result topics that the user may see. */
-export function groupLoss(queues: readonly QueueRow[], results: readonly TopicRow[], change: SettingChange): string | null {
+export function groupLoss(queues: readonly QueueRow[], results: readonly TopicRow[], change: SettingChange): Loss | null {
   const { name, before, after } = change;
   const isTurnedOff = before === "true" && after.toLowerCase() !== "true";
   if (name === "queue.result.retention.ms" && isLowered(change)) {
     const size = results.reduce((sum, topic) => sum + topic.size_bytes, 0);
     const amount = results.length === 0 ? "all of them" : `up to ${bytes(size)} in ${plural(results.length, "result topic")}`;
-    return `The broker will delete the results and records of the jobs that ended more than ${after} ago. That may be ${amount}.`;
+    return { effect: `The broker will delete the results and records of the jobs that ended more than ${after} ago.`, amount };
   }
   if (name === "queue.retention.hold" && isTurnedOff) {
-    return `Retention and compaction will also delete jobs that have not run. That may be up to ${plural(unfinishedCount(queues), "unfinished job")}.`;
+    return { effect: "Retention and compaction will also delete jobs that have not run.", amount: `up to ${plural(unfinishedCount(queues), "unfinished job")}` };
   }
   if (name === "queue.retention.hold.failed" && isTurnedOff) {
-    return `Retention will also delete the dead letters of failed jobs, which can then no longer be retried. That may be up to ${plural(failedCount(queues), "failed job")}.`;
+    return { effect: "Retention will also delete the dead letters of failed jobs, which can then no longer be retried.", amount: `up to ${plural(failedCount(queues), "failed job")}` };
   }
   if (name === "errors.deadletterqueue.topic.name" && before !== "none" && after.toLowerCase() === "none") {
-    return `From now on, a job that fails is discarded. That may be up to ${plural(unfinishedCount(queues), "unfinished job")}, and every later job.`;
+    return { effect: "From now on, a job that fails is discarded.", amount: `up to ${plural(unfinishedCount(queues), "unfinished job")}, and every later job` };
   }
   return null;
 }

@@ -1,6 +1,7 @@
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useId } from "preact/hooks";
+import { useChangedAmount } from "./changed-amount";
 import { FormDialog } from "./form-dialog";
 
 interface Props {
@@ -8,6 +9,8 @@ interface Props {
   what: string;
   /** What has to be typed. */
   name: string;
+  /** How much goes with it, if that can change while the dialog is open. */
+  amount?: string | null;
   remove: (name: string) => Promise<unknown>;
   /** Said when it is gone. */
   done: string;
@@ -18,15 +21,16 @@ interface Props {
 }
 
 /** Asks for the name of what is to be deleted, deletes it, and says so. */
-export function DeleteDialog({ what, name, remove, done, onDeleted, children, onClose }: Props) {
+export function DeleteDialog({ what, name, amount = null, remove, done, onDeleted, children, onClose }: Props) {
   const text = useSignal("");
   const id = useId();
+  const changed = useChangedAmount(amount);
   return (
     <FormDialog
       title={`Delete the ${what}?`}
       action={`Delete ${what}`}
       danger
-      disabled={text.value !== name}
+      disabled={text.value !== name || changed.needsConsent}
       submit={() => remove(name)}
       done={done}
       isUnrepeatable
@@ -34,6 +38,7 @@ export function DeleteDialog({ what, name, remove, done, onDeleted, children, on
       onClose={onClose}
     >
       {children}
+      {changed.notice}
       <div class="field">
         <label for={id}>
           Type <strong class="mono">{name}</strong> to confirm

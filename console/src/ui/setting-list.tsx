@@ -2,8 +2,9 @@
 
 import { useSignal } from "@preact/signals";
 import type { GroupSetting, TopicSetting } from "../api/types";
-import type { SettingChange } from "../logic/losses";
+import type { Loss, SettingChange } from "../logic/losses";
 import { quantityProblem } from "../logic/quantities";
+import { useChangedAmount } from "./changed-amount";
 import { Button, TextField } from "./controls";
 import { FormDialog } from "./form-dialog";
 import { Badge, Notice } from "./page";
@@ -19,7 +20,7 @@ interface ListProps {
   fallback: string;
   mayChange: boolean;
   /** What a change would delete, or null. The user is then asked first. */
-  lossOf: (change: SettingChange) => string | null;
+  lossOf: (change: SettingChange) => Loss | null;
   /** Null resets the setting. */
   save: (name: string, value: string | null) => Promise<unknown>;
   onChange: () => void;
@@ -67,10 +68,11 @@ function EditSetting({ setting, fallback, lossOf, save, onChange, onClose }: Lis
     return value === null ? `${name} was ${isOfQueue(name) ? "removed" : `reset to the ${fallback}`}` : `${name} is ${value} now`;
   };
   const reset = isOfQueue(name) ? "Remove" : "Reset to default";
+  const loss = asking.value && lossBy(asking.value.value);
+  const changed = useChangedAmount(loss?.amount ?? null);
 
   if (asking.value) {
     const { value } = asking.value;
-    const loss = lossBy(value);
     const after = value ?? (isOfQueue(name) ? "the limit of the group" : `the ${fallback}${setting.default ? `, ${setting.default}` : ""}`);
     return (
       <FormDialog
@@ -78,6 +80,7 @@ function EditSetting({ setting, fallback, lossOf, save, onChange, onClose }: Lis
         title={`Change ${name}?`}
         action={loss ? "Change and delete" : value === null ? reset : "Change"}
         danger={loss !== null}
+        disabled={changed.needsConsent}
         submit={() => apply(value)}
         done={(report) => report}
         onDone={onChange}
@@ -86,7 +89,12 @@ function EditSetting({ setting, fallback, lossOf, save, onChange, onClose }: Lis
         <p>
           From {setting.value} to {after}.
         </p>
-        {loss && <Notice tone="warn">{loss} This cannot be undone.</Notice>}
+        {loss && (
+          <Notice tone="warn">
+            {loss.effect} That may be {loss.amount}. This cannot be undone.
+          </Notice>
+        )}
+        {changed.notice}
       </FormDialog>
     );
   }

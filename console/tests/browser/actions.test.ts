@@ -161,6 +161,62 @@ test("before words change jobs, the dialog says that they match parts of values,
   await expect.poll(queue.counts).toMatchObject({ ready: 13 });
 });
 
+test("Delete messages spares the messages and the partitions that came after its count", async () => {
+  await broker.call("POST", "/topics", { name: "emptied", partitions: 201 }); // more than one request names
+  const produceTo = (...partitions: number[]) => broker.call("POST", "/topics/emptied/records", { records: partitions.map((partition) => ({ value: "a", partition })) });
+  await produceTo(0, 0, 200);
+  const { view, page, dialog } = await open("#/topics/emptied/settings");
+  await choose(view, "Delete messages…");
+  await dialog.getByLabel("to confirm").fill("emptied");
+  await broker.call("PATCH", "/topics/emptied", { partitions: 202 });
+  await produceTo(0, 1, 200, 201);
+  await page.getByText("7 messages").first().waitFor();
+  expect(await dialog.innerText()).toContain("This deletes 3 messages");
+  await click(view, "Delete messages");
+  await page.getByText(/^Deleted 3 messages .* of emptied/).waitFor();
+  expect((await topicOf("emptied")).record_count).toBe(4);
+});
+
+test("Delete messages spares a new topic of the same name", async () => {
+  await produce("reborn", 3);
+  const { view, dialog } = await open("#/topics/reborn/settings");
+  await choose(view, "Delete messages…");
+  await dialog.getByLabel("to confirm").fill("reborn");
+  await broker.call("DELETE", "/topics/reborn");
+  await produce("reborn", 5);
+  await click(view, "Delete messages");
+  await dialog.getByText("was deleted and created again").waitFor();
+  expect((await topicOf("reborn")).record_count).toBe(5);
+});
+
+test("a deletion that cannot spare later data points out that its amount has changed, and waits for consent", async () => {
+  const queue = queueOf(broker, "swelling");
+  await queue.enqueue(3, "mail");
+  const { view, page, dialog } = await open(`#/topics/${queue.topic}/settings`);
+  const grow = async (action: string, notice: RegExp) => {
+    await expect.poll(() => button(view, action).last().isEnabled()).toBe(true);
+    await queue.enqueue(10, "mail");
+    await dialog.getByRole("alert").getByText(notice).waitFor();
+    expect([await button(view, action).last().isDisabled(), await view.complaints()]).toEqual([true, []]);
+    await dialog.getByLabel("Continue anyway").check();
+    expect(await button(view, action).last().isEnabled()).toBe(true);
+    await click(view, "Cancel");
+  };
+  await choose(view, "Delete topic…");
+  await dialog.getByLabel("to confirm").fill(queue.topic);
+  await grow("Delete topic", /from 3 messages .* to 13 messages/);
+
+  await edit(view, "retention.ms");
+  await dialog.getByLabel("Value").fill("1h");
+  await page.keyboard.press("Enter");
+  await grow("Change and delete", /from up to 13 messages .* to up to 23 messages/);
+
+  await view.goto("#/groups/swelling");
+  await click(view, "Delete group");
+  await dialog.getByLabel("to confirm").fill("swelling");
+  await grow("Delete group", /from 23 unfinished jobs .* to 33 unfinished jobs/);
+});
+
 test("a reset sets the offsets of its preview, and a late preview of another choice is not shown", async () => {
   await produce("moves", 10);
   await broker.call("PUT", "/groups/movers/offsets", { offsets: [{ topic: "moves", partition: 0, offset: 4 }] });

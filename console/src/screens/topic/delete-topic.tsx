@@ -1,5 +1,6 @@
 /** The questions before a topic or its messages are deleted. Each names what goes, and whom it concerns. */
 
+import { useState } from "preact/hooks";
 import { deleteTopic, emptyTopic, getGroups } from "../../api/broker";
 import type { GroupRow, Topic } from "../../api/types";
 import { bytes, listed } from "../../logic/format";
@@ -20,6 +21,7 @@ export function DeleteTopic({ topic, onClose }: DeleteProps) {
     <DeleteDialog
       what="topic"
       name={topic.name}
+      amount={messagesOf(topic)}
       remove={deleteTopic}
       done={`Topic ${topic.name} deleted`}
       onDeleted={() => go(link("topics"))}
@@ -35,19 +37,20 @@ export function DeleteTopic({ topic, onClose }: DeleteProps) {
   );
 }
 
-export function EmptyTopic({ topic, onClose, onEmptied }: DeleteProps & { onEmptied: () => void }) {
+export function EmptyTopic({ onClose, onEmptied, ...props }: DeleteProps & { onEmptied: () => void }) {
+  const [topic] = useState(props.topic); // the page behind the dialog goes on counting
   const { readers, unknown } = useReaders(topic);
   const behind = readers?.filter(isBehind) ?? [];
   return (
     <DeleteDialog
       what="messages"
       name={topic.name}
-      remove={emptyTopic}
-      done={`Messages of ${topic.name} deleted`}
+      remove={() => emptyTopic(topic)}
+      done={`Deleted ${messagesOf(topic)} of ${topic.name}`}
       onDeleted={onEmptied}
       onClose={onClose}
     >
-      <p>This deletes {messagesOf(topic)}. This cannot be undone. The topic stays, with its settings.</p>
+      <p>This deletes {messagesOf(topic)}. This cannot be undone. The topic stays, with its settings and the messages that arrive after this count.</p>
       <OtherReaders readers={readers} isUnknown={unknown} />
       {behind.length > 0 && (
         <p class="notice notice-warn">

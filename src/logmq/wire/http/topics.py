@@ -25,6 +25,29 @@ class TopicsQuery(Query, frozen=True):
     roles: Annotated[bool, Meta(description="whether to give the `role` of the job queue's own topics")] = False
 
 
+class EmptyingQuery(Query, frozen=True):
+    """Limits a deletion to the records that a description of the topic has counted."""
+
+    before: (
+        Annotated[
+            str,
+            Meta(
+                pattern=r"^[0-9]{1,9}:[0-9]{1,19}(,[0-9]{1,9}:[0-9]{1,19})*$",
+                description="partitions with their `last_stable_offset`, as in `0:17,1:4`; all other records stay",
+            ),
+        ]
+        | None
+    ) = None
+    created_ms: Annotated[int, Meta(description="the topic's `created_ms`; another topic is refused")] | None = None
+
+    def ends(self) -> dict[int, int] | None:
+        """The offsets in `before` by partition."""
+        if self.before is None:
+            return None
+        pairs = [pair.split(":") for pair in self.before.split(",")]
+        return {int(partition): int(offset) for partition, offset in pairs}
+
+
 class TopicLine(Struct, frozen=True):
     """A topic in a list. `record_count` is the number of records that readers see, and null for a plain topic.
 
@@ -178,6 +201,6 @@ CREATE_TOPIC = Call("POST", "/topics", body=NewTopic, answer=TopicAnswer)
 DESCRIBE_TOPIC = Call("GET", "/topics/{topic}", answer=TopicAnswer)
 ALTER_TOPIC = Call("PATCH", "/topics/{topic}", body=TopicChange, answer=TopicAnswer)
 DELETE_TOPIC: Call[None] = Call("DELETE", "/topics/{topic}")
-EMPTY_TOPIC: Call[None] = Call("DELETE", "/topics/{topic}/records")
+EMPTY_TOPIC: Call[None] = Call("DELETE", "/topics/{topic}/records", query=EmptyingQuery)
 COPY_TOPIC = Call("POST", "/topics/{topic}/copies", body=NewCopy, answer=CopyProgress)
 CONVERT_TOPIC = Call("POST", "/topics/{topic}/conversion", answer=ConversionProgress)

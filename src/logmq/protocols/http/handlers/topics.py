@@ -19,12 +19,14 @@ from logmq.protocols.http.access.public_url import prefix_of
 from logmq.protocols.http.access.sessions import access_of, operations_of
 from logmq.protocols.http.calls.auditing import about
 from logmq.protocols.http.context import context_of
+from logmq.protocols.http.problems import InvalidInput
 from logmq.protocols.http.records.offsets import offset_unit
 from logmq.protocols.http.records.open_transactions import transactions_for
 from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.runtime.turns import Turns
 from logmq.security.access import Operation, ResourceType
 from logmq.wire.http.topics import (
+    EmptyingQuery,
     NewTopic,
     PartitionAnswer,
     SettingAnswer,
@@ -113,12 +115,22 @@ async def drop_topic(request: Request) -> Response:
 
 
 async def empty_topic(request: Request) -> Response:
-    """Delete the records that a topic has now. Groups continue with those that come later."""
-    broker = context_of(request).broker
+    """Delete the records that a topic has now, or those before given offsets. Groups continue with the later ones."""
+    query, broker = query_of(request, EmptyingQuery), context_of(request).broker
     topic = broker.topics.get(request.path_params["topic"])
+    if query.created_ms not in (None, topic.created_ms):
+        raise InvalidInput(
+            f"topic {topic.name!r} was deleted and created again; look at the new topic first", "created_ms"
+        )
+
+    ends = query.ends()
     await broker.sync_acknowledged(topic.partitions())
     for snapshot in await topic_snapshots(broker, topic):
-        await broker.trim(snapshot.partition, snapshot.bounds.last_stable_offset)
+        partition, end = snapshot.partition, snapshot.bounds.last_stable_offset
+        if ends is None:
+            await broker.trim(partition, end)
+        elif partition.index in ends:
+            await broker.trim(partition, min(end, ends[partition.index]))
     return Response(status_code=204)
 
 

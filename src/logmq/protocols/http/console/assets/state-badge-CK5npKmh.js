@@ -1,1 +1,0 @@
-import{Cr as e,En as t,_n as n,nn as r}from"./index-DX8tswjF.js";function i(n,r,i={}){return t(`tasks`,...n?[n]:[])+e({...i,...r})}var a={delayed:`warn`,waiting:`warn`,running:`accent`,done:`good`,retried:`warn`,failed:`bad`,expired:`warn`};function o({state:e}){return n(r,{tone:a[e]??`plain`,children:e})}export{i as n,o as t};

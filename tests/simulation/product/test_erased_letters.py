@@ -12,6 +12,7 @@ from tests.simulation.product.test_erased_copies import SETTINGS, pass_minutes, 
 
 from logmq.broker.queues.letters import erasure
 from logmq.broker.queues.state.changes import Deleted, LettersCopied
+from logmq.config import kinds
 from logmq.errors import Unavailable
 
 TOPIC = "shop.queue.default"
@@ -214,9 +215,8 @@ async def test_many_failed_jobs_are_not_copied_for_each_job_that_ends(simulation
     assert "cancelled" not in await letters(simulation)
 
 
-async def crash_while_erasing(simulation: Simulation, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
-    """Jobs are cancelled, done and failed again, and brokers crash at random moments of the erasure."""
-    random = Random(seed)
+def announce_copies(monkeypatch: pytest.MonkeyPatch) -> asyncio.Event:
+    """An event that is set whenever the erasure is about to copy letters."""
     copying = asyncio.Event()
     copy = erasure.LetterErasure._copy
 
@@ -225,6 +225,13 @@ async def crash_while_erasing(simulation: Simulation, monkeypatch: pytest.Monkey
         await copy(*arguments)
 
     monkeypatch.setattr(erasure.LetterErasure, "_copy", announced_copy)
+    return copying
+
+
+async def crash_while_erasing(simulation: Simulation, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    """Jobs are cancelled, done and failed again, and brokers crash at random moments of the erasure."""
+    random = Random(seed)
+    copying = announce_copies(monkeypatch)
     monkeypatch.setattr(erasure, "DEAD_LETTERS_AT_ONCE", 2)
     failed = set(range(12))
     await fail(simulation, [str(number) for number in sorted(failed)])
@@ -256,6 +263,24 @@ async def crash_while_erasing(simulation: Simulation, monkeypatch: pytest.Monkey
 @on_one_broker()
 async def test_no_crash_loses_the_letter_of_a_failed_job(simulation, monkeypatch, seed):
     await crash_while_erasing(simulation, monkeypatch, seed)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("delay_s", [0, 0.002, 0.005, 0.01, 0.02, 0.05, 0.5])
+@on_one_broker(sync=kinds.SYNC.parse("1s"))
+async def test_no_power_cut_loses_a_failed_job_whose_copy_was_not_synced(simulation, monkeypatch, delay_s):
+    monkeypatch.setattr(erasure, "DEAD_LETTERS_AT_ONCE", 2)
+    await fail(simulation, ["a", "b", "c", "cancelled"])
+    await asyncio.sleep(2)
+    copying = announce_copies(monkeypatch)
+    await change(simulation, "cancel", 3)
+
+    await copying.wait()
+    await asyncio.sleep(delay_s)
+    await simulation.stop_all_brokers(1, "cut_power")
+    await asyncio.sleep(90)
+    await change(simulation, "retry", 0, 1, 2)
+    assert sorted(await end_all(simulation, "done")) == ["a", "b", "c"]
 
 
 @pytest.mark.slow

@@ -110,7 +110,7 @@ class Config(Struct, frozen=True):
     )
     backup_restore: bool = _setting(False, kinds.SWITCH, "restore the backup at startup if data_dir is empty")
     backup_takeover: bool = _setting(
-        False, kinds.SWITCH, "let a data_dir from logmq restore take the backup over from its broker; for one start"
+        False, kinds.SWITCH, "let a restored or copied data_dir take the backup over from its broker; for one start"
     )
     backup_protect: bool = _setting(
         False, kinds.SWITCH, "never take the backup over, even with backup_restore or backup_takeover"

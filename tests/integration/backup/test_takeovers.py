@@ -1,5 +1,6 @@
 """A restored directory continues its backup only if the operator says so."""
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -37,6 +38,15 @@ def test_a_rehearsal_with_the_settings_of_an_idle_broker_leaves_its_backup_alone
     with Broker(tmp_path / "production", backup=backup, **settings) as production:
         production.append("t", "later")
     assert values(restore(tmp_path, "new"), "t") == ["first", "later"]
+
+
+def test_a_copy_of_the_directory_needs_the_flag_and_a_moved_directory_does_not(tmp_path, backup):
+    copy = shutil.copytree(tmp_path / "production", tmp_path / "copy")
+    with pytest.raises(StartupError, match="restored or copied"):
+        Broker(copy, backup=backup).start()
+    Broker(copy, backup=backup, backup_takeover=True).start().close()
+
+    Broker(copy.rename(tmp_path / "moved"), backup=backup).start().close()
 
 
 def test_a_replacement_needs_the_flag_for_one_start(tmp_path, backup):

@@ -27,6 +27,7 @@ from logmq.storage.local.backup.stores import giving_up, open_to_write, prepare_
 from logmq.storage.local.backup.tidying import Tidier
 from logmq.storage.local.backup.writer import Writer, admit
 from logmq.storage.local.files import Directory, SyncFailed
+from logmq.storage.local.names import BACKUP
 from logmq.storage.objects.connecting import directory_of
 from logmq.storage.objects.contract import Objects, ServiceRefused, ServiceTimeout, StoreFull
 from logmq.storage.objects.retrying import RetryingObjects
@@ -54,8 +55,8 @@ _WARNING_INTERVAL_S = 60.0
 _PROGRESS_INTERVAL_S = 5.0
 _FENCED = "this broker refuses writes, because its backup is no longer its own (backup_fence); use its replacement"
 _RESTORED = (
-    "this data directory was restored from the backup, and taking the backup over would stop the writes of the broker"
-    " that made it. For a rehearsal, add --backup none. If that broker is gone for good, start once {how}"
+    "this data directory was restored or copied, and taking the backup over would stop the writes of the broker that"
+    " made the backup. For a rehearsal, add --backup none. If that broker is gone for good, start once {how}"
 )
 
 
@@ -94,13 +95,13 @@ class ContinuousBackup:
         """
         url = config.backup or ""
         try:
-            note = Note(directory, url)
+            note = _note_in(directory, url)
             objects = open_to_write(url, is_known=note.has_address)
             found = await _look(objects, url, is_known=note.exists and has_data(directory))
             restored = ""
             if found is not None and config.backup_restore and not has_data(directory):
                 restored = await _restore(objects, found, directory, clock)
-                note = Note(directory, url)
+                note = _note_in(directory, url)
             note.takeover_refusal = _takeover_refusal(config, note.restorer)
             if found is not None:
                 note.check(found.point)
@@ -274,6 +275,10 @@ class ContinuousBackup:
     def _facts(self) -> dict[str, object]:
         reason = self._error or "the upload is still in progress"
         return {"backup": self._url, "reason": reason, "behind_s": round(self.statistics().lag_s)}
+
+
+def _note_in(directory: Directory, url: str) -> Note:
+    return Note(directory, url, lambda: (directory.path / BACKUP).stat().st_ino)
 
 
 def _takeover_refusal(config: Config, restorer: Restorer | None) -> str | None:

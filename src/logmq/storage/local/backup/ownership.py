@@ -10,16 +10,17 @@ claimants, at least one sees both.
 directory; a restore writes those of the point that it has restored. So a directory whose note lacks the backup's newest
 point is a stranger, an older copy, or a machine that has been replaced.
 
-**Takeovers.** An idle broker uploads nothing, so a restore cannot tell whether the backup's broker is gone. The note
-remembers the restored token, and continuing from that token needs the operator's consent.
+**Takeovers.** An idle broker uploads nothing, so a restore or a copy of its directory cannot tell whether that broker
+is gone. Their tokens are *inherited*, and continuing from an inherited token needs the operator's consent.
 
-    backup   JSON behind a checksum (checked.py): the last number of each token, the checksum of the backup's address
-             (after a restore, of a `Restorer`), and until a takeover the checksum of the restored token. It is
-             padded to one sector. A copy follows in the next sector, except in files of releases before 0.11.1
+    backup   JSON behind a checksum (checked.py): the last number of each token, which is negative if the token is
+             inherited; the checksum of the backup's address, or after a restore of a `Restorer`; and the file's inode.
+             It is padded to one sector. A copy follows in the next sector, except in files of releases before 0.11.1
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from enum import StrEnum
 
@@ -37,7 +38,7 @@ _GENERATIONS, _CLAIMS = "generations/", "claims/"
 _NOTE_SIZE = 512
 """The size of each copy. Overwriting them needs no space, and a write that is cut off damages at most one."""
 _TOKENS_MAX = 8
-_ADDRESS, _RESTORED = "address", "restored"
+_ADDRESS, _INODE = "address", "inode"
 
 
 class Refused(BackupError):
@@ -54,9 +55,10 @@ class Restorer(StrEnum):
 class Note:
     """The file `backup`."""
 
-    def __init__(self, files: Files, url: str = "") -> None:
-        """Read it, if there is one. `url` is where the next points go. Raises: OSError."""
+    def __init__(self, files: Files, url: str = "", inode: Callable[[], int] = lambda: 0) -> None:
+        """Read it, if there is one. `url` is where the next points go. `inode` identifies the file. Raises: OSError."""
         self._files = files
+        self._inode = inode
         self._numbers: dict[str, int] = {}
         self._is_created = False
         with suppress(FileNotFoundError):
@@ -66,15 +68,16 @@ class Note:
                 self._numbers = msgspec.json.decode(body, type=dict[str, int])
         self._address = _checksum(url)
         last_address = self._numbers.pop(_ADDRESS, None)
-        self._restored_token = self._numbers.pop(_RESTORED, None)
+        last_inode = self._numbers.pop(_INODE, 0)
         self.has_address = last_address == self._address
         """Whether the last point went to the same address, so that there should be a backup."""
         self.restorer = next((one for one in Restorer if _checksum(one) == last_address), None)
         """Who has restored the directory, if no point has been written since."""
-        if self.restorer is not None:
-            self._restored_token = _checksum(next(reversed(self._numbers)))
+        is_copy = last_inode != 0 and last_inode != inode()
+        if self.restorer is not None or is_copy:
+            self._numbers = {token: -abs(number) for token, number in self._numbers.items()}
         self.takeover_refusal: str | None = None
-        """Why the directory may not continue the backup that it was restored from; None if it may."""
+        """Why the directory may not continue from an inherited token; None if it may."""
 
     @property
     def exists(self) -> bool:
@@ -87,20 +90,17 @@ class Note:
         if number is None:
             reason = "another broker has taken it over" if self.exists else "it was not made from this data directory"
             raise refusal(newest, reason)
-        if number < newest.number:
+        if abs(number) < newest.number:
             raise refusal(newest, "this data directory is older")
-        if _checksum(newest.token) == self._restored_token:
-            if self.takeover_refusal is not None:
-                raise Refused(self.takeover_refusal)
-            self._restored_token = None
-        self._numbers[newest.token] = self._numbers.pop(newest.token)  # the last to be forgotten
+        if number < 0 and self.takeover_refusal is not None:
+            raise Refused(self.takeover_refusal)
+        self._numbers[newest.token] = abs(self._numbers.pop(newest.token))  # the last to be forgotten
 
     def write(self, token: str, number: int) -> None:
         """Note a point. Durability: it survives a power cut once this returns. Raises: OSError, SyncFailed."""
         self._numbers = dict([*{**self._numbers, token: number}.items()][-_TOKENS_MAX:])
         file = self._files.create(BACKUP)
-        restored = {} if self._restored_token is None else {_RESTORED: self._restored_token}
-        body = msgspec.json.encode({**self._numbers, _ADDRESS: self._address, **restored})
+        body = msgspec.json.encode({**self._numbers, _ADDRESS: self._address, _INODE: self._inode()})
         file.write_at(0, [checked.encode(body).ljust(_NOTE_SIZE)] * 2)
         file.sync()
         if not self._is_created:

@@ -114,8 +114,8 @@ class Job(HeldJob[T_co], eq=False):
         """Store how far the job has come, so that its next run can go on from there with `bookmark`.
 
         The value is anything that JSON can hold in 4 KiB, and is durable when this returns. It is not atomic with your
-        database, so commit the work first. Under `work`, this raises `RuntimeError` within Django's `atomic`, or while
-        SQLAlchemy has uncommitted writes. If those are none of the job's work, pass `unrelated_transaction=True`.
+        database, so commit the work first. Under `work`, this raises `RuntimeError` within Django's `atomic` or a
+        transaction of SQLAlchemy. If that has written none of the job's work, pass `unrelated_transaction=True`.
 
         If `work` runs the job and is stopping, this then raises a `BaseException` that gives the job back without using
         an attempt. A resumable job that was cancelled ends in the same way. `may_stop=False` prevents both.

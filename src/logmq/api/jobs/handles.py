@@ -60,7 +60,9 @@ _save_numbers = itertools.count(1)
 _PAST = {Outcome.DONE: "done", Outcome.RETRY: "retried", Outcome.REJECT: "rejected", Outcome.RETURN: "released"}
 _IN_TRANSACTION = (
     "inside a database transaction: if that rolls back, as it does when the worker stops, the next run skips the work."
-    " Commit first, and then save; if the transaction has none of the job's work, pass unrelated_transaction=True"
+    " Commit, and then save at once. In SQLAlchemy a read begins a transaction too, so write"
+    " `position = row.id; session.commit(); job.save_bookmark(position)`."
+    " If the transaction only reads, or has none of the job's work, pass unrelated_transaction=True"
 )
 _DROPPED = "the program dropped the job without acknowledging it; use `with job:`, or call done(), retry() or reject()"
 

@@ -148,10 +148,13 @@ def is_refused(job):
         ("INSERT INTO pages VALUES (1)", False, False, True),
         ("INSERT INTO pages VALUES (1)", False, True, False),
         ("INSERT INTO pages VALUES (1)", True, False, False),
-        ("SELECT 1", False, False, False),
+        ("-- one page\nINSERT INTO pages VALUES (1)", False, False, True),
+        ("WITH one AS (SELECT 1) INSERT INTO pages SELECT * FROM one", False, False, True),
+        ("SELECT 1", False, False, True),  # a function that it calls could write
+        ("SELECT 1", True, False, False),
     ],
 )
-def test_a_save_before_the_commit_of_a_write_raises(client, tmp_path, statement, commits, is_unrelated, expected):
+def test_a_save_before_the_commit_raises(client, tmp_path, statement, commits, is_unrelated, expected):
     engine = sa.create_engine(f"sqlite:///{tmp_path}/shop.db", poolclass=sa.NullPool)
 
     @client.task(name="read", max_attempts=1)
@@ -167,6 +170,24 @@ def test_a_save_before_the_commit_of_a_write_raises(client, tmp_path, statement,
     job = read.enqueue()
     client.work(timeout=0)
     assert is_refused(job) == expected
+
+
+@pytest.mark.parametrize("autocommit", [None, "engine", "connection"])
+def test_a_save_after_a_write_on_the_drivers_cursor_raises_without_autocommit(client, tmp_path, autocommit):
+    options = {"isolation_level": "AUTOCOMMIT"} if autocommit == "engine" else {}
+    engine = sa.create_engine(f"sqlite:///{tmp_path}/shop.db", poolclass=sa.NullPool, **options)
+    if autocommit == "connection":
+        engine = engine.execution_options(isolation_level="AUTOCOMMIT")
+
+    @client.task(name="load", max_attempts=1)
+    def load() -> None:
+        with engine.begin() as connection:
+            connection.connection.cursor().execute("CREATE TABLE pages (number)").execute("INSERT INTO pages SELECT 1")
+            logmq.current_job().save_bookmark(1)
+
+    job = load.enqueue()
+    client.work(timeout=0)
+    assert is_refused(job) == (autocommit is None)
 
 
 class Base(orm.DeclarativeBase):
@@ -201,8 +222,10 @@ def test_a_save_before_the_flush_of_a_session_raises(client, tmp_path, change, c
 
     @client.task(name="read", max_attempts=1)
     def read() -> None:
-        with orm.Session(engine) as session:
-            CHANGES[change](session, session.get(Page, 1))
+        with orm.Session(engine, expire_on_commit=False) as session:
+            page = session.get(Page, 1)
+            session.commit()  # so that only the session knows of the change
+            CHANGES[change](session, page)
             if commits:
                 session.commit()
             logmq.current_job().save_bookmark(1)
@@ -210,6 +233,26 @@ def test_a_save_before_the_flush_of_a_session_raises(client, tmp_path, change, c
     job = read.enqueue()
     client.work(timeout=0)
     assert is_refused(job) == (change != "nothing" and not commits)
+
+
+def test_a_loop_that_reads_writes_commits_and_saves_is_not_refused(client, tmp_path):
+    engine = sa.create_engine(f"sqlite:///{tmp_path}/shop.db", poolclass=sa.NullPool)
+    Base.metadata.create_all(engine)
+    with orm.Session(engine) as session, session.begin():
+        session.add_all([Page(), Page(), Page()])
+
+    @client.task(name="read", max_attempts=1)
+    def read() -> None:
+        with orm.Session(engine) as session:
+            for page in session.scalars(sa.select(Page)).all():
+                page.text = "new"
+                position = page.id
+                session.commit()
+                logmq.current_job().save_bookmark(position)
+
+    job = read.enqueue()
+    client.work(timeout=0)
+    assert not is_refused(job)
 
 
 @pytest.mark.parametrize("is_unrelated", [False, True])

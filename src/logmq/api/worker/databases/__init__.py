@@ -74,9 +74,9 @@ class _JobBlock:
 
 
 def is_in_transaction() -> bool:
-    """Whether the calling job is within Django's `atomic`, or has uncommitted changes in SQLAlchemy."""
+    """Whether the calling job is within Django's `atomic`, or within a transaction of SQLAlchemy."""
     caller = queries.current_caller()
-    return django.is_in_atomic() or (caller is not None and libraries.has_uncommitted_writes(caller))
+    return django.is_in_atomic() or (caller is not None and libraries.has_uncommitted_work(caller))
 
 
 def after_fork() -> None:

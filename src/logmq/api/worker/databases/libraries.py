@@ -24,7 +24,6 @@ PACKAGES = ("django", "psycopg", "psycopg2", "sqlalchemy")
 imported = sys.modules.keys()
 
 _PQTRANS_ACTIVE = 1
-_WRITES = ("INSERT", "UPDATE", "DELETE")
 
 
 def _of_psycopg(connection: Any, *_: object, **__: object) -> Cancellable:
@@ -69,16 +68,19 @@ def _connect_beside(pool: Any) -> Any:
     return connection
 
 
-def _note_write(_dialect: Any, _cursor: Any, statement: str, *rest: Any, context: Any = None) -> None:
-    """SQLAlchemy begins a transaction for every read too, and a rollback of those loses nothing."""
-    if statement.lstrip()[:6].upper() not in _WRITES or (caller := current_caller()) is None:
+def _note_connection(connection: Any) -> None:
+    """Every transaction counts. A query can call a function that writes, and the driver's cursor is not watched."""
+    if (caller := current_caller()) is None:
         return
-    owner = (context or rest[-1]).root_connection
-    level = owner.get_execution_options().get("isolation_level")
-    commits_at_once = level == "AUTOCOMMIT" or getattr(owner.connection.dbapi_connection, "autocommit", None) is True
-    if not commits_at_once and (transaction := owner.get_transaction()) is not None:
-        caller.transactions.difference_update([one for one in caller.transactions.copy() if not one.is_active])
-        caller.transactions.add(transaction)
+    level_of_engine = getattr(connection.dialect, "_on_connect_isolation_level", None)
+    level = connection.get_execution_options().get("isolation_level", level_of_engine)
+    if level != "AUTOCOMMIT" and getattr(connection.connection.dbapi_connection, "autocommit", None) is not True:
+        caller.connections.add(ref(connection, caller.connections.discard))
+
+
+def _note_connection_of(_dialect: Any, _cursor: Any, _statement: str, *rest: Any, context: Any = None) -> None:
+    """The transaction of a statement may have begun before the job."""
+    _note_connection((context or rest[-1]).root_connection)
 
 
 def _note_session(session: Any, *_: object, **__: object) -> None:
@@ -92,9 +94,9 @@ def _note_session_of(_transaction: Any, session: Any, *_: object, **__: object) 
     _note_session(session)
 
 
-def has_uncommitted_writes(caller: Caller) -> bool:
-    """Whether a job has changes in SQLAlchemy that a rollback would undo, flushed or not."""
-    if any(one.is_active for one in caller.transactions.copy()):
+def has_uncommitted_work(caller: Caller) -> bool:
+    """Whether a job has an open transaction in SQLAlchemy, or changes that a session has not flushed."""
+    if any(connection.in_transaction() for one in caller.connections.copy() if (connection := one()) is not None):
         return True
     return any(_has_unflushed_changes(session) for one in caller.sessions.copy() if (session := one()) is not None)
 
@@ -126,7 +128,8 @@ _unwatched = {
         "CursorWrapper", {"execute": _of_django, "executemany": _of_django, "callproc": _of_django_procedure}
     ),
     "sqlalchemy.engine": _Methods("Engine", {"raw_connection": _watch_driver}),
-    "sqlalchemy.engine.default": _Methods("DefaultDialect", dict.fromkeys(_EXECUTE, _note_write)),
+    "sqlalchemy.engine.base": _Methods("Connection", {"begin": _note_connection}),
+    "sqlalchemy.engine.default": _Methods("DefaultDialect", dict.fromkeys(_EXECUTE, _note_connection_of)),
     "sqlalchemy.orm": _Methods("Session", dict.fromkeys(("add", "add_all", "delete", "execute"), _note_session)),
     "sqlalchemy.orm.session": _Methods("SessionTransaction", {"__init__": _note_session_of}),
     "sqlalchemy.dialects.postgresql.psycopg2": _Methods("PGDialect_psycopg2", dict.fromkeys(_EXECUTE, _of_sqlalchemy)),

@@ -53,8 +53,8 @@ class Caller:
     attempt: object
     future: asyncio.Future[Any] | None = None
     """What a coroutine awaits, if it has passed a call to this thread."""
-    transactions: set[Any] = field(default_factory=set)
-    """The transactions of SQLAlchemy in which the job has written, on any of its threads. Some may have ended."""
+    connections: set[ref[Any]] = field(default_factory=set)
+    """The connections of SQLAlchemy on which the job has used a transaction, on any of its threads."""
     sessions: set[ref[Any]] = field(default_factory=set)
     """The sessions of SQLAlchemy that the job has used, on any of its threads. Each is removed when it is collected."""
 
@@ -182,7 +182,7 @@ def watch_running_loop() -> None:
         uses_threads = executor is None or type(executor).__name__ in _THREAD_EXECUTORS
         if job is None or not (uses_threads and is_in_async_job()):
             return original(executor, func, *arguments)
-        caller = Caller(job.attempt, transactions=job.transactions, sessions=job.sessions)
+        caller = Caller(job.attempt, connections=job.connections, sessions=job.sessions)
         caller.future = original(executor, _call_for, caller, func, *arguments)
         return caller.future
 

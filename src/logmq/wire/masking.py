@@ -2,7 +2,8 @@
 
 The call of a task lists the paths of its secrets, as in `"secrets": [["args", 0], ["kwargs", "login", "password"]]`.
 A caller that does not know the task's parameters cannot list them, so workers announce which parameters have secrets.
-In a call without `names`, those arguments are masked whole.
+In a call without `names`, those arguments are masked whole. So is an argument that fits no parameter of such a task,
+since it may be a secret under a misspelt keyword.
 A call of Celery has secrets if its `argsrepr` or `kwargsrepr` leaves something out (celery_messages.py).
 """
 
@@ -29,7 +30,11 @@ JsonPath: TypeAlias = tuple[str | int, ...]
 """The keys and indexes that lead to a part of some JSON."""
 
 SecretParameters: TypeAlias = Mapping[str, Collection[str]]
-"""By task, the keywords and the positions of its parameters with secrets. `*` and `**` stand for all of either kind."""
+"""By task, the keywords and the positions of its parameters with secrets. `*` and `**` stand for all of either kind.
+
+One more item lists the task's other parameters: `{"1", "password", "except 0 user"}`.
+"""
+_EXCEPT = "except "
 
 
 class _Call(Struct, gc=False):
@@ -64,6 +69,11 @@ def masked(message: BatchRecord, announced: SecretParameters, *, in_doubt: bool 
     return replace(message, value=_masked_json(value, paths), headers=tuple(headers))
 
 
+def announcement(secret: Collection[str], plain: Collection[str]) -> frozenset[str]:
+    """A task's items in `SecretParameters`, from the keywords and positions of its parameters of either kind."""
+    return frozenset([*secret, _EXCEPT + " ".join(sorted(plain))] if secret else [])
+
+
 def masked_repr(value: object) -> str:
     """The `repr` of a message's value, which logs and error trackers show."""
     if isinstance(value, bytes) and (paths := _secrets_in(value)):
@@ -82,7 +92,7 @@ def _secrets_in(value: bytes) -> list[JsonPath]:
 
 
 def _announced_in(value: bytes, announced: SecretParameters) -> list[JsonPath]:
-    """The paths of the arguments for secret parameters, unless the caller has known the parameters."""
+    """The paths of the arguments for secret or unknown parameters, unless the caller has known the parameters."""
     if not announced:
         return []
     try:
@@ -92,8 +102,14 @@ def _announced_in(value: bytes, announced: SecretParameters) -> list[JsonPath]:
     if call.names is not None or not (secret := announced.get(call.task[:TASK_NAME_LENGTH_MAX])):
         return []
 
-    positions = [index for index in range(len(call.args)) if "*" in secret or str(index) in secret]
-    keywords = [name for name in call.kwargs if "**" in secret or name in secret]
+    plain = {place for item in secret if item.startswith(_EXCEPT) for place in item.removeprefix(_EXCEPT).split()}
+
+    def is_masked(place: str, all_of_its_kind: str) -> bool:
+        places = {place, all_of_its_kind}
+        return not places.isdisjoint(secret) or places.isdisjoint(plain)
+
+    positions = [index for index in range(len(call.args)) if is_masked(str(index), "*")]
+    keywords = [name for name in call.kwargs if is_masked(name, "**")]
     return [*[("args", index) for index in positions], *[("kwargs", name) for name in keywords]]
 
 

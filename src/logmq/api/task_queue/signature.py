@@ -27,7 +27,7 @@ from logmq.api.task_queue.keywords import unpacked_keywords
 from logmq.api.task_queue.messages import Call
 from logmq.diagnostics.log_relay import logger
 from logmq.wire.changed_results import changed_result, problem_of_result
-from logmq.wire.masking import JsonPath
+from logmq.wire.masking import JsonPath, announcement
 
 T = TypeVar("T")
 
@@ -115,11 +115,15 @@ class TaskSignature:
 
     @cached_property
     def secret_parameters(self) -> frozenset[str]:
-        """The positions and the keywords of the parameters whose types declare a secret, as in wire/masking.py."""
+        """What a worker announces about the parameters whose types declare a secret, as in wire/masking.py."""
         places = [(str(index), parameter) for index, parameter in enumerate(self._positional)]
         places += [*self._named.items(), ("*", self._other_positional), ("**", self._other_named)]
         secret = {parameter for parameter, kind in self._types.items() if kind.declares_secrets}
-        return frozenset(place for place, parameter in places if parameter in secret)
+        plain = self._types.keys() - secret
+        return announcement(
+            secret=[place for place, parameter in places if parameter in secret],
+            plain=[place for place, parameter in places if parameter in plain],
+        )
 
     @cached_property
     def _return_type(self) -> ValueType:

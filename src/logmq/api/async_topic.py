@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import weakref
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, suppress
 from datetime import datetime, tzinfo
@@ -656,10 +657,15 @@ class AsyncSubscription(FeedReader[T]):
     async def _take(self, filling: Filling = NO_FILLING) -> bool:
         """Wait for more records; returns False at the end."""
         await asyncio.sleep(0)  # heartbeats and commits need the loop, and a handler may never wait for anything
-        self._feed.reader_id = id(asyncio.current_task())
+        self._feed.reader_id = _task_id()
         cursor = await self._feed.take(filling)
         self._cursor = cursor or self._cursor
         return cursor is not None
+
+
+def _task_id() -> object:
+    """Identifies the current task. A later task could have the same `id`."""
+    return weakref.ref(asyncio.current_task())
 
 
 class _Loop(AsyncIterator[T]):
@@ -704,7 +710,7 @@ class AsyncTransaction(TransactionBlock):
         self._session = session
 
     async def __aenter__(self) -> Self:
-        self._begin(self._session(), id(asyncio.current_task()))
+        self._begin(self._session(), _task_id())
         return self
 
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:

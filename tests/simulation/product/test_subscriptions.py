@@ -128,3 +128,35 @@ async def test_an_outage_of_the_programs_database_skips_no_payment(simulation: S
 
     assert [message.value async for message in confirmations.read()] == list(range(1, 20))
     assert seen.count(0) == 1 and 10 < seen.count(1) < 20
+
+
+@pytest.mark.parametrize("has_other_loop", [False, True])
+@on_one_broker
+async def test_a_transaction_that_fails_in_another_task_skips_nothing(simulation: Simulation, has_other_loop):
+    """A loop whose own transaction fails leaves the other loops of its client alone."""
+    mq = simulation.client()
+    payments, confirmations = mq.topic("payments", int), mq.topic("confirmations", int)
+    await payments.send_many(range(4))
+    failures = [2]
+
+    async def confirm(message):
+        async with mq.transaction() as transaction:
+            if message.value in failures:
+                raise LookupError(failures.pop())
+            transaction.send(confirmations, message.value)
+            transaction.consumed(message)
+
+    async def confirm_all():
+        async for message in payments.subscribe("g", timeout=0):
+            with suppress(LookupError):
+                await (confirm(message) if has_other_loop else asyncio.create_task(confirm(message)))
+
+    if has_other_loop:
+        seen = []
+        async for message in payments.subscribe("other", timeout=0):
+            seen.append(message.value)
+            await asyncio.create_task(confirm_all())
+        assert seen == [0, 1, 2, 3]
+    else:
+        await confirm_all()
+    assert [message.value async for message in confirmations.read()] == [0, 1, 2, 3]

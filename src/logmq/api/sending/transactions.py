@@ -49,11 +49,13 @@ class Draft:
     def __init__(
         self,
         find: Callable[[Record[Any]], tuple[GroupFeed, PartitionCursor]],
-        own_feeds: Callable[[], Iterable[GroupFeed]],
+        busy_feeds: Callable[[], list[GroupFeed]],
+        reader_id: object,
     ) -> None:
-        """`own_feeds` returns the subscriptions that the block's thread or task reads."""
+        """`reader_id` identifies the block's thread or task, as in `RecordFeed`."""
         self._find = find
-        self._own_feeds = own_feeds
+        self._busy_feeds = busy_feeds
+        self._reader_id = reader_id
         self.messages: dict[str, list[Outgoing]] = {}
         self.consumed: dict[PartitionCursor, Consumed] = {}
         self.failure: Exception | None = None
@@ -101,9 +103,15 @@ class Draft:
     async def discard(self) -> None:
         """Drop the transaction, whose block has raised an exception."""
         self.aborted()
-        if not self.consumed:  # the block may have been about to call `consumed`
-            for feed in self._own_feeds():
-                feed.repeat_current()
+        if self.consumed:
+            return
+
+        # The block may have been about to call `consumed`. Without a loop of its own, it may work for any loop.
+        for feed in self._own_feeds() or self._busy_feeds():
+            feed.repeat_current()
+
+    def _own_feeds(self) -> list[GroupFeed]:
+        return [feed for feed in self._busy_feeds() if feed.reader_id == self._reader_id]
 
     def committed(self) -> None:
         """Tell the subscriptions that the transaction was committed, on the event loop."""

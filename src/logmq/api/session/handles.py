@@ -420,10 +420,10 @@ class TransactionBlock:
         """
         self._open_draft().consume([messages] if isinstance(messages, Record) else messages)
 
-    def _begin(self, session: ClientSession, reader_id: int) -> None:
+    def _begin(self, session: ClientSession, reader_id: object) -> None:
         if self._draft is not None:
             raise RuntimeError("the transaction has already begun")
-        self._draft = Draft(session.source_of, lambda: session.feeds_read_by(reader_id))
+        self._draft = Draft(session.source_of, session.busy_feeds, reader_id)
 
     def _open_draft(self) -> Draft:
         if self._draft is None:

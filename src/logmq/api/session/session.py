@@ -261,9 +261,9 @@ class ClientSession:
                 return feed, cursor
         raise PartitionLost(record.topic, record.partition)
 
-    def feeds_read_by(self, reader_id: int) -> list[GroupFeed]:
-        """The subscriptions with a group that a thread or a task reads."""
-        return [feed for feed in self._feeds if isinstance(feed, GroupFeed) and feed.reader_id == reader_id]
+    def busy_feeds(self) -> list[GroupFeed]:
+        """The subscriptions with a group whose readers are at a message or a batch."""
+        return [feed for feed in self._feeds if isinstance(feed, GroupFeed) and feed.current is not None]
 
     async def close(self, *, flush: bool) -> None:
         """Leave groups and close all connections; with `flush`, after sending what is under way. Raises: SendError."""

@@ -1,33 +1,37 @@
-"""The result of a task whose return value JSON would have changed. It is stored data.
+"""The mark of a result whose return value JSON has changed. It is stored data.
 
-    {"logmq-changed": "the return value of task shop.total changes from Decimal to str ...", "json": "19.90"}
+The job is done, since its task has had its effects. But `result()` must not pass the JSON off as the return value.
 
-The job is done, since its task has had its effects. But nobody may take the JSON for what the task has returned.
+    "19.90" <the problem> <the tag>
+
+The mark is whitespace after the JSON: UTF-8, with a space for each bit 0 and a tab for each bit 1. So the mark needs no
+field in acknowledgements, rows or the results topic, no value can be taken for the mark, and a reader that does not
+know the mark gets the plain value.
 """
 
 from __future__ import annotations
 
-import msgspec
-from msgspec import Raw, Struct
-
-_START = b'{"logmq-changed":'
+_TO_BLANKS = bytes.maketrans(b"01", b" \t")
+_TO_BITS = bytes.maketrans(b" \t", b"01")
 
 
-class _ChangedResult(Struct, rename={"problem": "logmq-changed"}):
-    problem: str
-    json: Raw
+def _blanks_of(text: str) -> bytes:
+    bits = "".join([f"{byte:08b}" for byte in text.encode(errors="replace")])
+    return bits.encode().translate(_TO_BLANKS)
+
+
+_TAG = _blanks_of("changed")
 
 
 def changed_result(problem: str, json: bytes) -> bytes:
-    """What to store in place of this JSON of a return value."""
-    return msgspec.json.encode(_ChangedResult(problem, Raw(json)))
+    """This JSON of a return value, with the mark."""
+    return json.rstrip() + _blanks_of(problem) + _TAG
 
 
-def problem_of_result(result: bytes) -> str | None:
-    """What JSON would have changed about the return value; None for an ordinary result."""
-    if not result.startswith(_START):
+def problem_of_result(json: bytes) -> str | None:
+    """What JSON has changed about a return value; None without a mark. `json` is the result, or contains the result."""
+    if (end := json.rfind(_TAG)) < 0:  # JSON has no such tabs within its strings
         return None
-    try:
-        return msgspec.json.decode(result, type=_ChangedResult).problem
-    except msgspec.DecodeError:  # an application's own JSON
-        return None
+    start = len(json[:end].rstrip(b" \t"))
+    bits = json[start:end].translate(_TO_BITS)
+    return bytes([int(bits[at : at + 8], 2) for at in range(0, len(bits), 8)]).decode(errors="replace")

@@ -458,9 +458,16 @@ def test_a_result_that_json_changes_is_stored_but_cannot_be_read(kind, value, ar
     assert not caplog.records
 
     stored = signature(kind).encode_result(value)
-    assert json.loads(bytes(stored))["json"] == json.loads(bytes(lenient.encode_result(value)))
+    assert json.loads(bytes(stored)) == json.loads(bytes(lenient.encode_result(value)))
     with pytest.raises(TypeError, match=r"the return value.* when it is stored as JSON; annotate it"):
         lenient.decode_result(stored)
+
+
+def test_no_return_value_is_taken_for_the_mark_of_a_changed_result():
+    task = signature()
+    marked = bytes(task.encode_result(Decimal(1)))
+    for value in (json.loads(marked), marked.decode(), {"logmq-changed": "x", "json": 1}):
+        assert task.decode_result(task.encode_result(value)) == value
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,6 @@ from math import inf
 from typing import Any, get_args
 
 import click
-import msgspec
 from msgspec import Raw
 from msgspec.structs import asdict, replace
 
@@ -333,7 +332,7 @@ def print_end(
         raise SystemExit(_UNFINISHED_CODE)
 
     found = decode_answer(answer, JobAnswer)
-    if found.outcome == "done" and (problem := problem_of_result(msgspec.json.encode(found.result))) is not None:
+    if found.outcome == "done" and (problem := problem_of_result(bytes(answer))) is not None:
         click.echo(visible_text(f"job {found.id} is done, but {problem}"), err=True)
         raise SystemExit(_FAILED_CODE)
     if found.outcome == "done" and output is not OutputFormat.JSON:

@@ -376,6 +376,7 @@ def test_a_job_whose_result_would_change_is_done_but_its_result_raises(own, capl
         with pytest.raises(TypeError, match="is done, but the return value of task total changes from Decimal"):
             job.result()
     assert caplog.text.count("result() raises") == 1
+    assert own.queue("tasks", "tasks.queue.default").job(jobs[0].id).result == "19.90"  # as other readers get it
 
 
 def test_a_result_that_no_longer_fits_leaves_the_status_readable(own, logmq_own_broker):

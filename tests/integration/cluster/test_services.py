@@ -206,12 +206,12 @@ async def test_keys_whose_values_do_not_fit_into_one_answer(kv: KVStore) -> None
 async def test_more_rules_and_tokens_than_a_transaction_takes(kv: KVStore) -> None:
     """Rules go in steps that etcd takes, and all tokens that a user may have go at once."""
     meta, clock = ClusterMeta(kv, "broker", {}, Config(), SYSTEM_CLOCK), SYSTEM_CLOCK
-    security = await Security.open(meta, Config(), clock)
+    security = await Security.open(meta, Config(authentication="off"), clock)
     added = await security.rules.add(parse_rule(f"allow alice read topic:t{number}") for number in range(250))
     await security.users.add("alice", "correct horse")
     for number in range(USER_TOKENS_MAX):
         await security.tokens.create("alice", f"t{number}")
-    read = await Security.open(meta, Config(), clock)
+    read = await Security.open(meta, Config(authentication="off"), clock)
     assert len(added) == len(read.rules.matching()) == 250
     assert len(read.tokens.all()) == USER_TOKENS_MAX
     await security.delete_user("alice")

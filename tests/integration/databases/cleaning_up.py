@@ -22,7 +22,7 @@ mq = logmq.Client(application=os.environ["NAME"])
 stop = threading.Event()
 
 
-@mq.task(name="report", max_attempts=1)
+@mq.task(name="report", retry_on=())
 def report() -> None:
     run = transaction.atomic(clients.with_django) if "atomic" in sys.argv else clients.with_django
     try:

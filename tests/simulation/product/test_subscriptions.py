@@ -160,20 +160,3 @@ async def test_a_transaction_that_fails_in_another_task_skips_nothing(simulation
     else:
         await confirm_all()
     assert [message.value async for message in confirmations.read()] == [0, 1, 2, 3]
-
-
-@on_one_broker
-async def test_a_retry_that_only_sends_does_not_bring_its_message_again(simulation: Simulation):
-    mq = simulation.client()
-    payments, confirmations = mq.topic("payments", int), mq.topic("confirmations", int)
-    await payments.send_many(range(4))
-    failures = [2, 2]
-    async for message in payments.subscribe("g", timeout=0):
-        for _ in range(3):
-            with suppress(LookupError):
-                async with mq.transaction() as transaction:
-                    if message.value in failures:
-                        raise LookupError(failures.pop())
-                    transaction.send(confirmations, message.value)
-                break
-    assert [message.value async for message in confirmations.read()] == [0, 1, 2, 3]

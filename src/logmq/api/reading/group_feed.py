@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from itertools import count
 from typing import Any
 
@@ -52,8 +52,6 @@ class _Aborted:
     """The offset up to which the reader was done before. It may be committed automatically."""
     is_due: bool = False
     """Whether the reader has asked for the next message."""
-    blocks: set[object] = field(default_factory=set)
-    """The blocks that have failed without consuming anything. None stands for failures that no retry makes up for."""
 
 
 class GroupFeed(RecordFeed):
@@ -161,29 +159,13 @@ class GroupFeed(RecordFeed):
         cursor.transactions.discard(transaction)
         self._changes.notify()
 
-    def repeat_current(self, block: object = None) -> None:
-        """Deliver the message or batch that the reader is at again, since a block has failed before `consumed`."""
+    def repeat_current(self) -> None:
+        """Deliver the message or batch that the reader is at again."""
         if (cursor := self.current) is None:
             return
         first = max(cursor.finished, cursor.committed)
-        if first >= cursor.handed:
-            return
-
-        if cursor.batch_end == cursor.handed:  # the block's next run may be for another message of the batch
-            self._repeat(cursor, [first])
-        else:
-            self._repeat(cursor, [cursor.handed - 1], block)
-
-    def block_succeeded(self, block: object) -> None:
-        """Take back `repeat_current`, since the same block has now committed, and has not called `consumed`."""
-        cursor = self.current
-        if cursor is None or (aborted := self._aborted.get(cursor)) is None or aborted.is_due:
-            return
-        aborted.blocks.discard(block)
-        if not aborted.blocks:
-            del self._aborted[cursor]
-            cursor.is_stopped = self.is_close_pending or cursor.partition not in self._member.assigned
-            self._rearrange()
+        if first < cursor.handed:
+            self._repeat(cursor, [first if cursor.batch_end == cursor.handed else cursor.handed - 1])
 
     def check_none_aborted_before(self, cursor: PartitionCursor, offset: int) -> None:
         """Check that no message before this offset has to come again. Raises: PartitionLost."""
@@ -191,7 +173,7 @@ class GroupFeed(RecordFeed):
         if aborted is not None and any(cursor.committed <= one < offset for one in aborted.offsets):
             raise PartitionLost(self.plan.topic, cursor.partition)
 
-    def _repeat(self, cursor: PartitionCursor, offsets: Collection[int], block: object = None) -> None:
+    def _repeat(self, cursor: PartitionCursor, offsets: Collection[int]) -> None:
         """Stop a cursor until it is rewound. Its messages then come singly, so that the reader can skip a bad one."""
         if self._cursors.get(cursor.partition) is not cursor:
             return
@@ -200,7 +182,6 @@ class GroupFeed(RecordFeed):
 
         aborted = self._aborted.setdefault(cursor, _Aborted(set(), cursor.finished))
         aborted.offsets.update(offsets)
-        aborted.blocks.add(block)
         aborted.finished = min(aborted.finished, *offsets)
         if self.current is None:  # the reader is waiting already
             aborted.is_due = True

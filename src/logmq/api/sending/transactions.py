@@ -7,8 +7,6 @@ round trips, however long the block takes, and a block that raises has nothing t
 from __future__ import annotations
 
 import asyncio
-import inspect
-import traceback
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -58,8 +56,6 @@ class Draft:
         self._find = find
         self._busy_feeds = busy_feeds
         self._reader_id = reader_id
-        self._block = tuple((frame.f_code, line) for frame, line in traceback.walk_stack(inspect.currentframe()))
-        """Where the program has begun it. That tells a retry from another transaction, which may report the error."""
         self.messages: dict[str, list[Outgoing]] = {}
         self.consumed: dict[PartitionCursor, Consumed] = {}
         self.failure: Exception | None = None
@@ -111,12 +107,8 @@ class Draft:
             return
 
         # The block may have been about to call `consumed`. Without a loop of its own, it may work for any loop.
-        if own_feeds := self._own_feeds():
-            for feed in own_feeds:
-                feed.repeat_current(self._block)
-        else:
-            for feed in self._busy_feeds():
-                feed.repeat_current()
+        for feed in self._own_feeds() or self._busy_feeds():
+            feed.repeat_current()
 
     def _own_feeds(self) -> list[GroupFeed]:
         return [feed for feed in self._busy_feeds() if feed.reader_id == self._reader_id]
@@ -125,9 +117,6 @@ class Draft:
         """Tell the subscriptions that the transaction was committed, on the event loop."""
         for cursor, span in self.consumed.items():
             span.feed.transaction_committed(self, cursor, span.end)
-        if self.messages and not self.consumed:
-            for feed in self._own_feeds():
-                feed.block_succeeded(self._block)
 
     def aborted(self) -> None:
         """Let the subscriptions deliver the consumed messages again, on the event loop."""

@@ -529,60 +529,6 @@ def test_another_transaction_can_set_a_failed_message_aside(log, name) -> None:
     assert (seen, values(rejected.read()), log.lag(name, name)) == ([0, 1, 2], [1], 0)
 
 
-@pytest.mark.parametrize("auto_commit", [True, False])
-def test_a_block_that_only_sends_and_succeeds_when_retried_repeats_no_message(broker, name, auto_commit) -> None:
-    with logmq.Client(broker.address) as log:
-        source, target, failures = numbers(log, name, 4), log.topic(f"{name}-copy", type=int), [2, 2]
-        with source.subscribe(name, timeout=0, auto_commit=auto_commit) as messages:
-            for message in messages:
-                while True:
-                    with suppress(LookupError), log.transaction() as transaction:
-                        if message.value in failures:
-                            raise LookupError(failures.pop())
-                        transaction.send(target, message.value)
-                        break
-            if not auto_commit:
-                messages.commit()
-        assert (values(target.read()), log.lag(name, name)) == ([0, 1, 2, 3], 0)
-
-
-def test_a_transaction_that_reports_a_failure_is_no_retry(log, name) -> None:
-    source, target, failures = numbers(log, name, 3), log.topic(f"{name}-copy", type=int), [1]
-
-    def in_transaction(step):
-        with log.transaction() as transaction:
-            step(transaction)
-
-    def copy(transaction):
-        if message.value in failures:
-            raise LookupError(failures.pop())
-        transaction.send(target, message.value)
-        transaction.consumed(message)
-
-    for message in source.subscribe(name, timeout=0):  # noqa: B007 - `copy` reads it
-        try:
-            in_transaction(copy)
-        except LookupError:
-            in_transaction(lambda transaction: transaction.send(target, -1))
-    assert values(target.read()) == [0, -1, 1, 2]
-
-
-def test_a_transaction_that_fails_on_another_thread_skips_nothing(broker, name) -> None:
-    with logmq.Client(broker.address) as log, ThreadPoolExecutor(1) as pool:
-        source, target, failures = numbers(log, name, 3), log.topic(f"{name}-copy", type=int), [1]
-
-        def copy(message):
-            with log.transaction() as transaction:
-                if message.value in failures:
-                    raise LookupError(failures.pop())
-                transaction.send(target, message.value)
-                transaction.consumed(message)
-
-        for message in source.subscribe(name, timeout=0):
-            pool.submit(copy, message).exception()
-        assert values(target.read()) == [0, 1, 2]
-
-
 def test_a_transaction_around_a_loop(log, name) -> None:
     """Nothing that it consumes is committed before it is. If it fails, the messages are delivered again."""
     source, target = numbers(log, name, 5), log.topic(f"{name}-copy", type=int)

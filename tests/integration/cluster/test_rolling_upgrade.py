@@ -121,14 +121,22 @@ def assert_both_releases_work_together(brokers: Brokers, old: dict[str, str]) ->
     assert http(last, "POST", "/subjects/orders-value/versions", {"schema": '"int"'})["id"] == 1
 
 
+def found_jobs(asked: int, query: str) -> list[dict]:
+    """All pages of a search. On a busy machine, a page may use up its time before it has a job."""
+    pages = [http(asked, "GET", f"/jobs?{query}")]
+    while cursor := pages[-1].get("next"):
+        pages.append(http(asked, "GET", f"/jobs?{query}&after={cursor}"))
+    return [job for page in pages for job in page["jobs"]]
+
+
 def assert_jobs_are_found(asked: int) -> None:
     """Of so many applications, each broker has the queues of some."""
     for group in (f"app-{asked}-{number}" for number in range(8)):
         topic = f"{group}.queue.default"
         http(asked, "POST", f"/topics/{topic}/records", {"records": [{"value": '{"task": "t"}'}]})
         http(asked, "PUT", f"/groups/{group}/queues/{topic}")
-        assert len(http(asked, "GET", f"/jobs?group={group}&state=ready")["jobs"]) == 1
-        assert http(asked, "GET", f"/jobs?group={group}&release=1")["jobs"] == []
+        assert len(found_jobs(asked, f"group={group}&state=ready")) == 1
+        assert found_jobs(asked, f"group={group}&release=1") == []
 
 
 def assert_states_are_exchanged(asked: int, *, is_old: bool) -> None:
@@ -144,10 +152,7 @@ def assert_states_are_exchanged(asked: int, *, is_old: bool) -> None:
 
         assert http(asked, "GET", queue)[failed] == 1
         assert [one["state"] for one in http(asked, "GET", f"{queue}/jobs?state={failed}")["jobs"]] == [failed]
-        assert sorted(one["state"] for one in http(asked, "GET", f"/jobs?group={group}")["jobs"]) == [
-            "failed",
-            "finished",
-        ]
+        assert sorted(one["state"] for one in found_jobs(asked, f"group={group}")) == ["failed", "finished"]
         assert http(asked, "POST", f"{queue}/jobs/cancel", {"states": [failed]}) == {"count": 1}
 
 

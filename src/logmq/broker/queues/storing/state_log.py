@@ -6,10 +6,10 @@ state: it lacks only acknowledgements that were not confirmed, and jobs that wil
 
     SnapshotStart | Created, changes ... | SnapshotEnd | change | change | Created | change ...
 
-A snapshot is written while the queues keep changing. Each queue is in it as it was when its turn came, and its later
-changes follow the end. After a failed write, the log continues with a snapshot. After damage, the rows up to the next
-snapshot are ignored. Rows have results, errors and deduplication ids, so even a short log gets a snapshot after some
-minutes.
+A snapshot is written while the queues keep changing. Each queue is in it as it was when its turn came, and the changes
+since then come before the end, so that all queues are of one moment. After a failed write, the log continues with a
+snapshot. After damage, the rows up to the next snapshot are ignored. Rows have results, errors and deduplication ids,
+so even a short log gets a snapshot after some minutes.
 
 Unreadable rows may come back. Until they do, or the operator gives them up, snapshots are provisional: the rows before
 them are kept, and a later load merges the two states (merging.py).
@@ -419,7 +419,7 @@ class StateLog:
         size = 0
         turn_weight = 0
         for row in self._snapshot():
-            piece.append(_encode(row))
+            piece.append(row if isinstance(row, bytes) else _encode(row))
             weight = len(piece[-1]) + _ROW_WEIGHT
             size = size + weight
             turn_weight = turn_weight + weight
@@ -436,13 +436,17 @@ class StateLog:
                 await self._store.trim(self._partition, starts[0])
                 self._has_old_rows = False
 
-    def _snapshot(self) -> Iterator[Row]:
-        """Yield the rows of a snapshot. Each queue is captured as it is when its turn comes."""
+    def _snapshot(self) -> Iterator[Row | bytes]:
+        """Yield the rows of a snapshot, some of them encoded. Each queue is captured as it is when its turn comes."""
         yield SnapshotStart(is_provisional=self.gap is not None)
         for number in sorted(self._unsaved):
             self._unsaved.remove(number)
             if number in self.queues:
                 yield from snapshot_of(self.queues[number])
+
+        # A later queue may have a job that the end of a job in an earlier queue has released. Both must be stored.
+        changes, self._pending = self._pending, []
+        yield from changes
         yield SnapshotEnd()
 
     async def _append(self, rows: list[bytes]) -> int:

@@ -25,12 +25,16 @@ def tenant_of(call: logmq.TaskCall) -> object:
     return call.arguments["tenant"]
 
 
+imports = logmq.Limit("imports", key=tenant_of, max_in_progress=4)
+crm = logmq.Limit("crm", key=tenant_of, max_in_progress=10, rate=5)
+
+
 def upload(tenant: str, rows: Iterable[str]) -> list[logmq.TaskJob[None]]:
     """Import the rows of a file in the background, as a web request would."""
     return mq.enqueue_many(import_row.bind(tenant, row) for row in rows)
 
 
-@mq.task(exclusive=tenant_of, max_per_key=4)
+@mq.task(limit=imports)
 def import_row(tenant: str, row: str) -> None:
     """Tenants take turns. A malformed row raises, and holds up no other row while it waits for its retry."""
     number, name, email = row.split(",")
@@ -41,7 +45,7 @@ def import_row(tenant: str, row: str) -> None:
     rebuild_index.enqueue(tenant)
 
 
-@mq.task(exclusive=tenant_of, max_per_key=10, rate_per_key=5)
+@mq.task(limit=crm)
 def push_contact(tenant: str, contact: int) -> None:
     """Each tenant stays within the CRM's limit, however many workers there are."""
     body = (_folder(tenant) / f"{contact}.contact").read_bytes()

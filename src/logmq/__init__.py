@@ -25,6 +25,7 @@ if TYPE_CHECKING:
         FoundJob,
         JobInfo,
         JobRecord,
+        LimitOverride,
         QueueInfo,
         QueueSettings,
         ScheduleInfo,
@@ -42,6 +43,7 @@ if TYPE_CHECKING:
     from logmq.api.task_queue.current_job import CurrentJob, current_job
     from logmq.api.task_queue.enqueueing import BoundTask
     from logmq.api.task_queue.jobs import AsyncTaskJob, TaskFailed, TaskJob, TaskStatus
+    from logmq.api.task_queue.limit import Limit
     from logmq.api.task_queue.middleware import Middleware, TaskCall
     from logmq.api.task_queue.options import PROVIDED
     from logmq.api.task_queue.task import AsyncTask, Task
@@ -104,7 +106,7 @@ __all__ = [
     "Conflict", "ConnectionLost", "CurrentJob", "Damaged", "DecodeError", "DirectoryInUse", "FailureGroup", "FoundJob",
     "GroupHasMembers", "GroupInUse", "GroupInfo", "GroupPartitionInfo", "InvalidConfig", "InvalidGroupName",
     "InvalidSchedule", "InvalidSetting", "InvalidTopicName", "Job", "JobFinished", "JobInfo", "JobOvertaken",
-    "JobRecord", "Jobs",
+    "JobRecord", "Jobs", "Limit", "LimitOverride",
     "LockLost", "Log", "LogMQError", "Message", "MessageTooLarge", "Middleware", "NotAuthenticated", "NotAuthorized",
     "OffsetOutOfRange", "OutboxInfo", "OutcomeUnknown", "PartitionInfo", "PartitionLost", "ProduceError",
     "ProtocolViolation", "Queue", "QueueInfo", "QueueSettings", "Receipt", "Record", "RefusedRow", "RequestError",
@@ -122,7 +124,9 @@ _MODULES = {
     "logmq.api.jobs.blocking": "Job Jobs Queue Worker",
     "logmq.api.jobs.snoozing": "Snooze",
     "logmq.api.failure_reports": "FailureGroup",
-    "logmq.api.job_reports": "FoundJob JobInfo JobRecord QueueInfo QueueSettings ScheduleInfo TaskInfo WorkerInfo",
+    "logmq.api.job_reports": (
+        "FoundJob JobInfo JobRecord LimitOverride QueueInfo QueueSettings ScheduleInfo TaskInfo WorkerInfo"
+    ),
     "logmq.api.log": "Log",
     "logmq.api.outbox_info": "OutboxInfo RefusedRow",
     "logmq.api.topic": "Buffer Subscription Topic Transaction",
@@ -132,6 +136,7 @@ _MODULES = {
     "logmq.api.task_queue.jobs": "AsyncTaskJob TaskFailed TaskJob TaskStatus",
     "logmq.api.task_queue.current_job": "CurrentJob current_job",
     "logmq.api.task_queue.enqueueing": "BoundTask",
+    "logmq.api.task_queue.limit": "Limit",
     "logmq.api.task_queue.middleware": "Middleware TaskCall",
     "logmq.api.task_queue.options": "PROVIDED",
     "logmq.api.task_queue.task": "AsyncTask Task",

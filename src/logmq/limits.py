@@ -180,11 +180,11 @@ JOB_DEDUP_ID_SIZE_MAX = 256
 """Bytes of a deduplication id, which is kept in memory during the group's window, and of a unique or exclusive key."""
 
 JOBS_PER_KEY_MAX = 10_000
-"""The highest `max_per_key`: jobs with one exclusive key that run at once."""
+"""The most places that a key of a limit can have."""
 
 RATE_PER_KEY_MIN = 0.000_001
 RATE_PER_KEY_MAX = 1_000_000
-"""The range of `rate_per_key`, in jobs a second. The lowest rate is one job in eleven days."""
+"""The range of a limit's rate, in jobs a second. The lowest rate is one job in eleven days."""
 
 DEBOUNCE_WAIT_FACTOR = 10
 """Unless it has a `max_debounce`, a debounced job waits at most this many times its `debounce`."""

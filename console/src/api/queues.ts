@@ -45,9 +45,19 @@ export const getJobs = async (queue: QueueName, wanted: JobsQuery, signal: Abort
   return { ...page, jobs: page.jobs.map(trimmed) };
 };
 
-/** The exclusive keys for which the most jobs wait. */
+/** The keys for which the most jobs wait. */
 export const getKeys = async (queue: QueueName, limit: number, signal: AbortSignal) =>
   (await call<Schemas["KeyList"]>(`${pathOf(queue)}/keys${query({ limit })}`, { signal })).keys;
+
+export type Override = Schemas["OverrideLine"];
+
+const limitsOf = (group: string) => `/groups/${segment(group)}/limits`;
+
+export const getOverrides = async (group: string, signal: AbortSignal) => (await call<Schemas["OverrideList"]>(limitsOf(group), { signal })).overrides;
+
+/** Without any number, this clears the override. */
+export const setOverride = (group: string, { limit, ...numbers }: Override) =>
+  call<unknown>(`${limitsOf(group)}/${segment(limit)}`, numbers.max_in_progress === null && numbers.rate === null ? { method: "DELETE" } : { method: "PUT", body: numbers });
 
 /** A job with its result, progress and bookmark as JSON text, because parsing would round large numbers. */
 export type JobWithTexts = Job & { resultText?: string | undefined; progressText?: string | undefined; bookmarkText?: string | undefined };

@@ -534,6 +534,23 @@ export interface components {
             first_job: string;
             task: string | null;
             arguments: string | null;
+            waits_for?: "key" | "place" | "rate";
+            limit?: string | null;
+            max_in_progress?: number | null;
+            rate?: number | null;
+            overridden?: boolean;
+        };
+        OverrideList: {
+            overrides: components["schemas"]["OverrideLine"][];
+        };
+        OverrideLine: {
+            limit: string;
+            max_in_progress: number | null;
+            rate: number | null;
+        };
+        LimitNumbersBody: {
+            max_in_progress?: number | null;
+            rate?: number | null;
         };
         ParentPage: {
             parents: components["schemas"]["ParentAnswer"][];
@@ -705,6 +722,7 @@ export interface components {
             retrying?: boolean | null;
             topic?: string | null;
             also_count?: ("delayed" | "failed" | "ready" | "running" | "waiting")[];
+            key?: string | null;
             fresh?: boolean;
             out_of_order?: boolean;
         };
@@ -732,6 +750,7 @@ export interface components {
             retrying?: boolean | null;
             topic?: string | null;
             also_count?: ("delayed" | "failed" | "ready" | "running" | "waiting")[];
+            key?: string | null;
         };
         OutboxList: {
             outboxes: components["schemas"]["OutboxLine"][];

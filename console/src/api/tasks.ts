@@ -31,9 +31,11 @@ export interface JobFilter extends Scope {
   schedule: string;
   /** Such as `user_id=37`. */
   argument: string;
+  /** The hash of an exclusive key, or of a key of a limit. */
+  key: string;
 }
 
-export const NO_FILTER = { task: "", state: "", search: "", since_ms: null, until_ms: null, release: "", failure: "", schedule: "", argument: "" };
+export const NO_FILTER = { task: "", state: "", search: "", since_ms: null, until_ms: null, release: "", failure: "", schedule: "", argument: "", key: "" };
 
 /** The console offers these two like states. To the broker, they are a filter. */
 export const BY_ATTEMPTS: Record<string, { state: string; retrying: boolean } | undefined> = {

@@ -139,7 +139,30 @@ test("waiting jobs have their own count, tab and keys, and cancelling the delaye
   await expect.poll(() => view.rows("Busiest keys").locator(".cell-backlog").allInnerTexts()).toEqual(["2", "1"]);
   await expectUsable(view);
   await view.rows("Busiest keys").first().click();
-  await expect.poll(() => page.getByRole("dialog").locator(".definitions").innerText()).toMatch(/State\s+waiting.*Id\s+0-1/s);
+  await page.getByRole("button", { name: "Remove the filter key" }).waitFor();
+  await expect.poll(() => view.rows("Jobs").count()).toBe(3);
+});
+
+test("a busy key names its limit, which can be overridden", async () => {
+  for (let count = 0; count < 4; count++) await enqueue("contacts", "push", { limit: "crm", "limit-places": "1" });
+  await take("contacts");
+  await until(pathOf("contacts"), { ready: 0, waiting: 3 });
+  const view = await openConsole({ url: broker.url });
+  const { page } = view;
+  await view.goto(pageOf("contacts", "keys"));
+  await expect.poll(() => view.rows("Busiest keys").locator(".cell-cause").allInnerTexts()).toEqual(["a place in crm (1 at once)"]);
+
+  await page.getByRole("button", { name: "Override the limit crm" }).click();
+  await page.getByLabel("Jobs at once").fill("3");
+  await page.getByRole("button", { name: "Set the override" }).click();
+  await page.getByText("overridden with 3 at once").waitFor();
+  await until(pathOf("contacts"), { ready: 2, waiting: 1 });
+  await expectUsable(view);
+
+  await page.getByRole("button", { name: "Override the limit crm" }).click();
+  await page.getByLabel("Jobs at once").fill("");
+  await page.getByRole("button", { name: "Clear the override" }).click();
+  await until("/groups/tasks/limits", { overrides: [] });
 });
 
 test("cancelling all waiting jobs leaves the delayed ones alone, also in a queue without tasks", async () => {

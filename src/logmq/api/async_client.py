@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
     from logmq.api.admin.tasks import ChangeArguments, FailureArguments, SearchArguments
     from logmq.api.failure_reports import FailureGroup
-    from logmq.api.job_reports import FoundJob, QueueInfo, ScheduleInfo, TaskInfo, WorkerInfo
+    from logmq.api.job_reports import FoundJob, LimitOverride, QueueInfo, ScheduleInfo, TaskInfo, WorkerInfo
     from logmq.api.jobs.asynchronous import AsyncQueue, AsyncWorker
     from logmq.api.outbox_info import OutboxInfo
     from logmq.api.task_queue.definition import TaskRegistry
@@ -227,8 +227,8 @@ class AsyncLog:
         - `unique_headers` are the headers that also belong to that key, such as `["tenant"]`. Without this option, a
           unique or debounced call with headers of your own is refused, unless `unique` is a function.
         - `exclusive` takes the values of `unique`, and runs the jobs of each key one at a time without merging them.
-        - `max_per_key` lets so many jobs with the same `exclusive` key run at once; 1 by default.
-        - `rate_per_key` starts at most so many jobs a second for each `exclusive` key, evenly and across all workers.
+        - `limit` is a `Limit`: how many jobs of each customer run at once and start each second, across tasks.
+        - `max_per_key` and `rate_per_key` are the short form of a limit for this task alone, keyed by `exclusive`.
         - `debounce` merges calls with equal arguments, and runs them once, so many seconds after the last call.
         - `max_debounce` is the longest such wait since the first call; ten times `debounce` by default.
         - `priority` is from -100 to 100, as in `AsyncTopic.send`.
@@ -433,6 +433,21 @@ class AsyncLog:
         """Stop expecting a relay for an outbox that is no longer used. This does not touch its table."""
         await outbox_admin(self, self._session().admin, group).forget(name)
 
+    async def override_limit(
+        self, name: str, *, max_in_progress: int | None = None, rate: float | None = None, group: str | None = None
+    ) -> None:
+        """Give each key of a `Limit` other numbers, at once and also for the jobs that are already waiting.
+
+        The call replaces an earlier override, and without any number it clears the override. Where a number is left
+        out, each job keeps its own. For `max_per_key` and `rate_per_key`, `name` is that of the task. The broker does
+        not check that any task uses the name. `group` is as in `list_tasks`.
+        """
+        await task_admin(self, self._session().admin, group, None).override(name, max_in_progress, rate)
+
+    async def list_limit_overrides(self, *, group: str | None = None) -> list[LimitOverride]:
+        """Return the limits that `override_limit` or another tool has overridden, by name."""
+        return await task_admin(self, self._session().admin, group, None).overrides()
+
     async def search_jobs(
         self, words: str = "", *, queue: str | None = None, group: str | None = None, **filters: Unpack[SearchArguments]
     ) -> list[FoundJob]:
@@ -446,6 +461,7 @@ class AsyncLog:
         - `since` and `until` are a `datetime`, or a `timedelta` for an age.
         - `release` is that of the worker in which a job has ended, `failure` the `id` of one of `list_failures` or a
           list of such ids, and `schedule` the name of the schedule that has sent the job.
+        - `key` is the hash of an exclusive key or of a limit's key, as `logmq task keys` shows it.
         - `retrying=True` finds only the unfinished jobs whose last attempt has failed, and `False` only the others.
           With `True`, `release` and `failure` are those of that attempt.
         - `limit` is the most jobs to return; 100 by default. `queue` and `group` are as in `list_tasks`.
@@ -464,7 +480,7 @@ class AsyncLog:
     ) -> int:
         """Make the jobs of a task in these states ready, by default the `"failed"` ones. Returns their number.
 
-        The filters `words`, `argument`, `since`, `until`, `release`, `failure` and `schedule` are those of
+        The filters `words`, `argument`, `since`, `until`, `release`, `failure`, `schedule` and `key` are those of
         `search_jobs`. With one of them, `task` can be left out. `dry_run=True` only counts the jobs.
         Jobs resume at their bookmarks, unless `fresh` is true. A handler's event that later events of its key have
         overtaken raises `JobOvertaken`, unless `out_of_order` is true.

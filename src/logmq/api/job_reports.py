@@ -256,3 +256,12 @@ class SettingChanges(TypedDict, total=False):
     start: str | None
     result_retention: Duration | None
     keep_records: bool | None
+
+
+@dataclass(frozen=True, slots=True)
+class LimitOverride:
+    """The numbers that an operator has given each key of a limit. Where one is None, each job keeps its own."""
+
+    name: str
+    max_in_progress: int | None
+    rate: float | None

@@ -23,7 +23,10 @@ from logmq.limits import (
     JOB_LOCK_MIN_MS,
     JOB_RATE_MAX,
     JOB_RATE_MIN,
+    JOBS_PER_KEY_MAX,
     JOBS_RUNNING_MAX,
+    RATE_PER_KEY_MAX,
+    RATE_PER_KEY_MIN,
 )
 from logmq.model import INTERNAL_TOPICS, check_topic_name
 
@@ -76,6 +79,13 @@ _TOPIC = SettingKind(
 )
 
 
+class LimitOverride(Struct, frozen=True):
+    """The numbers that an operator has given a limit of tasks. With None, each job keeps its own number."""
+
+    max_in_progress: int | None = None
+    rate: float | None = None
+
+
 class QueueSettings(Struct, frozen=True):
     """The values in force for the queues of a group. `QUEUE_SETTINGS` explains them."""
 
@@ -104,6 +114,8 @@ class QueueSettings(Struct, frozen=True):
     """The principal who has named the dead-letter topic, and its address. `NAMED_BY` says why they are stored."""
     records_only_tasks: bool = False
     """Celery's queues also carry events and replies, which need no records."""
+    limit_overrides: Mapping[str, LimitOverride] = {}
+    """By the name of the limit."""
 
     @property
     def keeps_records(self) -> bool:
@@ -197,14 +209,38 @@ QUEUE_LIMITS = ("queue.rate.limit", "queue.max.in.progress", NEVER_SKIP)
 """A group can also have these for a single queue, under a name such as `queue.rate.limit:emails`."""
 
 
+_OVERRIDE_ROWS = (
+    QueueSetting("limit.max.in.progress", "max_in_progress", kinds.limit(kinds.number(1, JOBS_PER_KEY_MAX)), None, None,
+        "How many jobs of each key of this limit may run at once, whatever number the jobs were given."),
+    QueueSetting("limit.rate", "rate", kinds.limit(kinds.decimal(RATE_PER_KEY_MIN, RATE_PER_KEY_MAX)), None, None,
+        "How many jobs of each key of this limit may start per second, whatever rate the jobs were given."),
+)  # fmt: skip
+
+OVERRIDE_SETTINGS: Mapping[str, QueueSetting] = {row.name: row for row in _OVERRIDE_ROWS}
+"""A group has these only for a limit of its tasks, under a name such as `limit.rate:crm`."""
+_LIMIT_NAME_SIZE_MAX = 250
+
+
+def limit_overrides(own: Mapping[str, Any]) -> dict[str, LimitOverride]:
+    """The overrides among a group's own settings, by the names of their limits."""
+    fields: dict[str, dict[str, Any]] = {}
+    for name, value in own.items():
+        setting, _, limit = name.partition(":")
+        if setting in OVERRIDE_SETTINGS and value is not None:
+            fields.setdefault(limit, {})[OVERRIDE_SETTINGS[setting].field] = value
+    return {limit: LimitOverride(**numbers) for limit, numbers in sorted(fields.items())}
+
+
 def limit_name(setting: str, topic: str) -> str:
-    """The name of one of `QUEUE_LIMITS` for the queue of one topic."""
+    """The name of one of `QUEUE_LIMITS` for the queue of one topic, or of `OVERRIDE_SETTINGS` for one limit."""
     return f"{setting}:{topic}"
 
 
 def limit_of(name: str) -> QueueSetting | None:
     """The setting that a name from `limit_name` overrides; None for any other name."""
     setting, _, topic = name.partition(":")
+    if setting in OVERRIDE_SETTINGS and topic.isprintable() and 0 < len(topic) <= _LIMIT_NAME_SIZE_MAX:
+        return OVERRIDE_SETTINGS[setting]
     if setting not in QUEUE_LIMITS:
         return None
     try:
@@ -231,4 +267,4 @@ def for_queue(values: Mapping[str, Any], topic: str) -> dict[str, Any]:
 def queue_settings(own: Mapping[str, Any], config: Config, *, kafka_only: bool) -> QueueSettings:
     """The settings in force for a group that has set `own`."""
     values = {row.field: own.get(row.name, row.default_in(config, kafka_only=kafka_only)) for row in _ROWS}
-    return QueueSettings(**values, dead_letter_topic_named_by=own.get(NAMED_BY))
+    return QueueSettings(**values, dead_letter_topic_named_by=own.get(NAMED_BY), limit_overrides=limit_overrides(own))

@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from logmq.api.job_reports import JobInfo
 from logmq.django import job_keys
 from logmq.django.declared import Declarations
+from logmq.django.limits import headers_of
 from logmq.django.lookup import check_arguments, import_task, placeholder, positional_names
 from logmq.django.messages import Call, Failure, Result
 from logmq.django.options import Options
@@ -106,10 +107,11 @@ class TaskBackend(BaseTaskBackend):
             check_arguments(task, call)
         except InvalidTask:
             call.waited_s = None  # a mistake in the call, for which no deployment is to blame
+        headers = headers_of(task, call, self._options.task_limits)
         if self._outbox is None:
-            self._store.enqueue(call)
+            self._store.enqueue(call, headers)
         else:
-            self._outbox.add(call)
+            self._outbox.add(call, headers)
         task_result = self._task_result(Result(call), task)
         task_enqueued.send(type(self), task_result=task_result)
         return task_result

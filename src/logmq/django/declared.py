@@ -27,6 +27,7 @@ from logmq.api.task_queue.schedules import Schedule, set_schedules
 from logmq.broker.schedules.timing import timing_of
 from logmq.config.groups import QUEUE_SETTINGS
 from logmq.diagnostics.log_relay import logger
+from logmq.django.limits import headers_of
 from logmq.django.lookup import check_arguments, import_task
 from logmq.django.messages import Call, encode
 from logmq.django.options import OTHER_TASKS, check_names
@@ -69,6 +70,9 @@ class Declarations(declared.Declarations):
                 _check_limits(backend, name, entry)
         for name in options.attempts_max.keys() - {OTHER_TASKS}:
             with self._checking("MAX_ATTEMPTS", name):
+                import_task(name)
+        for name in options.task_limits:
+            with self._checking("TASK_LIMITS", name):
                 import_task(name)
         for name in options.resumable - {OTHER_TASKS}:
             with self._checking("RESUMABLE", name):
@@ -185,7 +189,8 @@ def _parse_periodic(backend: TaskBackend, name: str, entry: Mapping[str, Any]) -
     fields = json.loads(encode(call))
     del fields["id"]  # the broker gives each tick one
     value = json.dumps(fields, separators=(",", ":")).encode()
-    return task.queue_name, Schedule(check_schedule_name(f"{_PREFIX}{name}"), value, timing, priority)
+    headers = headers_of(task, call, backend._options.task_limits)
+    return task.queue_name, Schedule(check_schedule_name(f"{_PREFIX}{name}"), value, timing, priority, headers)
 
 
 def _check_limits(backend: TaskBackend, queue_name: str, entry: Mapping[str, Any]) -> None:

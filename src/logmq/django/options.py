@@ -10,6 +10,7 @@ from datetime import timedelta
 from typing import Any
 
 from logmq.api.arguments.settings import check_compression, check_timeout
+from logmq.api.task_queue.limit import Limit
 from logmq.django.messages import Call
 from logmq.limits import JOB_ATTEMPTS_MAX, JOB_DEPLOYMENT_WAIT_S
 from logmq.results.namespace import TIMEOUT_S, Url
@@ -24,6 +25,7 @@ _DEFAULTS = {
     "DEPLOYMENT_WAIT": JOB_DEPLOYMENT_WAIT_S,
     "PERIODIC": {},
     "LIMITS": {},
+    "TASK_LIMITS": {},
     "LIFESPAN": None,
     "OUTBOX": None,
     "RESUMABLE": (),
@@ -51,6 +53,8 @@ class Options:
     outbox_database: str | None
     resumable: frozenset[str]
     """The paths of tasks, or `OTHER_TASKS`."""
+    task_limits: Mapping[str, Limit]
+    """By the path of a task."""
 
     @classmethod
     def parse(cls, given: Mapping[str, Any]) -> Options:
@@ -77,6 +81,7 @@ class Options:
             None if options["LIFESPAN"] is None else checked(options["LIFESPAN"], str, "LIFESPAN"),
             None if options["OUTBOX"] is None else checked(options["OUTBOX"], str, "OUTBOX"),
             frozenset([checked(task, str, "a task in RESUMABLE") for task in options["RESUMABLE"]]),
+            _parse_task_limits(options["TASK_LIMITS"]),
         )
 
     def first_lifetime_s(self, call: Call) -> float:
@@ -107,3 +112,13 @@ def _parse_attempts(given: object) -> dict[str, int]:
     for task, count in by_task.items():
         attempts[task] = min(check_count(count, "MAX_ATTEMPTS", 1), JOB_ATTEMPTS_MAX)
     return attempts
+
+
+def _parse_task_limits(given: object) -> dict[str, Limit]:
+    limits = dict(checked(given, Mapping, "TASK_LIMITS"))
+    by_name: dict[str, Limit] = {}
+    for task, limit in limits.items():
+        checked(limit, Limit, f"TASK_LIMITS[{task!r}]")
+        if by_name.setdefault(limit.name, limit) != limit:
+            raise ValueError(f"TASK_LIMITS defines the limit {limit.name!r} in two ways; give its tasks the same one")
+    return limits

@@ -17,6 +17,7 @@ no attempt, so it has no record. job_keys.py has the other keys.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 
 import logmq
@@ -77,13 +78,13 @@ class TaskStore:
         namespace = self.namespace
         return namespace.log.queue(namespace.name, namespace.topic("queue", name))
 
-    def enqueue(self, call: Call) -> None:
+    def enqueue(self, call: Call, headers: Sequence[tuple[str, bytes | None]] = ()) -> None:
         """Store a call as ready, and then send its job. In the other order, that could overwrite a worker's result."""
         assert call.queue_name is not None
         topic = self.queue_topic(call.queue_name)
 
         self._results.set(key_of(call.id), encode(Result(call)), self._options.first_lifetime_s(call), first_kind(call))
-        send = partial(topic.send, encode(call), due=call.run_after, priority=call.priority)
+        send = partial(topic.send, encode(call), headers=headers or None, due=call.run_after, priority=call.priority)
         self.namespace.size_limits.retrying(topic.name, send)
 
     def waited_s(self, call: Call) -> float:

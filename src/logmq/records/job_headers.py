@@ -13,17 +13,21 @@ logmq-job-after           the uuids of its parents, separated by commas. It wait
 logmq-job-even-if-failed  `true` lets it run once they have ended in any way
 logmq-job-unique          a key. Of the jobs of its task that have this key and have not started, only one is kept
 logmq-job-exclusive       a key. The jobs of its task that have this key run one at a time
-logmq-job-max-per-key     a number from 1 to 10,000. So many jobs with its exclusive key may run at once
 logmq-job-line            another exclusive key. The jobs with its own key count as jobs with that one
-logmq-job-rate-per-key    a number, such as 5 or 0.2. At most so many jobs with its exclusive key start each second
+logmq-job-limit           the name of a limit, which all tasks and queues of the group share. It needs places or a rate
+logmq-job-limit-key       a key. Each key of a limit has its own places and its own rate
+logmq-job-limit-places    a number from 1 to 10,000. So many jobs with its limit and key may run at once
+logmq-job-limit-rate      a number, such as 5 or 0.2. At most so many jobs with its limit and key start each second
+logmq-job-max-per-key     these two are the short form of a limit that only its task uses, with its exclusive key as
+logmq-job-rate-per-key    the limit's key. job_keys.py translates them
 logmq-job-debounce        a duration. The job is due after this time, and puts off a debounced job with its unique key
                           until then. The broker adds `logmq-job-due`, unless the record has a due time or a delay
 logmq-job-max-debounce    a duration. Later calls put the job off until at most this long after it was sent
 
 If a caller does not know its task and sends no keys, a worker computes them. This header leaves some of them out:
 
-logmq-job-without    `unique`, `exclusive`, `debounce` or `merging`, separated by commas. `merging` keeps equal calls
-                     from running at once, but does not merge them
+logmq-job-without    `unique`, `exclusive`, `limit`, `debounce` or `merging`, separated by commas. `merging` keeps
+                     equal calls from running at once, but does not merge them
 
 The broker adds the last header to a job whose producer has set its timestamp, in two cases: the job is due at once and
 expires after a duration, or it has a deduplication id and a timestamp that is far from the broker's clock.
@@ -39,7 +43,7 @@ such a header is ignored.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import datetime
 from itertools import accumulate, repeat
 from typing import Any, NamedTuple, TypeAlias
@@ -71,10 +75,16 @@ EXCLUSIVE = "logmq-job-exclusive"
 MAX_PER_KEY = "logmq-job-max-per-key"
 LINE = "logmq-job-line"
 RATE_PER_KEY = "logmq-job-rate-per-key"
+LIMIT = "logmq-job-limit"
+LIMIT_KEY = "logmq-job-limit-key"
+LIMIT_PLACES = "logmq-job-limit-places"
+LIMIT_RATE = "logmq-job-limit-rate"
 DEBOUNCE = "logmq-job-debounce"
 MAX_DEBOUNCE = "logmq-job-max-debounce"
 WITHOUT = "logmq-job-without"
 ARRIVED = "logmq-job-arrived"
+
+LIMIT_NAME_RULE = "up to 100 letters, digits, dots, underscores and hyphens, beginning with a letter or a digit"
 
 OUTBOX_ID = "logmq-outbox-id"
 """The header by which a relay recognises a job. The deduplication id may be the user's, and shared with other jobs."""
@@ -83,6 +93,8 @@ COPIED = "logmq-copied"
 
 _DEAD_LETTER = "__dlq.errors.topic"
 """Every dead letter has this header. Its deduplication id is that of its job, which several groups may have failed."""
+_KEPT_BY_LETTERS = frozenset({DUE, DELAY, PRIORITY})
+"""A dead letter has no conditions and no deduplication id, whatever its job had."""
 _DURATIONS = frozenset({DELAY, DEBOUNCE, MAX_DEBOUNCE})
 _MARKS_OF_STORED = frozenset({_DEAD_LETTER, OUTBOX_ID, COPIED})
 """A message with one of these headers has been stored before, and its sender can no longer correct it."""
@@ -95,6 +107,7 @@ _WHOLE_PRIORITY = re.compile(b"(%s%s)" % (re.escape(bytes([2 * len(_PRIORITY_NAM
 _UNIQUE_AS_EXCLUSIVE = re.compile(rb"%s(\x40[0-9a-f]{32})\x26%s\1" % (UNIQUE.encode(), EXCLUSIVE.encode()))
 """The two headers as a task writes them, with the lengths of the key and of the second name."""
 _PRIORITY_VALUE = re.compile(rb"[+-]?[0-9]{1,3}")
+_LIMIT_NAME = re.compile(rb"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
 _COUNT_VALUE = re.compile(rb"[0-9]{1,5}")
 _RATE_VALUE = re.compile(rb"[0-9]{1,20}(\.[0-9]{1,30})?([eE][+-]?[0-9]{1,3})?")
 _ARRIVAL_VALUE = re.compile(rb"([0-9]{1,15}),(-?[0-9]{1,19})")
@@ -130,11 +143,15 @@ class Conditions(NamedTuple):
     """Every job with a `debounce_ms` has this too, and it is not less."""
     without: frozenset[str] = frozenset()
     """The options of its task that the caller has turned off. Only workers act on this."""
+    limit: str | None = None
+    limit_key: bytes = b""
+    limit_places: int | None = None
+    limit_rate: float | None = None
 
     @property
     def involve_other_jobs(self) -> bool:
         """Whether there is more to them than a time."""
-        return bool(self.after or self.unique or self.exclusive)
+        return bool(self.after or self.unique or self.exclusive or self.limit)
 
     def parents(self) -> list[str]:
         """The uuids of the jobs that it runs after."""
@@ -144,17 +161,31 @@ class Conditions(NamedTuple):
 NO_CONDITIONS = Conditions()
 
 
+class _Delivery(NamedTuple):
+    """What a queue needs to know about a job before it looks at the job's conditions."""
+
+    due_ms: int | None = None
+    delay_ms: int | None = None
+    debounce_ms: int | None = None
+    dedup_id: bytes | None = None
+    priority: int = 0
+
+
 class HeaderRule(NamedTuple):
     """A row of `RULES`: all that the clients and the broker need to know about one job header."""
 
     field: str = ""
-    """The field of `Conditions` that gets the header's value. Empty if the header sets no condition."""
+    """The field of `Conditions` or of `_Delivery` that gets the header's value, if any."""
     parse: Callable[[str, bytes], Any] | None = None
     """Returns the field's value for the header's name and value. Raises: InvalidJobHeader."""
     needs: str = ""
     """Another header, without which this header is an error."""
     is_ignored_alone: bool = False
     """Whether this header is ignored instead, if the header that it needs is missing."""
+    conflicts_with: str = ""
+    """Another header, with which this header is an error."""
+    may_repeat: bool = False
+    """Whether the last of several such headers counts. Otherwise a second one is an error."""
     is_copied: bool = False
     """Whether a job that is run again keeps the header. It loses its unique key, so that it replaces no newer call."""
     is_key: bool = False
@@ -200,7 +231,7 @@ def priorities_in(body: bytes, record_count: int) -> set[int]:
     priorities = set() if count == record_count else {0}
     for header in headers:
         try:
-            priorities.add(_parse_priority(header[len(_PRIORITY_NAME) + 1 :]))
+            priorities.add(_parse_priority(PRIORITY, header[len(_PRIORITY_NAME) + 1 :]))
         except InvalidJobHeader:
             priorities.add(0)
     return priorities
@@ -216,7 +247,7 @@ def trailing_priorities(body: bytes, record_ends: Sequence[int]) -> list[int] | 
     if len(headers) != body.count(_PREFIX):
         return None
     try:
-        priorities = {header: _parse_priority(header[len(_PRIORITY_NAME) + 2 :]) for header in set(headers)}
+        priorities = {header: _parse_priority(PRIORITY, header[len(_PRIORITY_NAME) + 2 :]) for header in set(headers)}
     except InvalidJobHeader:
         return None
 
@@ -226,28 +257,51 @@ def trailing_priorities(body: bytes, record_ends: Sequence[int]) -> list[int] | 
     return None if by_end else found
 
 
-def read_job_headers(headers: Iterable[tuple[str, bytes | None]], sent_ms: int) -> tuple[int | None, bytes | None, int]:
+def read_job_headers(
+    headers: Collection[tuple[str, bytes | None]], sent_ms: int
+) -> tuple[int | None, bytes | None, int]:
     """A record's due time, deduplication id and priority. A delay counts from `sent_ms`. Raises: InvalidJobHeader."""
-    due_ms = dedup_id = priority = debounce = None
-    is_dead_letter = False
+    values = _values_of(headers, _DELIVERY_RULES)
+    if not values:
+        return None, None, 0
+
+    delivery = _Delivery(**_fields_of(values, _DELIVERY_RULES))
+    due_ms = delivery.due_ms
+    delay_ms = delivery.debounce_ms if delivery.delay_ms is None else delivery.delay_ms
+    if due_ms is None and delay_ms is not None:
+        due_ms = sent_ms + delay_ms
+    return due_ms, delivery.dedup_id, delivery.priority
+
+
+def _values_of(headers: Collection[tuple[str, bytes | None]], rules: Mapping[str, HeaderRule]) -> dict[str, bytes]:
+    """The values of the headers that have these rules, by name. Raises: InvalidJobHeader, if a header is repeated."""
+    values: dict[str, bytes] = {}
+    repeated = []
     for name, value in headers:
         if name == _DEAD_LETTER:
-            is_dead_letter = True
-        elif name == DEDUP_ID:
-            dedup_id = _parse_key(name, value)
-        elif name == PRIORITY:
-            if priority is not None:
-                raise InvalidJobHeader(name, value, "the message already has a priority")
-            priority = _parse_priority(value or b"")
-        elif name in {DUE, DELAY}:
-            if due_ms is not None:
-                raise InvalidJobHeader(name, value, "the message already has a due time or a delay")
-            due_ms = _parse_time(name, value or b"") if name == DUE else sent_ms + _parse_duration(name, value or b"")
-        elif name == DEBOUNCE:
-            debounce = value or b""
-    if due_ms is None and debounce is not None and not is_dead_letter:
-        due_ms = sent_ms + _parse_duration(DEBOUNCE, debounce)
-    return due_ms, None if is_dead_letter else dedup_id, priority or 0
+            return {name: value or b"" for name, value in headers if name in rules and name in _KEPT_BY_LETTERS}
+        if name in rules:
+            if name in values and not rules[name].may_repeat:
+                repeated.append((name, value))
+            values[name] = value or b""
+    for name, value in repeated:
+        raise InvalidJobHeader(name, value, "the message already has this header")
+    return values
+
+
+def _fields_of(values: Mapping[str, bytes], rules: Mapping[str, HeaderRule]) -> dict[str, Any]:
+    """Parse the values of headers, and return them by their fields. Raises: InvalidJobHeader."""
+    fields = {}
+    for name, value in values.items():
+        rule = rules[name]
+        if rule.conflicts_with in values:
+            raise InvalidJobHeader(name, value, f"the message already has the header {rule.conflicts_with}")
+        if not rule.needs or rule.needs in values or rule.needs not in rules:
+            assert rule.parse is not None
+            fields[rule.field] = rule.parse(name, value)
+        elif not rule.is_ignored_alone:
+            raise InvalidJobHeader(name, value, f"the message also needs the header {rule.needs}")
+    return fields
 
 
 def counts_from_arrival(headers: Headers) -> bool:
@@ -263,27 +317,15 @@ def read_arrival(headers: Headers, timestamp_ms: int) -> int | None:
     return int(match[1]) if match and int(match[2]) == timestamp_ms else None
 
 
-def read_conditions(headers: Iterable[tuple[str, bytes | None]], due_ms: int) -> Conditions:
+def read_conditions(headers: Collection[tuple[str, bytes | None]], due_ms: int) -> Conditions:
     """A record's conditions. A dead letter has none, whatever its job had. Raises: InvalidJobHeader."""
-    values: dict[str, bytes] = {}
-    for name, value in headers:
-        if name == _DEAD_LETTER:
-            return NO_CONDITIONS
-        if name in values:
-            raise InvalidJobHeader(name, value, "the message already has this header")
-        if name in _CONDITIONS:
-            values[name] = value or b""
+    values = _values_of(headers, _CONDITION_RULES)
     if not values:
         return NO_CONDITIONS
 
-    fields = {}
-    for name, value in values.items():
-        field, parse, needs = _CONDITIONS[name]
-        if not needs or needs in values:
-            fields[field] = parse(name, value)
-        elif not RULES[name].is_ignored_alone:
-            raise InvalidJobHeader(name, value, f"the message also needs the header {needs}")
-
+    fields = _fields_of(values, _CONDITION_RULES)
+    if LIMIT in values and LIMIT_PLACES not in values and LIMIT_RATE not in values:
+        raise InvalidJobHeader(LIMIT, values[LIMIT], f"the message also needs {LIMIT_PLACES} or {LIMIT_RATE}")
     if EXPIRES in values and _is_duration(values[EXPIRES]):
         fields["expires_ms"] += due_ms
     if DEBOUNCE in values:
@@ -394,13 +436,36 @@ def with_arrival(headers: Headers, arrived_ms: int, timestamp_ms: int, size_max:
     return added if size <= size_max else headers
 
 
+def with_places(headers: Headers, places: int) -> Headers:
+    """The headers of a job with another number of places in its limit. A job with an exclusive key stays exclusive."""
+    values = dict(headers)
+    if LIMIT in values:
+        name = LIMIT_PLACES
+    elif int(values.get(MAX_PER_KEY) or 1) > 1:
+        name = MAX_PER_KEY
+    else:
+        return headers
+    return ((name, b"%d" % places), *[header for header in headers if header[0] != name])
+
+
+def is_limit_name(name: str) -> bool:
+    """Whether a limit can have this name."""
+    return _LIMIT_NAME.fullmatch(name.encode(errors="replace")) is not None
+
+
+def _parse_limit_name(name: str, value: bytes) -> str:
+    if not _LIMIT_NAME.fullmatch(value):
+        raise InvalidJobHeader(name, value, f"expected {LIMIT_NAME_RULE}")
+    return value.decode()
+
+
 def _parse_key(name: str, value: bytes | None) -> bytes:
     if not value or len(value) > JOB_DEDUP_ID_SIZE_MAX:
         raise InvalidJobHeader(name, value, f"expected 1 to {JOB_DEDUP_ID_SIZE_MAX} bytes")
     return value
 
 
-def _parse_max_per_key(name: str, value: bytes) -> int:
+def _parse_places(name: str, value: bytes) -> int:
     if _COUNT_VALUE.fullmatch(value) and 1 <= (count := int(value)) <= JOBS_PER_KEY_MAX:
         return count
     raise InvalidJobHeader(name, value, f"expected a whole number from 1 to {JOBS_PER_KEY_MAX}")
@@ -420,8 +485,8 @@ def _parse_flag(name: str, value: bytes) -> bool:
 
 def _parse_without(name: str, value: bytes) -> frozenset[str]:
     options = frozenset(value.decode(errors="replace").split(","))
-    if not options <= {"unique", "exclusive", "debounce", "merging"}:
-        raise InvalidJobHeader(name, value, "expected unique, exclusive, debounce or merging, separated by commas")
+    if not options <= {"unique", "exclusive", "limit", "debounce", "merging"}:
+        raise InvalidJobHeader(name, value, "expected unique, exclusive, limit, debounce or merging, with commas")
     return options
 
 
@@ -442,10 +507,10 @@ def _parse_expiry(name: str, value: bytes) -> int:
     return _parse_duration(name, value) if _is_duration(value) else _parse_time(name, value)
 
 
-def _parse_priority(value: bytes) -> int:
+def _parse_priority(name: str, value: bytes) -> int:
     if _PRIORITY_VALUE.fullmatch(value) and abs(priority := int(value)) <= JOB_PRIORITY_MAX:
         return priority
-    raise InvalidJobHeader(PRIORITY, value, f"expected a whole number from {-JOB_PRIORITY_MAX} to {JOB_PRIORITY_MAX}")
+    raise InvalidJobHeader(name, value, f"expected a whole number from {-JOB_PRIORITY_MAX} to {JOB_PRIORITY_MAX}")
 
 
 def _parse_time(name: str, value: bytes) -> int:
@@ -474,10 +539,10 @@ def _parse_duration(name: str, value: bytes) -> int:
 
 
 RULES: dict[str, HeaderRule] = {
-    DUE: HeaderRule(),
-    DELAY: HeaderRule(),
-    DEDUP_ID: HeaderRule(),
-    PRIORITY: HeaderRule(is_copied=True),
+    DUE: HeaderRule("due_ms", _parse_time),
+    DELAY: HeaderRule("delay_ms", _parse_duration, conflicts_with=DUE),
+    DEDUP_ID: HeaderRule("dedup_id", _parse_key, may_repeat=True),
+    PRIORITY: HeaderRule("priority", _parse_priority, is_copied=True),
     ARRIVED: HeaderRule(),
     AFTER: HeaderRule("after", _parse_uuids),
     EVEN_IF_FAILED: HeaderRule("even_if_failed", _parse_flag),
@@ -487,12 +552,21 @@ RULES: dict[str, HeaderRule] = {
         "line", _parse_key, needs=EXCLUSIVE, is_ignored_alone=True, is_copied=True, is_key=True, is_computed=True
     ),
     EXPIRES: HeaderRule("expires_ms", _parse_expiry),
-    MAX_PER_KEY: HeaderRule("max_per_key", _parse_max_per_key, needs=EXCLUSIVE, is_copied=True, is_computed=True),
-    RATE_PER_KEY: HeaderRule("rate_per_key", _parse_rate, needs=EXCLUSIVE, is_copied=True, is_computed=True),
+    LIMIT: HeaderRule("limit", _parse_limit_name, is_copied=True, is_computed=True),
+    LIMIT_KEY: HeaderRule("limit_key", _parse_key, needs=LIMIT, is_copied=True, is_key=True, is_computed=True),
+    LIMIT_PLACES: HeaderRule("limit_places", _parse_places, needs=LIMIT, is_copied=True, is_computed=True),
+    LIMIT_RATE: HeaderRule("limit_rate", _parse_rate, needs=LIMIT, is_copied=True, is_computed=True),
+    MAX_PER_KEY: HeaderRule(
+        "max_per_key", _parse_places, needs=EXCLUSIVE, conflicts_with=LIMIT, is_copied=True, is_computed=True
+    ),
+    RATE_PER_KEY: HeaderRule(
+        "rate_per_key", _parse_rate, needs=EXCLUSIVE, conflicts_with=LIMIT, is_copied=True, is_computed=True
+    ),
     DEBOUNCE: HeaderRule("debounce_ms", _parse_duration, needs=UNIQUE, is_computed=True),
     MAX_DEBOUNCE: HeaderRule("max_debounce_ms", _parse_duration, needs=DEBOUNCE, is_computed=True),
     WITHOUT: HeaderRule("without", _parse_without, is_copied=True),
 }
-"""Every job header. `read_job_headers` reads the headers that set no condition."""
+"""Every job header."""
 
-_CONDITIONS = {name: (rule.field, rule.parse, rule.needs) for name, rule in RULES.items() if rule.parse is not None}
+_DELIVERY_RULES = {name: rule for name, rule in RULES.items() if rule.field in _Delivery._fields}
+_CONDITION_RULES = {name: rule for name, rule in RULES.items() if rule.field in Conditions._fields}

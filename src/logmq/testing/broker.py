@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
+from math import inf
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -23,6 +25,9 @@ if TYPE_CHECKING:
     from logmq.api.async_client import AsyncClient
     from logmq.api.client import Client
     from logmq.api.task_queue.defined_task import DefinedTask
+
+_STEP_MIN_S = 0.01
+_STEP_GROWTH = 4
 
 
 class Broker(embedded.Broker):
@@ -158,6 +163,54 @@ class Broker(embedded.Broker):
         assert self._loop is not None
         move = partial(self._loop.move, seconds)
         running.call(jobs.move_time(running.started.broker, move, seconds, self._cut_off_workers))
+
+    def work_until_done(self, client: Client, *, within: Duration = 3600, **options: Any) -> None:
+        """Run a client's tasks and handlers, and move the time in steps, until none of their jobs is unfinished.
+
+            logmq_own_broker.work_until_done(app.mq)
+
+        That covers delays, back-offs, snoozes, debouncing and rates. A job that has failed for good counts as finished.
+        The time is moved by `within` seconds at most. The other `options` are those of `Client.work`.
+
+        Raises `TimeoutError` if jobs are still unfinished then, and what `Client.work` raises.
+        """
+        if inspect.iscoroutinefunction(client.work):
+            raise TypeError("for a logmq.AsyncClient, await awork_until_done instead")
+        for _ in self._rounds(client, check_seconds(within, "within")):
+            client.work(timeout=0, **options)
+
+    async def awork_until_done(self, client: AsyncClient, *, within: Duration = 3600, **options: Any) -> None:
+        """Run an asynchronous client's tasks and handlers, and move the time, until none of their jobs is unfinished.
+
+        The arguments and the errors are those of `work_until_done`.
+        """
+        if not inspect.iscoroutinefunction(client.work):
+            raise TypeError("for a logmq.Client, call work_until_done instead")
+        for _ in self._rounds(client, check_seconds(within, "within")):
+            await client.work(timeout=0, **options)
+
+    def _rounds(self, client: Client | AsyncClient, within_s: float) -> Iterator[None]:
+        """Yield whenever the client's workers should run, and move the time in between. Raises: TimeoutError."""
+        running = self._thread()
+        groups = sorted({client._tasks.group, *[group for group, _ in client._tasks.handlers]})
+        left_s = within_s
+        idle_step_s = _STEP_MIN_S
+        taken_count = 0
+        while True:
+            yield
+            unfinished = running.call(jobs.unfinished_jobs(running.started.broker, groups, self._clock))
+            if not unfinished.counts:
+                return
+            if left_s <= 0:
+                counts = ", ".join(f"{count} in {topic}" for topic, count in unfinished.counts.items())
+                raise TimeoutError(f"jobs are still unfinished after {within_s:g} seconds: {counts}")
+
+            # The broker cannot tell the end of every wait, so the steps grow while no job starts.
+            idle_step_s = _STEP_MIN_S if unfinished.taken_count != taken_count else _STEP_GROWTH * idle_step_s
+            taken_count = unfinished.taken_count
+            step_s = idle_step_s if unfinished.wait_s == inf else max(unfinished.wait_s + _STEP_MIN_S, idle_step_s)
+            self.move_time(min(step_s, left_s))
+            left_s -= step_s
 
     def expire_locks(self) -> None:
         """Take all running jobs away from their workers, as if those had died or lost their network for too long.

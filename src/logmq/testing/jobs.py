@@ -6,11 +6,41 @@ have renewed them, so their ends move along with the broker's clock. The locks o
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable
-from typing import cast
+from math import inf
+from typing import NamedTuple, cast
 
 from logmq.broker.broker import BrokerCore
+from logmq.runtime.clock import Clock
 from logmq.wire.jobs import Outcome
+
+
+class Unfinished(NamedTuple):
+    """The jobs that some groups have yet to run."""
+
+    counts: dict[str, int]
+    """By the topics of the queues that have any."""
+    wait_s: float
+    """The time until the next due time, or until a key's rate allows a start; infinite if no job waits for either."""
+    taken_count: int
+    """How many jobs the queues have handed out so far."""
+
+
+async def unfinished_jobs(broker: BrokerCore, groups: Iterable[str], clock: Clock) -> Unfinished:
+    """Count the jobs of these groups that have neither ended nor failed."""
+    counts = Counter[str]()
+    wait_s = inf
+    taken_count = 0
+    for group in groups:
+        for report in await broker.queues.reports(group):
+            counts[report.topic] += report.ready + report.delayed + report.running
+            taken_count += report.counters.taken
+            rates = broker.queues.coordinators.of(group).gate_of(group).rates
+            wait_s = min(wait_s, rates.next_release_s() - clock.monotonic())
+            if report.next_due_ms is not None:
+                wait_s = min(wait_s, (report.next_due_ms - clock.now_ms()) / 1000)
+    return Unfinished(dict(+counts), wait_s, taken_count)
 
 
 def connected_workers(broker: BrokerCore) -> set[str]:

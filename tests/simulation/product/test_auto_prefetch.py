@@ -180,6 +180,21 @@ async def test_pauses_and_priorities_take_effect_within_a_few_round_trips(simula
     assert max(shop.started_s.values()) < paused_s + SOON_S
 
 
+@on_both_engines
+async def test_jobs_with_places_are_prefetched_and_a_small_customer_still_gets_its_turn(simulation: Simulation) -> None:
+    limit = logmq.Limit("share", key=lambda call: call.arguments["number"] < 0, max_in_progress=50)
+    shop = Shop(simulation, limit=limit)
+    await shop.enqueue(1000)
+    shop.start(**TASKS, concurrency=2)
+    await shop.until_started(300)
+    assert shop.started_s[299] - shop.started_s[199] < 20 * ROUND_TRIP_S  # two slots alone would take 50
+
+    await shop.task.enqueue(-1)
+    started_count = len(shop.started)
+    await shop.until_started(started_count + 200)
+    assert shop.started.index(-1) < started_count + 150
+
+
 @on_one_broker
 async def test_a_backlog_starves_no_other_queue_or_group(simulation: Simulation) -> None:
     shop = Shop(simulation, other_queues=["rare"])

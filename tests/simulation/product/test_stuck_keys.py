@@ -50,6 +50,20 @@ async def test_the_next_job_waits_for_a_stuck_thread_and_the_queue_says_so(simul
     assert not (await queue.info()).problems
 
 
+@on_one_broker
+async def test_a_stuck_thread_keeps_its_place_in_a_limit(simulation: Simulation) -> None:
+    account, mq = Account(), simulation.client()
+    deposit = account.task_of(mq).using(exclusive=False, limit=logmq.Limit("bank", max_in_progress=1))
+    await deposit.enqueue(10, 100)
+    following = await deposit.enqueue(500, 0)
+    for name in ("first", "second"):
+        account.task_of(client := simulation.client())
+        simulation.party(name).start(simulation.work(client))
+
+    await following.result(timeout=200)
+    assert account.balance == 510
+
+
 @pytest.mark.parametrize("batch_size", [None, 2])
 @on_one_broker
 async def test_the_next_event_of_a_key_waits_for_a_stuck_handler(simulation: Simulation, batch_size) -> None:

@@ -16,9 +16,8 @@ from tests.simulation.stored_scenarios import check_exposed
 
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.gate import dependencies
-from logmq.broker.queues.gate.exclusion import Exclusion
 from logmq.broker.queues.gate.jobs import Source
-from logmq.broker.queues.state.job_list import Columns
+from logmq.broker.queues.gate.passage import Passage
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.storing import state_log
@@ -60,11 +59,11 @@ def no_commit_before_a_released_job_starts(patch: Patch) -> None:
 
 
 def keys_are_forgotten_at_a_start(patch: Patch) -> None:
-    def add_gated(self: Exclusion, source: Source, cleared: Columns) -> None:
-        add(self, source, Columns.of([entry for entry in cleared.entries() if source.jobs.gated.get(entry[0])]))
+    def add_gated(self: Passage, source: Source, offsets: list[int]) -> None:
+        add(self, source, list(filter(source.jobs.gated.get, offsets)))
 
-    add = Exclusion.add
-    patch.setattr(Exclusion, "add", add_gated)
+    add = Passage.add
+    patch.setattr(Passage, "add", add_gated)
 
 
 def a_snapshot_opens_the_gate(patch: Patch) -> None:

@@ -146,6 +146,17 @@ async def test_kafka_settings(tmp_path: Path, caplog: pytest.LogCaptureFixture) 
     assert [(line[0], line[4]) for line in lines(caplog)] == [("topic.alter", "x"), ("group.alter", "x")]
 
 
+async def test_overrides_of_limits(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    async with http_stage(tmp_path, authentication="off") as http:
+        assert (await http.client.put("/groups/shop/limits/crm", json={})).is_client_error
+        await http.client.put("/groups/shop/limits/crm", json={"rate": 2})
+        await http.client.delete("/groups/shop/limits/crm")
+    assert [(line[0], line[4]) for line in lines(caplog) if line[1] == "done"] == [
+        ("limit.override", 'shop/crm {"rate":2.0}'),
+        ("limit.clear", "shop/crm"),
+    ]
+
+
 async def test_access_rules(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """The log says which rules were changed, whatever the protocol."""
     fields: dict[str, Any] = {"permission": "allow", "principal": "User:eve", "resource_type": "topic"}

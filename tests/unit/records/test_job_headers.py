@@ -33,9 +33,9 @@ def test_every_header_has_a_row_and_a_line_in_the_docstring():
     assert all(f"\n{name} " in job_headers.__doc__ for name in names)
 
 
-def test_every_condition_comes_from_one_header():
+def test_every_field_comes_from_one_header():
     rules = [rule for rule in RULES.values() if rule.field]
-    assert sorted(rule.field for rule in rules) == sorted(Conditions._fields)
+    assert sorted(rule.field for rule in rules) == sorted({*Conditions._fields, *job_headers._Delivery._fields})
     assert all(rule.parse for rule in rules)
 
 

@@ -1,20 +1,35 @@
-/** The exclusive keys for which the most jobs of a queue wait. */
+/** The exclusive keys and the keys of limits for which the most jobs of a queue wait. */
 
 import { brokerNow } from "../../api/clock";
 import { getKeys, type QueueName } from "../../api/queues";
 import type { BusyKey } from "../../api/types";
 import { compact, count, duration } from "../../logic/format";
+import { isTaskQueue, queueName } from "../../logic/jobs";
 import { useResource } from "../../resource";
 import { go } from "../../router";
 import { Figure } from "../../ui/figure";
 import { Grid, type Column } from "../../ui/grid";
 import { Empty, Problem, Waiting } from "../../ui/page";
 import { TaskName } from "../../ui/task-name";
+import { tasksLink } from "../tasks/links";
+import { Overrides } from "./overrides";
 import { queueLink } from "./queue-table";
 
 /** For each request, the broker goes through all waiting jobs. */
 const REFRESH_MS = 10_000;
 const KEYS_SHOWN = 50;
+
+function cause(key: BusyKey): string {
+  if (key.waits_for === "place") return `a place in ${key.limit ?? "a limit"}${key.max_in_progress ? ` (${key.max_in_progress} at once)` : ""}`;
+  if (key.waits_for === "rate") return `the rate of ${key.limit ?? "a limit"}${key.rate ? ` (${Number(key.rate.toPrecision(3))}/s)` : ""}`;
+  return "the exclusive key";
+}
+
+/** Only the jobs of tasks can be searched. */
+function linkOf(queue: QueueName, key: BusyKey): string {
+  if (!isTaskQueue(queue)) return `${queueLink(queue, "waiting")}?job=${key.first_job}`;
+  return tasksLink("jobs", { group: queue.group, queue: queueName(queue) }, { key: key.hash });
+}
 
 const COLUMNS: Column<BusyKey>[] = [
   {
@@ -31,37 +46,46 @@ const COLUMNS: Column<BusyKey>[] = [
       </div>
     ),
   },
+  { title: "Waits for", name: "cause", cell: cause },
   { title: "Hash of key", name: "hash", cell: (key) => key.hash },
   { title: "Backlog", name: "backlog", end: true, cell: (key) => <Figure value={key.backlog} show={compact} /> },
   { title: "Holders", name: "holders", end: true, cell: (key) => count(key.holder_count) },
   { title: "Longest wait", name: "wait", end: true, cell: (key) => duration(brokerNow() - key.oldest_due_ms) },
 ];
 
-export function Keys({ queue }: { queue: QueueName }) {
+export function Keys({ queue, operations }: { queue: QueueName; operations: readonly string[] }) {
   const { data, error, reload } = useResource(`${queue.group} ${queue.topic}`, (signal) => getKeys(queue, KEYS_SHOWN, signal), REFRESH_MS);
   if (error.value !== null) return <Problem error={error.value} onRetry={reload} />;
   if (data.value === null) return <Waiting />;
+  const busy = data.value.flatMap((key) => key.limit ?? []);
+  const overrides = operations.includes("describe_configs") && (
+    <Overrides group={queue.group} busy={busy} mayChange={operations.includes("alter_configs")} onChange={reload} />
+  );
   if (data.value.length === 0) {
     return (
-      <Empty icon="queues" title="No job waits for a key.">
-        <p>An exclusive key is listed here while jobs are due and wait for it.</p>
-      </Empty>
+      <>
+        {overrides}
+        <Empty icon="queues" title="No job waits for a key.">
+          <p>A key is listed here while jobs are due and wait for it.</p>
+        </Empty>
+      </>
     );
   }
   return (
     <>
+      {overrides}
       <Grid
         name="keys"
         label="Busiest keys"
         columns={COLUMNS}
         rows={data.value}
         keyOf={(key) => key.hash}
-        onOpen={(key) => go(`${queueLink(queue, "waiting")}?job=${key.first_job}`)}
+        onOpen={(key) => go(linkOf(queue, key))}
         rowHeight={46}
-        narrowRowHeight={72}
+        narrowRowHeight={92}
       />
       <p class="field-note">
-        The broker keeps only a hash of each key, so recognize a key by its first job. Backlog counts the jobs that are due and wait for the key, and Holders the jobs that have it now.
+        The broker keeps only a hash of each key, so recognize a key by its first job. Backlog counts the jobs that are due and wait, and Holders the other jobs that have the key or its places now.
       </p>
     </>
   );

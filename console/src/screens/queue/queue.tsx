@@ -71,7 +71,7 @@ export function QueueScreen({ group, topic, tab, query }: QueueProps) {
               current: each === shown,
             }))}
           />
-          {shown === "keys" && <Keys queue={queue} />}
+          {shown === "keys" && <Keys queue={queue} operations={operations} />}
           {shown === "workers" && <Workers workers={queue.workers} />}
           {shown === "schedules" && <Schedules topic={topic} />}
           {JOB_STATES.map(

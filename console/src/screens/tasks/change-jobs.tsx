@@ -177,6 +177,7 @@ function factsOf(filter: JobFilter, failure: string, state: string): [string, st
     ["Release", filter.release || (state === "failed" ? "any" : "")],
     ["Schedule", filter.schedule],
     ["Argument", filter.argument],
+    ["Key", filter.key],
     ["Words", filter.search],
     ["From", time(filter.since_ms)],
     ["Until", time(filter.until_ms)],

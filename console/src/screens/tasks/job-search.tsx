@@ -25,9 +25,9 @@ import { applies, ChangeJobs, useMayChange } from "./change-jobs";
 import { keyOf, useFoundJobs } from "./found-jobs";
 
 const STATES = ["ready", "delayed", ...Object.keys(BY_ATTEMPTS), "waiting", "running", "done", "failed", "cancelled", "expired", "duplicate", "acknowledged", "retried"];
-const FIELDS = ["search", "argument", "task", "state", "since", "until", "release", "failure", "schedule"] as const;
-/** Only links set these two. */
-const LINKED_FIELDS = ["failure", "schedule"] as const;
+const FIELDS = ["search", "argument", "task", "state", "since", "until", "release", "failure", "schedule", "key"] as const;
+/** Only links set these. */
+const LINKED_FIELDS = ["failure", "schedule", "key"] as const;
 
 type Fields = Record<(typeof FIELDS)[number], string>;
 

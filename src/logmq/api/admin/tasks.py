@@ -15,15 +15,17 @@ from logmq.api.admin.queues import check_states, job_record_of, time_or_none
 from logmq.api.admin.topics import Admin
 from logmq.api.arguments import positions
 from logmq.api.arguments.json_values import json_encoder
+from logmq.api.arguments.limits import checked_places, checked_rate
 from logmq.api.arguments.values import group_name
 from logmq.api.failure_reports import FailureGroup
-from logmq.api.job_reports import FoundJob, TaskInfo, WorkerInfo
+from logmq.api.job_reports import FoundJob, LimitOverride, TaskInfo, WorkerInfo
 from logmq.api.record import time_of
 from logmq.errors import InvalidJobId, UnknownGroup
 from logmq.limits import JOB_SEARCH_PAGE_MAX
 from logmq.values.arguments import check_count, checked
 from logmq.wire.http import tasks as calls
 from logmq.wire.http.call import HttpRequest
+from logmq.wire.http.queues import CLEAR_OVERRIDE, LIST_OVERRIDES, OVERRIDE_LIMIT, LimitNumbersBody
 from logmq.wire.job_records import as_uuid
 from logmq.wire.job_state import CountedState, RetriedState
 from logmq.wire.jobs import JobId
@@ -43,6 +45,7 @@ class JobFilters(TypedDict, total=False):
     release: str | None
     failure: str | Sequence[str] | None
     schedule: str | None
+    key: str | None
     retrying: bool | None
     argument: tuple[str | int, object] | None
 
@@ -123,6 +126,24 @@ class TaskAdmin:
             return list(map(_worker_info, found.workers))
         return []
 
+    async def overrides(self) -> list[LimitOverride]:
+        """The overridden limits, by name."""
+        found = await self._call("list the overrides of limits", LIST_OVERRIDES(group=self._group))
+        return [LimitOverride(one.limit, one.max_in_progress, one.rate) for one in found.overrides]
+
+    async def override(self, limit: str, max_in_progress: int | None, rate: float | None) -> None:
+        """Replace the override of a limit. Without any number, clear the override."""
+        if not checked(limit, str, "limit"):
+            raise ValueError("limit must be the name of a limit or of a task")
+        if max_in_progress is None and rate is None:
+            await self._call(f"clear the override of limit {limit}", CLEAR_OVERRIDE(group=self._group, limit=limit))
+            return
+        numbers = LimitNumbersBody(
+            None if max_in_progress is None else checked_places(max_in_progress, "max_in_progress"),
+            None if rate is None else checked_rate(rate, "rate"),
+        )
+        await self._call(f"override the limit {limit}", OVERRIDE_LIMIT(numbers, group=self._group, limit=limit))
+
     async def failures(self, given: FailureArguments) -> list[FailureGroup]:
         """The groups of failed jobs or attempts, the largest first."""
         _check_names(given, FailureArguments, "list_failures")
@@ -200,7 +221,7 @@ class TaskAdmin:
         if (retrying := given.get("retrying")) is not None:
             checked(retrying, bool, "retrying")
         times = {f"{name}_ms": self._time_ms(given.get(name), name) for name in ("since", "until")}
-        names = {name: _text(given, name) for name in ("release", "schedule")}
+        names = {name: _text(given, name) for name in ("release", "schedule", "key")}
         others = {
             "failure": _failure_ids(given.get("failure")),
             "retrying": retrying,

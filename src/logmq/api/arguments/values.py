@@ -27,6 +27,7 @@ _NO_HEADERS = b"\x00"
 _OVERHEAD_SIZE = 150
 """The memory that a message takes beside its bytes."""
 _EXCLUSIVE_NAME = job_headers.EXCLUSIVE.encode()
+_LIMIT_NAME = job_headers.LIMIT.encode()
 
 
 class OptionalHeaders(dict[str, str]):
@@ -87,7 +88,7 @@ class ValueCodec:
             raise error
         return messages[0]
 
-    def chunk(  # noqa: PLR0912 - a call for each message would slow `send_many` down
+    def chunk(
         self,
         owner: object,
         now_ms: int,
@@ -112,9 +113,7 @@ class ValueCodec:
         if headers is not None:
             encoded_headers = _headers(headers)
             optional_size = len(encoded_headers) if type(headers) is OptionalHeaders else 0
-            if encoded_headers.rfind(_EXCLUSIVE_NAME) >= 0:  # saves most messages the next step
-                by_name = dict(header_bytes(headers))
-                exclusive_key = by_name.get(job_headers.LINE) or by_name.get(job_headers.EXCLUSIVE)
+            exclusive_key = _line_key(headers, encoded_headers)
         if partition is not None:
             partition = check_count(partition, "partition")
         has_time = timestamp is not None
@@ -255,6 +254,14 @@ def header_bytes(headers: object) -> list[tuple[str, bytes | None]]:
         (checked(name, str, "a header's name"), None if value is None else bytes_of(value, f"header {name!r}"))
         for name, value in _header_pairs(headers)
     ]
+
+
+def _line_key(headers: Any, encoded: bytes) -> bytes | None:
+    """The exclusive key of a job, or else its key in a limit. The jobs that wait in one line share a partition."""
+    if encoded.rfind(_EXCLUSIVE_NAME) < 0 and encoded.rfind(_LIMIT_NAME) < 0:  # saves most messages the next step
+        return None
+    by_name = dict(header_bytes(headers))
+    return by_name.get(job_headers.LINE) or by_name.get(job_headers.EXCLUSIVE) or by_name.get(job_headers.LIMIT_KEY)
 
 
 def _headers(headers: object) -> bytes:

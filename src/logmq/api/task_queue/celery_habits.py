@@ -25,7 +25,7 @@ JOB_METHODS = {
 _OPTIONS = {
     "countdown": "task.using(delay=...)",
     "eta": "task.using(due=...)",
-    "rate_limit": '@mq.task(exclusive="all", max_per_key=100, rate_per_key=5) for 5 jobs a second across all workers',
+    "rate_limit": '@mq.task(limit=logmq.Limit("api", rate=5)) for 5 jobs a second across all workers',
 }
 
 

@@ -33,13 +33,16 @@ def computed_keys(attempt: Attempt, options: ConditionOptions, call: TaskCall, s
     Raises: TypeError, ValueError, and whatever the function for a key raises.
     """
     sent = attempt.record.raw_headers or ()
-    without = job_headers.read_conditions(sent, 0).without
+    conditions = job_headers.read_conditions(sent, 0)
+    without = conditions.without
     if "unique" in without:
         options = options._replace(unique=False, debounce_ms=None)
     if "debounce" in without:
         options = options._replace(debounce_ms=None)
     if "exclusive" in without:
         options = options._replace(exclusive=False)
+    if "limit" in without or conditions.limit is not None:
+        options = options.without_limit()
 
     is_old = may_be_from_0_14(attempt, stored)
     try:

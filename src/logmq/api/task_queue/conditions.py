@@ -1,4 +1,4 @@
-"""The options that keep a job from starting: `after`, `unique`, `exclusive`, `expires`, and those that refine them.
+"""The options that keep a job from starting: `after`, `unique`, `exclusive`, `limit`, `expires`, and their details.
 
 They become job headers (records/job_headers.py), and the broker decides on them. So they cannot race, and hold for the
 workers of every release.
@@ -8,15 +8,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeAlias, cast
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, TypeAlias, cast
 from uuid import UUID
 
+from logmq.api.arguments.limits import checked_places, checked_rate
 from logmq.api.arguments.values import Duration, duration_ms, milliseconds
 from logmq.api.task_queue.keys import Key, key_of
+from logmq.api.task_queue.limit import Limit
 from logmq.api.task_queue.signature import TaskSignature
-from logmq.limits import JOB_DELAY_MAX_MS, JOB_PARENTS_MAX, JOBS_PER_KEY_MAX, RATE_PER_KEY_MAX, RATE_PER_KEY_MIN
+from logmq.limits import JOB_DELAY_MAX_MS, JOB_PARENTS_MAX
 from logmq.records import job_headers
-from logmq.values.arguments import check_count, check_several, checked
+from logmq.values.arguments import check_several, checked
 from logmq.wire.job_records import as_uuid
 
 if TYPE_CHECKING:
@@ -25,6 +27,7 @@ if TYPE_CHECKING:
 
 _TRACE_HEADERS = frozenset({"traceparent", "tracestate", "baggage"})
 """They differ from call to call, and say nothing about the work."""
+_NO_SHORT_LIMIT = "cannot have a max_per_key above 1, since equal calls would run at once; use limit=logmq.Limit(...)"
 
 
 class _HasUuid(Protocol):
@@ -34,6 +37,7 @@ class _HasUuid(Protocol):
 
 KeyRule: TypeAlias = "bool | str | Callable[[TaskCall], object]"
 """True for all arguments, a constant key, or a function that returns the key of a call."""
+LimitRule: TypeAlias = Limit | Literal[False]
 Parent: TypeAlias = _HasUuid | str | UUID
 
 _Headers: TypeAlias = list[tuple[str, bytes | None]]
@@ -54,6 +58,7 @@ class ConditionOptions(NamedTuple):
     max_debounce_ms: int | None = None
     unique_headers: frozenset[str] | None = None
     """The headers whose values are part of a unique key."""
+    limit: LimitRule | None = None
 
     def changed(
         self,
@@ -63,6 +68,7 @@ class ConditionOptions(NamedTuple):
         unique: KeyRule | None = None,
         unique_headers: Iterable[str] | None = None,
         exclusive: KeyRule | None = None,
+        limit: LimitRule | None = None,
         expires: Duration | datetime | None = None,
         max_per_key: int | None = None,
         rate_per_key: float | None = None,
@@ -78,14 +84,17 @@ class ConditionOptions(NamedTuple):
             self.unique if unique is None else _checked_rule(unique, "unique"),
             self.exclusive if exclusive is None else _checked_rule(exclusive, "exclusive"),
             self.expires if expires is None else _expiry_of(expires),
-            self.max_per_key if max_per_key is None else _checked_max_per_key(max_per_key),
-            self.rate_per_key if rate_per_key is None else _checked_rate(rate_per_key),
+            self.max_per_key if max_per_key is None else checked_places(max_per_key, "max_per_key"),
+            self.rate_per_key if rate_per_key is None else checked_rate(rate_per_key, "rate_per_key"),
             self.debounce_ms if debounce is None else duration_ms(debounce, "debounce", 0, JOB_DELAY_MAX_MS),
             self.max_debounce_ms
             if max_debounce is None
             else duration_ms(max_debounce, "max_debounce", 0, JOB_DELAY_MAX_MS),
             self.unique_headers if unique_headers is None else _checked_header_names(unique_headers),
+            self.limit if limit is None else _checked_limit(limit),
         )
+        if changed.limit and changed.has_short_limit:
+            raise ValueError("a job has one limit, so put max_per_key and rate_per_key into its logmq.Limit instead")
         for option, given in (("max_per_key", max_per_key), ("rate_per_key", rate_per_key)):
             if given is not None and not changed.exclusive:
                 raise ValueError(f"{option} needs exclusive, which gives each job its key")
@@ -94,13 +103,23 @@ class ConditionOptions(NamedTuple):
         if changed.debounce_ms:
             _check_debounced(changed, changed.debounce_ms)
         if changed.unique and changed.max_per_key > 1:
-            raise ValueError("a unique task cannot have a max_per_key above 1, since equal calls would run at once")
+            raise ValueError(f"a unique task {_NO_SHORT_LIMIT}")
         return changed
 
     @property
     def has_keys(self) -> bool:
-        """Whether the jobs are unique or exclusive."""
-        return bool(self.unique or self.exclusive)
+        """Whether the jobs are unique or exclusive, or have a limit."""
+        return bool(self.unique or self.exclusive or self.limit)
+
+    @property
+    def has_short_limit(self) -> bool:
+        """Whether `max_per_key` or `rate_per_key` gives the jobs a limit."""
+        return bool(self.exclusive) and (self.max_per_key > 1 or self.rate_per_key is not None)
+
+    def without_limit(self) -> ConditionOptions:
+        """A copy that gives the jobs no limit, in either form."""
+        exclusive = False if self.max_per_key > 1 else self.exclusive
+        return self._replace(limit=None, exclusive=exclusive, max_per_key=1, rate_per_key=None)
 
     def headers(self, call: TaskCall, stored: Call | None = None) -> _Headers:
         """The job headers for a call, whose arguments are `stored` if it has any.
@@ -126,7 +145,9 @@ class ConditionOptions(NamedTuple):
         if self.exclusive and self.max_per_key > 1:
             headers.append((job_headers.MAX_PER_KEY, b"%d" % self.max_per_key))
         if self.exclusive and self.rate_per_key is not None:
-            headers.append((job_headers.RATE_PER_KEY, (b"%r" % self.rate_per_key).removesuffix(b".0")))
+            headers.append((job_headers.RATE_PER_KEY, _rate_value(self.rate_per_key)))
+        if self.limit:
+            headers += limit_headers(self.limit, call)
         if self.debounce_ms:
             headers.append((job_headers.DEBOUNCE, b"%dms" % self.debounce_ms))
         if self.debounce_ms and self.max_debounce_ms is not None:
@@ -140,6 +161,7 @@ class ConditionOptions(NamedTuple):
         is_off = {
             "unique": self.unique is False,
             "exclusive": self.exclusive is False,
+            "limit": self.limit is False,
             "debounce": self.debounce_ms == 0,
         }
         return ",".join(option for option in is_off if is_off[option]).encode()
@@ -197,21 +219,29 @@ def _checked_header_names(given: Iterable[str]) -> frozenset[str]:
     return names
 
 
-def _checked_max_per_key(given: int) -> int:
-    count = check_count(given, "max_per_key", 1)
-    if count > JOBS_PER_KEY_MAX:
-        raise ValueError(f"max_per_key must be at most {JOBS_PER_KEY_MAX}, not {count}")
-    return count
+def _checked_limit(given: LimitRule) -> LimitRule:
+    if given is not False and not isinstance(given, Limit):
+        raise TypeError(f"limit must be a logmq.Limit or False, not {type(given).__name__}")
+    return given
 
 
-def _checked_rate(given: float) -> float:
-    if isinstance(given, bool) or not isinstance(given, int | float):
-        raise TypeError(f"rate_per_key must be a number of jobs a second, such as 5 or 100 / 60, not {given!r}")
-    if not RATE_PER_KEY_MIN <= given <= RATE_PER_KEY_MAX:
-        raise ValueError(
-            f"rate_per_key must be from {RATE_PER_KEY_MIN:f} to {RATE_PER_KEY_MAX} jobs a second, not {given}"
-        )
-    return float(given)
+def limit_headers(limit: Limit, call: TaskCall) -> _Headers:
+    """The headers for a call's limit. Equal keys count as one, however they are spelled.
+
+    Raises: TypeError, and whatever the function for the key raises.
+    """
+    headers: _Headers = [(job_headers.LIMIT, limit.name.encode())]
+    if (key := _key_of(limit.key, call, None)) is not None:
+        headers.append((job_headers.LIMIT_KEY, key.line))
+    if limit.max_in_progress is not None:
+        headers.append((job_headers.LIMIT_PLACES, b"%d" % limit.max_in_progress))
+    if limit.rate is not None:
+        headers.append((job_headers.LIMIT_RATE, _rate_value(limit.rate)))
+    return headers
+
+
+def _rate_value(rate: float) -> bytes:
+    return (b"%r" % float(rate)).removesuffix(b".0")
 
 
 def _check_debounced(options: ConditionOptions, debounce_ms: int) -> None:
@@ -224,7 +254,7 @@ def _check_debounced(options: ConditionOptions, debounce_ms: int) -> None:
             " the later ones; pass only an id to the task, and load the current data there"
         )
     if options.max_per_key > 1:
-        raise ValueError("a debounced task cannot have a max_per_key above 1, since equal calls would run at once")
+        raise ValueError(f"a debounced task {_NO_SHORT_LIMIT}")
     if options.max_debounce_ms is not None and options.max_debounce_ms < debounce_ms:
         limit = f"debounce ({debounce_ms / 1000:g} seconds)"
         raise ValueError(f"max_debounce must be at least {limit}, not {options.max_debounce_ms / 1000:g}")
@@ -251,5 +281,5 @@ def _key_of(rule: KeyRule | None, call: TaskCall, stored: Call | None) -> Key | 
     try:
         return key_of(key)
     except (TypeError, RecursionError) as error:
-        remedy = "give unique= or exclusive= a function that returns strings, numbers, or a tuple of them"
+        remedy = "give unique=, exclusive= or key= a function that returns strings, numbers, or a tuple of them"
         raise TypeError(f"cannot make a key for task {call.task}: {error}; {remedy}") from None

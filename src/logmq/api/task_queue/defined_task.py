@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Generic, NoReturn, ParamSpec, Self, TypeVar, c
 from logmq.api.arguments.values import Duration, bytes_of
 from logmq.api.task_queue.applications import queue_topic
 from logmq.api.task_queue.celery_habits import TASK_METHODS, explaining_options, no_such_attribute
-from logmq.api.task_queue.conditions import KeyRule, Parent
+from logmq.api.task_queue.conditions import KeyRule, LimitRule, Parent
 from logmq.api.task_queue.definition import Sending, TaskDefinition
 from logmq.api.task_queue.messages import checked_headers
 from logmq.api.task_queue.options import TaskArguments
@@ -67,6 +67,7 @@ class DefinedTask(Generic[P, R_co]):
         unique: KeyRule | None = None,
         unique_headers: Iterable[str] | None = None,
         exclusive: KeyRule | None = None,
+        limit: LimitRule | None = None,
         max_per_key: int | None = None,
         rate_per_key: float | None = None,
         debounce: Duration | None = None,
@@ -84,6 +85,7 @@ class DefinedTask(Generic[P, R_co]):
         - `unique`, `unique_headers`, `exclusive`, `max_per_key`, `rate_per_key`, `debounce`, `max_debounce` and
           `expires` replace the decorator's options. Here `expires` can also be a time. With `debounce=0`, a debounced
           task runs at once.
+        - `limit` replaces the task's limit, for example to give a job other numbers. With False, the job has none.
         - The other options are those of `Topic.send`.
 
         Raises `TypeError` or `ValueError` for a wrong option.
@@ -101,6 +103,7 @@ class DefinedTask(Generic[P, R_co]):
             unique=unique,
             unique_headers=unique_headers,
             exclusive=exclusive,
+            limit=limit,
             max_per_key=max_per_key,
             rate_per_key=rate_per_key,
             debounce=debounce,

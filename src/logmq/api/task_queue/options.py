@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, NoReturn, TypedDict, cast
 from logmq.api.arguments.values import Duration, duration_ms, with_job_headers
 from logmq.api.task_queue.applications import queue_topic
 from logmq.api.task_queue.celery_habits import advice_on_options
-from logmq.api.task_queue.conditions import NO_CONDITIONS, ConditionOptions, KeyRule
+from logmq.api.task_queue.conditions import NO_CONDITIONS, ConditionOptions, KeyRule, LimitRule
 from logmq.api.task_queue.conversion.annotations import signature_of
 from logmq.api.worker.rules import JobRules
 from logmq.config.groups import QUEUE_SETTINGS
@@ -24,7 +24,7 @@ from logmq.wire.http.tasks import DEFAULT_GROUP
 DEFAULT_ATTEMPTS: int = QUEUE_SETTINGS["share.delivery.count.limit"].default
 _OWN_OPTIONS = {
     "name", "cron", "every", "timezone",
-    "unique", "exclusive", "max_per_key", "rate_per_key", "debounce", "max_debounce",
+    "unique", "exclusive", "limit", "max_per_key", "rate_per_key", "debounce", "max_debounce",
 }  # fmt: skip
 """These say what a task is, so they cannot be defaults."""
 
@@ -80,6 +80,7 @@ class TaskArguments(TypedDict, total=False):
     unique: KeyRule
     unique_headers: Sequence[str]
     exclusive: KeyRule
+    limit: LimitRule
     max_per_key: int
     rate_per_key: float | None
     debounce: Duration | None
@@ -183,6 +184,7 @@ def _conditions(given: TaskArguments) -> ConditionOptions:
         unique=given.get("unique"),
         unique_headers=given.get("unique_headers"),
         exclusive=given.get("exclusive"),
+        limit=given.get("limit"),
         max_per_key=given.get("max_per_key"),
         rate_per_key=given.get("rate_per_key"),
         debounce=given.get("debounce"),

@@ -85,6 +85,7 @@ class Registry(Generic[T]):
 
     def add(self, task: T) -> None:
         """Register a task. A function that is defined again, as in a notebook, replaces itself. Raises: ValueError."""
+        self._check_limit(task)
         earlier = self.by_name.get(task.name)
         if earlier is not None:
             other = task.identity.conflict_with(earlier.identity, has_own_name=task.options.has_own_name)
@@ -94,6 +95,18 @@ class Registry(Generic[T]):
                 raise ValueError(f"the periodic task {task.name} is defined again with other values; {_NAME_REMEDY}")
             earlier.is_replaced = True
         self.by_name[task.name] = task
+
+    def _check_limit(self, task: T) -> None:
+        """Refuse a limit that another task defines differently under the same name. Raises: ValueError."""
+        if not (limit := task.options.conditions.limit):
+            return
+        for other in self.tasks():
+            known = other.options.conditions.limit
+            if known and known.name == limit.name and known != limit and other.name != task.name:
+                raise ValueError(
+                    f"the tasks {other.name} and {task.name} define the limit {limit.name!r} differently; give both the"
+                    " same logmq.Limit, and single jobs other numbers with using(limit=...)"
+                )
 
     def check_replaced(self, task: T) -> None:
         """Refuse to enqueue a task whose jobs would run a different one. Raises: ValueError."""

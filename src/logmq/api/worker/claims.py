@@ -1,4 +1,4 @@
-"""What the running jobs of a worker have to themselves: each job itself, its exclusive key, and its message's key.
+"""What the running jobs of a worker have to themselves: each job itself, its keys, and its place in a limit.
 
 The broker sees to that for as long as it has their locks. But a lock can expire, or vanish with the broker's latest
 data, and the next job may arrive before the worker hears of that.
@@ -11,7 +11,8 @@ from contextlib import suppress
 
 from logmq.api.jobs.attempt import Attempt
 from logmq.errors import InvalidJobHeader
-from logmq.records.job_headers import EXCLUSIVE, read_conditions
+from logmq.records.job_headers import EXCLUSIVE, LIMIT, read_conditions
+from logmq.records.job_keys import keys_of
 from logmq.wire.job_records import identity_in
 
 
@@ -42,7 +43,7 @@ class Claims:
         return True
 
     def has_key(self, attempt: Attempt) -> bool:
-        """Whether a running job has a key, for which other jobs may be waiting."""
+        """Whether a running job has a key or a place, for which other jobs may be waiting."""
         return len(self._claims[attempt]) > 1  # the first claim is the job itself
 
     def release(self, attempt: Attempt) -> None:
@@ -85,10 +86,12 @@ def _claims_of(attempt: Attempt) -> dict[Hashable, int]:
             if one.raw_key is not None:
                 claims["message key", partition, one.raw_key] = 1
 
-    if record.raw_headers and EXCLUSIVE in dict(record.raw_headers):
+    if record.raw_headers and not dict(record.raw_headers).keys().isdisjoint((EXCLUSIVE, LIMIT)):
         with suppress(InvalidJobHeader):  # a broker that hands such a job out knows no conditions
-            conditions = read_conditions(record.raw_headers, due_ms=0)
             task = identity_in(record.value, record.raw_headers).task
-            for key in filter(None, (conditions.exclusive, conditions.line)):
-                claims["exclusive key", attempt.group, task, key] = conditions.max_per_key
+            keys = keys_of(task, read_conditions(record.raw_headers, due_ms=0))
+            for key in filter(None, (keys.exclusive, keys.line)):
+                claims["exclusive key", attempt.group, key] = 1
+            if keys.limit is not None and keys.limit.places:
+                claims["place", attempt.group, keys.limit.key] = keys.limit.places
     return claims

@@ -92,7 +92,7 @@ class GroupSettings:
         if group in self._queues.of_topic(values.get(DEAD_LETTER_TOPIC, "")) and DEAD_LETTER_TOPIC in changes:
             raise InvalidSetting(DEAD_LETTER_TOPIC, "a topic that the group works on cannot be its dead-letter topic")
         if len(limits := list(filter(limit_of, values))) > GROUP_QUEUE_LIMITS_MAX:
-            reason = f"a group can have at most {GROUP_QUEUE_LIMITS_MAX} limits for single queues"
+            reason = f"a group can have at most {GROUP_QUEUE_LIMITS_MAX} limits for single queues and overrides"
             raise InvalidSetting(limits[-1], reason)
         if values and group not in self._by_group and len(self._by_group) >= GROUP_SETTINGS_MAX:
             raise InvalidSetting(next(iter(values)), f"at most {GROUP_SETTINGS_MAX} groups can have settings")

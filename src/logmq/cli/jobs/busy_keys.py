@@ -1,4 +1,4 @@
-"""`logmq group keys`, which lists the exclusive keys for which the most jobs wait."""
+"""`logmq group keys`, which lists the keys for which the most jobs wait."""
 
 from __future__ import annotations
 
@@ -22,7 +22,9 @@ from logmq.wire.http.queues import LIST_KEYS, KeyLine, KeysQuery
 from logmq.wire.http.tasks import queue_name
 
 _ARGUMENTS_SIZE = 60
-_HEADERS = ("KEY", "QUEUE", "BACKLOG", "HOLDERS", "WAITING SINCE", "FIRST JOB", "TASK", "ARGUMENTS")
+_HEADERS = (
+    "KEY", "QUEUE", "BACKLOG", "HOLDERS", "WAITING SINCE", "FIRST JOB", "TASK", "ARGUMENTS", "LIMIT", "WAITS FOR",
+)  # fmt: skip
 
 limit_option = click.option(
     "--limit", type=CountParameter(min=1, max=JOB_SEARCH_PAGE_MAX), default=10, help="Maximum number of keys."
@@ -43,10 +45,10 @@ class KeyOfQueue(NamedTuple):
 @server_option
 @format_option
 def keys(name: str, topic: str, limit: int, server: Address, output: OutputFormat) -> None:
-    """List the exclusive keys for which the most jobs of a queue wait.
+    """List the keys for which the most jobs of a queue wait.
 
     The broker keeps only a hash of each key, so recognize a key by the task and the arguments of its first job. BACKLOG
-    counts the jobs that are due and wait for the key or for its rate, and HOLDERS the jobs that have the key now.
+    counts the jobs that are due and wait, and HOLDERS the other jobs that have the key or its places now.
     """
     print_keys(keys_of(server, name, topic_of(server, name, topic), limit), output)
 
@@ -70,7 +72,18 @@ def print_keys(found: Sequence[KeyOfQueue], output: OutputFormat) -> None:
 
 def _row(queue: str, key: KeyLine) -> list[Cell]:
     first_job = [key.first_job, one_line(key.task or "-", 250), one_line(key.arguments or "-", _ARGUMENTS_SIZE)]
-    return [key.hash, queue, key.backlog, key.holder_count, local_time(key.oldest_due_ms), *first_job]
+    limit = [one_line(key.limit or "-", 250), _cause(key)]
+    return [key.hash, queue, key.backlog, key.holder_count, local_time(key.oldest_due_ms), *first_job, *limit]
+
+
+def _cause(key: KeyLine) -> str:
+    """What the jobs of a key wait for, with the number that applies."""
+    cause = "the exclusive key"
+    if key.waits_for == "place":
+        cause = f"a place (of {key.max_in_progress})" if key.max_in_progress else "a place"
+    elif key.waits_for == "rate":
+        cause = f"the rate ({key.rate:.3g}/s)" if key.rate else "the rate"
+    return f"{cause}, overridden" if key.overridden else cause
 
 
 def _print_narrow(queue: str, key: KeyLine) -> None:
@@ -78,4 +91,5 @@ def _print_narrow(queue: str, key: KeyLine) -> None:
     width = shutil.get_terminal_size().columns
     click.secho(one_line(f"{key.task or ''}({key.arguments or ''})", width), bold=True)
     click.echo(f"  {key.backlog:,} waiting since {local_time(key.oldest_due_ms)}, {key.holder_count:,} holding the key")
+    click.echo(visible_line(f"  waits for {_cause(key)}" + (f", in the limit {key.limit}" if key.limit else "")))
     click.echo(visible_line(f"  key {key.hash}, first job {key.first_job} of queue {queue}"))

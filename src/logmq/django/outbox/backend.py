@@ -24,11 +24,11 @@ class BackendOutbox:
         self._name = outbox_name(database, backend_alias)
         self._store = store
 
-    def add(self, call: Call) -> None:
+    def add(self, call: Call, limit_headers: Sequence[tuple[str, bytes | None]] = ()) -> None:
         """Insert a call, in the current transaction if there is one. This does not contact the broker."""
         assert call.queue_name is not None
         topic = self._store.namespace.topic("queue", call.queue_name)
-        headers = with_job_headers(None, None, call.run_after, None, call.priority)
+        headers = with_job_headers(limit_headers or None, None, call.run_after, None, call.priority)
         self._rows.add([NewRow(call.id, topic.name, encode_message(call.id, topic, encode(call), None, headers))])
 
     def find(self, id: str) -> Call | None:

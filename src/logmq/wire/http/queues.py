@@ -12,7 +12,10 @@ from logmq.limits import (
     JOB_PARENTS_MAX,
     JOB_SEARCH_PAGE_MAX,
     JOBS_LISTED_MAX,
+    JOBS_PER_KEY_MAX,
     JOBS_TAKEN_MAX,
+    RATE_PER_KEY_MAX,
+    RATE_PER_KEY_MIN,
 )
 from logmq.wire.http.call import Call, Query
 from logmq.wire.http.records import DecodingQuery, RecordAnswer, Values
@@ -268,12 +271,17 @@ class KeysQuery(Query, frozen=True):
     limit: Annotated[int, Meta(ge=1, le=JOB_SEARCH_PAGE_MAX, description="the number of keys")] = 20
 
 
-class KeyLine(Struct, frozen=True):
-    """An exclusive key for which jobs wait. The broker keeps only a `hash` of the key and the name of its task.
+KeyWait = Literal["key", "place", "rate"]
 
-    `backlog` counts the jobs of the queue that are due and wait for the key, and `oldest_due_ms` is the earliest of
-    their due times. `holder_count` jobs of the group hold the key now. `first_job` is the id of the job that gets the
-    key next. Its `arguments` are written as in a call, shortened, and with secrets masked.
+
+class KeyLine(Struct, frozen=True):
+    """An exclusive key, or the key of a `limit`, for which jobs wait. The broker keeps only a `hash` of the key.
+
+    `backlog` counts the jobs of the queue that are due and wait, and `oldest_due_ms` is the earliest of their due
+    times. `waits_for` says why: another job has the exclusive `key`, no `place` is free, or the `rate` allows no start.
+    `holder_count` other jobs of the group hold the key or its places now. `first_job` is the id of the job that is
+    next. Its `arguments` are written as in a call, shortened, and with secrets masked. `max_in_progress` and `rate`
+    apply to that job, and `overridden` says that an operator has set either.
     """
 
     hash: str
@@ -283,12 +291,38 @@ class KeyLine(Struct, frozen=True):
     first_job: str
     task: str | None
     arguments: str | None
+    waits_for: KeyWait = "key"
+    limit: str | None = None
+    max_in_progress: int | None = None
+    rate: float | None = None
+    overridden: bool = False
 
 
 class KeyList(Struct, frozen=True):
     """Keys, the one with the longest backlog first."""
 
     keys: list[KeyLine]
+
+
+class LimitNumbersBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The numbers for each key of a limit. If one is left out, each job keeps the number that it was given."""
+
+    max_in_progress: Annotated[int, Meta(ge=1, le=JOBS_PER_KEY_MAX, description="jobs that run at once")] | None = None
+    rate: Annotated[float, Meta(ge=RATE_PER_KEY_MIN, le=RATE_PER_KEY_MAX, description="starts a second")] | None = None
+
+
+class OverrideLine(Struct, frozen=True):
+    """The numbers that an operator has given a limit. Where one is null, each job keeps its own."""
+
+    limit: str
+    max_in_progress: int | None
+    rate: float | None
+
+
+class OverrideList(Struct, frozen=True):
+    """The overridden limits of a group, by name."""
+
+    overrides: list[OverrideLine]
 
 
 JobIds = Annotated[list[str], Meta(min_length=1, max_length=JOBS_TAKEN_MAX)]
@@ -345,3 +379,6 @@ LIST_PARENTS = Call("GET", f"{QUEUE_PATH}/jobs/{{job}}/parents", query=ParentsQu
 RETRY_JOBS = Call("POST", f"{QUEUE_PATH}/jobs/retry", body=JobsToRetry, answer=JobCount)
 CANCEL_JOBS = Call("POST", f"{QUEUE_PATH}/jobs/cancel", body=JobsToCancel, answer=JobCount)
 RERUN_JOB = Call("POST", f"{QUEUE_PATH}/jobs/{{job}}/rerun", answer=NewJob)
+LIST_OVERRIDES = Call("GET", "/groups/{group}/limits", answer=OverrideList)
+OVERRIDE_LIMIT = Call("PUT", "/groups/{group}/limits/{limit}", body=LimitNumbersBody, answer=OverrideLine)
+CLEAR_OVERRIDE: Call[None] = Call("DELETE", "/groups/{group}/limits/{limit}")

@@ -47,6 +47,9 @@ _Retrying = Annotated[
     bool, Meta(description="only the unfinished jobs whose last attempt has failed; with false, only the others")
 ]
 _Schedule = Annotated[str, Meta(min_length=1, max_length=249, description="only the jobs that this schedule sent")]
+_Key = Annotated[
+    str, Meta(pattern="^[0-9a-f]{16}$", description="only the jobs with the exclusive key or limit's key of this hash")
+]
 _Argument = Annotated[
     str,
     Meta(
@@ -202,6 +205,7 @@ class JobSearchQuery(ApplicationQuery, frozen=True):
     schedule: _Schedule | None = None
     argument: _Argument | None = None
     retrying: _Retrying | None = None
+    key: _Key | None = None
 
 
 class FoundJob(Struct, frozen=True):
@@ -327,10 +331,11 @@ class JobChange(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
     also_count: Annotated[
         list[CountedState], Meta(description="further states whose matches a dry run counts, for `by_state`")
     ] = []
+    key: _Key | None = None
 
     def filters(self) -> dict[str, str | int]:
         """The filters that are set, by name, other than the queues and the states."""
-        names = "task", "release", "failure", "schedule", "argument", "since_ms", "until_ms", "retrying"
+        names = "task", "release", "failure", "schedule", "argument", "key", "since_ms", "until_ms", "retrying"
         filters = {name: getattr(self, name) for name in names} | {"search": self.search.strip()}
         return {name: value for name, value in filters.items() if value not in {None, ""}}
 

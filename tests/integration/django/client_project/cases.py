@@ -192,6 +192,15 @@ class OutboxTests(WithBroker, TestCase):
         mq.work(timeout=0, raise_errors=True)
         self.assertEqual([job.result(timeout=30)[0] for job in (first, merged, child)], ["first", "first", "child"])
 
+    def test_jobs_share_a_limit(self):
+        limited = echo.using(limit=logmq.Limit("crm", rate=0.01))
+        jobs = [limited.enqueue("a"), limited.enqueue("b")]
+        mq.work(timeout=0, raise_errors=True)
+        self.assertEqual(sorted(job.status().state for job in jobs), ["done", "ready"])
+
+        self.broker.work_until_done(mq, raise_errors=True)
+        self.assertEqual([job.status().state for job in jobs], ["done", "done"])
+
     def test_a_burst_of_calls_is_debounced(self):
         jobs = []
         for _ in range(3):

@@ -321,6 +321,13 @@ class Tasks(WithBroker, SimpleTestCase):
             self.assertRaisesMessage(CommandError, part, call_command, "check")
             self.assertRaisesMessage(CommandError, part, work)
 
+    def test_tasks_share_a_limit(self):
+        crm = logmq.Limit("crm", key=lambda call: call.arguments.get("number", 1), rate=0.001)
+        self.configure(TASK_LIMITS={"jobs.echo": crm, "jobs.double": crm})
+        results = [jobs.echo.enqueue(), jobs.double.enqueue(1), jobs.double.enqueue(2)]
+        statuses = [finished(result).status for result in results]
+        self.assertEqual(statuses, [TaskResultStatus.SUCCESSFUL, TaskResultStatus.READY, TaskResultStatus.SUCCESSFUL])
+
     def test_async_tasks_share_an_event_loop_that_stays_open(self):
         for _ in range(2):
             finished(jobs.note_loop.enqueue(), "--concurrency=2")

@@ -55,7 +55,7 @@ def test_a_schedule_gives_its_rate_to_each_tick(broker):
         ({"exclusive": True, "rate_per_key": float("inf")}, ValueError, "not inf"),
         ({"rate_per_key": 5}, ValueError, "rate_per_key needs exclusive"),
         ({"unique": True, "rate_per_key": 5}, ValueError, "rate_per_key needs exclusive"),
-        ({"rate_limit": "5/s"}, TypeError, r'Celery\'s `rate_limit`, use @mq.task\(exclusive="all", .*rate_per_key=5'),
+        ({"rate_limit": "5/s"}, TypeError, r'Celery\'s `rate_limit`, use @mq.task\(limit=logmq.Limit\("api", rate=5'),
     ],
 )
 def test_a_wrong_rate_is_refused(options, error, text):

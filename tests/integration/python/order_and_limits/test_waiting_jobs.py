@@ -180,7 +180,8 @@ def test_the_shell_lists_a_key_whose_jobs_wait_only_for_its_rate(broker, run):
         task.enqueue()
     broker.work(queues=["pushes"], timeout=0)
     _, first, *_ = run("task", "keys")
-    assert first[1:4] == ["pushes", "7", "7"]
+    assert first[1:4] == ["pushes", "7", "0"]
+    assert "the rate (0.001/s)" in " ".join(first)
 
 
 def test_keys_need_the_right_to_read_the_topic(stage):  # noqa: F811

@@ -35,6 +35,7 @@ Result = tuple[int, int]
 """The number of the job, and the index of the run that has returned it."""
 
 GROUP = "tasks"
+LIMIT = "shared"
 _DEBOUNCED = -1
 _PATIENCE_S = 1_000_000
 """The longest timeout of a client, so that calls outlast every fault."""
@@ -213,6 +214,7 @@ class Application:
         if call.is_debounced:
             merging = {"debounce": call.delay_s, "max_debounce": call.max_debounce_s, "unique_headers": []}
             merging["headers"] = {"call": str(call.number)}
+        rate = 1 / KEY_INTERVAL_S if call.has_rate else None
         return self.web.tasks[call.task].using(
             queue=call.queue,
             **merging,
@@ -221,7 +223,8 @@ class Application:
             even_if_failed=call.even_if_failed or None,
             exclusive=call.exclusive and (lambda _: ExclusiveKey.of(call.exclusive, call.number)),
             max_per_key=call.max_per_key if call.exclusive else None,
-            rate_per_key=1 / KEY_INTERVAL_S if call.has_rate else None,
+            rate_per_key=None if call.limit else rate,
+            limit=call.limit and logmq.Limit(LIMIT, key=call.limit, max_in_progress=call.places, rate=rate),
             key=call.key,
             expires=call.expires_s,
             dedup_id=call.dedup_id,
@@ -335,6 +338,8 @@ class Application:
         history.lacks[party.name] = lacks
         prefetch = "auto" if settings.auto_prefetch else settings.prefetch
         options = {**self._slot_options(party), "prefetch": prefetch, "grace_period": GRACE_S}
+        if "weeks" in self._features:  # they may pass while a thread keeps its key
+            options["stuck_timeout"] = None
         if "handlers" in self._features:
             self.orders.declare_handler(mq, lacks, takes_lists="batches" in self._features)
             options["groups"] = [HANDLER_GROUP]

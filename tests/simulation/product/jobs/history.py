@@ -181,6 +181,17 @@ class Line(NamedTuple):
 
 
 @dataclass
+class Override:
+    """An operator's numbers for the shared limit."""
+
+    places: int | None
+    rate: float | None
+    possible: Period
+    """From before it was requested until after it was cleared."""
+    certain: Period
+
+
+@dataclass
 class History:
     settings: Settings
     now_s: Callable[[], float]
@@ -195,6 +206,7 @@ class History:
     faults: list[Period] = field(default_factory=list)
     pauses: list[Period] = field(default_factory=list)
     """Each from when it was asked for until the queue was certain to be resumed."""
+    overrides: list[Override] = field(default_factory=list)
     stills: list[Period] = field(default_factory=list)
     """The part of each pause from its confirmation until the operator asked to resume."""
     workers: list[Period] = field(default_factory=list)

@@ -170,8 +170,8 @@ def the_rate_of_a_key_holds(facts: Facts) -> Findings:
     """
     by_key = defaultdict(list)
     for run in facts.runs:
-        if run.job.call.has_rate:
-            by_key[run.job.call.task, run.job.call.exclusive].append(run)
+        if (call := run.job.call).has_rate:
+            by_key[call.limit or (call.task, call.exclusive)].append(run)
     for runs in by_key.values():
         yield from _faster_than(facts, runs, 1 / KEY_INTERVAL_S, early_count=int(facts.settings.broker_count > 1))
 
@@ -297,9 +297,48 @@ def no_more_run_than_a_key_admits(facts: Facts) -> Findings:
     for run in facts.runs:
         call = run.job.call
         others = [one.job for one in _running_at_start_of(facts, run)]
-        others = [job for job in others if (job.call.task, job.call.exclusive) == (call.task, call.exclusive)]
+        others = [job for job in others if _line_of(job) == _line_of(run.job)]
         if call.exclusive and len(others) >= call.max_per_key > 1 and not facts.was_held_up(run):
             yield f"{run.job} has started beside {others}, which have its key", [run.job, *others]
+
+
+def _line_of(job: Job) -> object:
+    """With a `max_per_key` above 1, the key is that of a limit, and no exclusive key."""
+    return job.call.task, job.call.exclusive, job.call.max_per_key
+
+
+@rule
+def no_more_run_than_a_limit_has_places(facts: Facts) -> Findings:
+    """Across tasks, queues and workers, with prefetching, and with an override's number. (jobs/many-customers.md)"""
+    for run in [run for run in facts.runs if run.job.call.limit and not facts.was_held_up(run)]:
+        others = [one.job for one in _running_at_start_of(facts, run) if one.job.call.limit == run.job.call.limit]
+        if len(others) >= _places_of(facts, run):
+            yield f"{run.job} has started beside {others}, which have the places of its key", [run.job, *others]
+
+
+def _places_of(facts: Facts, run: Run) -> float:
+    """The most places that a job's key can have had when the job got its own. Nobody takes a place away."""
+    job = run.job
+    counts = [job.call.places or inf]
+    for override in facts.history.overrides:
+        if override.places and override.certain.began_s < job.sent_s and run.started_s < override.certain.ended_s:
+            return override.places
+        if override.places and override.possible.overlaps(job.sent_s, run.started_s):
+            counts.append(override.places)
+    return max(counts)
+
+
+@rule
+def an_overridden_rate_holds_for_the_backlog(facts: Facts) -> Findings:
+    """At once, and whatever rate the jobs were given. (jobs/many-customers.md)"""
+    for override in [one for one in facts.history.overrides if one.rate]:
+        start_s, end_s = override.certain.began_s + MOMENT_S, override.certain.ended_s
+        by_key = defaultdict(list)
+        for run in facts.runs:
+            if run.job.call.limit and start_s < facts.arrived_s(run) and run.started_s < end_s:
+                by_key[run.job.call.limit].append(run)
+        for runs in by_key.values():
+            yield from _faster_than(facts, runs, override.rate, early_count=int(facts.settings.broker_count > 1))
 
 
 @rule
@@ -347,7 +386,12 @@ def exclusive_jobs_keep_their_order(facts: Facts) -> Findings:
 
 
 def _leaves_place_s(facts: Facts, job: Job) -> float:
-    """From when on a worker may have reported a failure that frees the job's place. No snooze or lost lock does."""
+    """From when on a worker may have reported a failure that frees the job's place. No snooze or lost lock does.
+
+    A job that some worker cannot run may have been parked without its place at any time.
+    """
+    if job.call.max_per_key > 1 and not all(facts.can_run(worker, job) for worker in facts.history.lacks):
+        return job.sent_s
     failed = [run for run in job.runs if run.outcome == "raise" or facts.may_have_timed_out(run)]
     return min([run.ended_s for run in failed if job.call.max_per_key > 1], default=inf)
 
@@ -355,7 +399,9 @@ def _leaves_place_s(facts: Facts, job: Job) -> float:
 def _is_ahead_in_line(facts: Facts, first: Job, second: Job) -> bool:
     """Within a partition, ids give the order. Otherwise times do, among the jobs that the queue has read."""
     one, other = first.call, second.call
-    if not one.exclusive or (one.task, one.queue, one.exclusive) != (other.task, other.queue, other.exclusive):
+    if not one.exclusive or one.queue != other.queue or _line_of(first) != _line_of(second):
+        return False
+    if one.max_per_key > 1 and one.priority < other.priority:  # which goes first among the jobs that wait for places
         return False
     if one.parents or one.key or second.operations or not second.runs:
         return False
@@ -392,7 +438,7 @@ def urgent_jobs_start_first(facts: Facts) -> Findings:
 def _ready_s(facts: Facts, job: Job) -> float:
     """By when a job was certainly ready for its first run. Infinite if keys may hold it up, or that is not known."""
     call = job.call
-    if call.unique or call.exclusive or call.key or call.dedup_id or (call.parents and call.even_if_failed):
+    if call.has_key or call.dedup_id or (call.parents and call.even_if_failed):
         return inf
     times_s = [job.confirmed_s + call.delay_s + (facts.settings.skew_s if call.delay_s else 0)]
     for parent in job.parents:
@@ -868,7 +914,9 @@ def only_suitable_jobs_are_prefetched(facts: Facts) -> Findings:
         can_expire = handout == facts.handouts(job)[0] and not job.operations
         objections = {
             "its queue has a limit": settings.rate_limit or settings.max_in_progress,
-            "it has a condition": call.unique or call.exclusive or call.parents,
+            "it is unique": call.unique and can_expire,
+            "it has a rate": call.has_rate,
+            "it has only parents": call.parents and not (call.exclusive or call.unique or call.limit),
             "it expires soon": can_expire and deadline_s < handout.time_s + 2 * settings.lock_s,
             "it is in its last attempt": handout.attempt >= settings.max_attempts,
             "it has failed twice": handout.attempt > 2,

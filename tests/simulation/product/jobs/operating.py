@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Iterable
+from math import inf
 from random import Random
 
-from tests.simulation.product.jobs.application import GROUP, Process, topic_of
-from tests.simulation.product.jobs.history import History, Job, Operation, Period
-from tests.simulation.product.jobs.program import TASKS, Step
+from tests.simulation.product.jobs.application import GROUP, LIMIT, Process, topic_of
+from tests.simulation.product.jobs.history import History, Job, Operation, Override, Period
+from tests.simulation.product.jobs.program import KEY_INTERVAL_S, LIMIT_PLACES, TASKS, Step
 
 import logmq
 
@@ -62,6 +63,22 @@ class Operator:
         for job in await self._find("failed"):
             await self._make_ready("retry", job)
             await asyncio.sleep(pause_s)
+
+    async def _override(self, seconds: float) -> None:
+        """Give the shared limit fewer places, more places or a rate for a while."""
+        history = self._history
+        places, rate = self._random.choice([(1, None), (LIMIT_PLACES + 1, None), (None, 1 / KEY_INTERVAL_S)])
+        override = Override(places, rate, Period("override", LIMIT, history.now_s()), Period("override", LIMIT, inf))
+        history.overrides.append(override)
+        await self._mq.override_limit(LIMIT, max_in_progress=places, rate=rate)
+        override.certain.began_s = history.now_s()
+        history.note(f"the limit is overridden with {places} places and the rate {rate}")
+
+        await asyncio.sleep(seconds)
+        override.certain.ended_s = history.now_s()
+        await self._mq.override_limit(LIMIT)
+        override.possible.ended_s = history.now_s()
+        history.note("the override is cleared")
 
     async def _retry_task(self, _seconds: float) -> None:
         task = self._choose_task()

@@ -25,10 +25,11 @@ from logmq.broker.queues.core.chains import Chains
 from logmq.broker.queues.core.key_rates import KeyRates
 from logmq.broker.queues.core.outcomes import Outcomes
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.gate import exclusion, parent_watch, uniqueness
+from logmq.broker.queues.gate import limits, parent_watch, uniqueness
 from logmq.broker.queues.gate.conditions import GateSteps
 from logmq.broker.queues.gate.dependencies import Child
 from logmq.broker.queues.gate.jobs import Source
+from logmq.broker.queues.gate.passage import Passage
 from logmq.broker.queues.letters.dead_letters import DeadLetters
 from logmq.broker.queues.letters.erasure import LetterErasure
 from logmq.broker.queues.lookup.originals import Original
@@ -162,7 +163,7 @@ def a_running_job_takes_the_unique_key_at_a_restart(patch: Patch) -> None:
 
     async def load_running(self: GateSteps) -> None:
         await load(self)
-        for source in self.exclusion.early:
+        for source in self.passage.early:
             resumed.update((source, offset) for offset in source.jobs.running)
 
     def can_start_again(self: Source, offset: int, now_ms: int) -> bool:
@@ -240,7 +241,41 @@ def a_snoozing_job_frees_its_place(patch: Patch) -> None:
     enqueue(0, calls(exclusive="x2", script=("raise",)) + calls(10, exclusive="x2", duration_s=1)),
 )
 def a_retry_joins_the_end_of_its_line(patch: Patch) -> None:
-    patch.setattr(exclusion, "_place", lambda due_ms, _attempts: exclusion._UNSTARTED + due_ms)
+    patch.setattr(limits, "_rank", lambda *_: 0)
+
+
+@planted(
+    "every_job_ends",
+    enqueue(
+        0,
+        calls(key="k1", exclusive="x1", limit="l1", delay_s=4)
+        + calls(2, key="k1", limit="l1")
+        + calls(key="k1", exclusive="x1", limit="l1"),
+    ),
+    settings={"key_order": True},
+)
+def a_job_that_waits_for_a_place_never_lends_its_key(patch: Patch) -> None:
+    """The first job needs the key of the last, which needs a place of the two that are behind the first."""
+    patch.setattr(Passage, "_is_held_up", lambda _, source, offset: bool(source.jobs.blocked.get(offset)))
+
+
+@planted(
+    "exclusive_jobs_keep_their_order",
+    enqueue(0, calls(exclusive="x1", limit="l1", script=("raise",)) + calls(exclusive="x1", limit="l1")),
+)
+def a_back_off_frees_the_key_with_the_place(patch: Patch) -> None:
+    patch.setattr(Outcomes, "keep_keys", lambda *_: None)
+
+
+@planted(
+    "no_more_run_than_a_limit_has_places",
+    enqueue(0, calls(2, limit="l1", duration_s=4)),
+    enqueue(2.5, calls(2, limit="l1", duration_s=4)),
+    faults=[Step(1.5, "restart")],
+    settings={"worker_count": 4, "lock_s": 6},
+)
+def places_are_forgotten_at_a_start(patch: Patch) -> None:
+    patch.setattr(limits.Limits, "add_holders", lambda *_: None)
 
 
 @planted(

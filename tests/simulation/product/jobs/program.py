@@ -23,6 +23,10 @@ BATCH_SEEDS = range(50_000, 2**63, 7)
 """Their handler takes lists, and gets bursts of events."""
 TENANT_SEEDS = range(20_000, 50_000, 7)
 """Some of their keys get backlogs. Some seeds limit the rates of keys, and some debounce calls."""
+LIMIT_SEEDS = range(20_004, 50_000, 7)
+AUTO_LIMIT_SEEDS = range(200_000, 300_000)
+"""Most of their calls share one limit across tasks and queues, which their operator overrides now and then."""
+LIMIT_PLACES = 2
 SYNC_SEEDS = range(10_000, 100_000, 11)
 """Their single broker acknowledges before it syncs. It has no power cuts, which may lose acknowledged jobs."""
 KEY_INTERVAL_S = 2
@@ -50,6 +54,7 @@ _SURROUNDINGS = (
     "handlers",
 )
 _TENANT_OPTIONS = ("key rates", "debounce")
+_LIMIT_OPTIONS = ("key order", "key order", "override", "override", "pause", "priority", "limit rates")
 _SYNC_INTERVALS_S = {"sync 50ms": 0.05, "sync 1s": 1, "sync never": inf}
 _SLOTS = ("threads", "processes")
 _QUESTIONS = ("questions", "waiters", "read parents", "alerts")
@@ -125,9 +130,15 @@ class Call:
     saves: bool = False
     """Whether each of its runs on a coroutine begins by saving its index as a bookmark."""
     has_rate: bool = False
-    """Whether its exclusive key starts only one job in `KEY_INTERVAL_S`."""
+    """Whether its exclusive key, or with `limit` that key, starts only one job in `KEY_INTERVAL_S`."""
     is_debounced: bool = False
     """Whether `delay_s` is its option `debounce`. All calls with its `unique` are then debounced."""
+    limit: str | None = None
+    """Its key in the limit that all tasks share. The key "rate" has only a rate, and the others `LIMIT_PLACES`."""
+
+    @property
+    def places(self) -> int | None:
+        return LIMIT_PLACES if self.limit not in {None, "rate"} else None
 
     @property
     def max_debounce_s(self) -> float:
@@ -140,7 +151,7 @@ class Call:
 
     @property
     def has_key(self) -> bool:
-        return bool(self.unique or self.exclusive or self.key)
+        return bool(self.unique or self.exclusive or self.key or self.limit)
 
     def __str__(self) -> str:
         options = [f"{one.name}={value}" for one in fields(self)[3:] if (value := getattr(self, one.name))]
@@ -259,6 +270,8 @@ def generate(seed: int) -> Program:
     if seed in SYNC_SEEDS and broker_count == 1:
         features = ["kill broker" if feature == "cut power" else feature for feature in features]
         features.append(random.choice(list(_SYNC_INTERVALS_S)))
+    if seed in LIMIT_SEEDS or seed in AUTO_LIMIT_SEEDS:
+        features += ["shared limit", "exclusive", "raise", *random.sample(_LIMIT_OPTIONS, random.choice([2, 3, 4]))]
     features = list(dict.fromkeys(features))
 
     faults = _BROKER_FAULTS + _WORKER_FAULTS + 2 * _CLUSTER_FAULTS
@@ -337,6 +350,8 @@ class _Generator:
                 calls = self._burst(calls)
             if "tenants" in self._features:
                 calls = self._of_tenants(calls, has_backlog=not application)
+            if "shared limit" in self._features:
+                calls = tuple(map(self._with_limit, calls))
             races_with_an_end = application and random.random() < 0.3
             until_end_s = application[-1].calls[-1].duration_s + random.uniform(-0.02, 0.01) if races_with_an_end else 0
             application.append(Step(max(0, until_end_s) if races_with_an_end else pause_s, "enqueue", calls=calls))
@@ -344,7 +359,7 @@ class _Generator:
         late_s = self._choose("late workers", [length_s + 12])
         return Phase(
             application,
-            self._steps(_OPERATIONS, random.randint(1, 4), length_s + 3),
+            self._steps((*_OPERATIONS, "override", "override"), random.randint(1, 4), length_s + 3),
             self._steps(faults, random.randint(1, 3), 0.7 * length_s),
             self._steps(("deploy",), random.randint(1, 2), length_s / 2),
             workers_start_s=late_s or self._choose("backlog", [0, length_s / 2, length_s + 2]) or 0,
@@ -435,6 +450,15 @@ class _Generator:
         for more in [self._call() for _ in range(random.randint(6, 10) if has_backlog else 0)]:
             changed.append(Call(more.number, task, queue, random.choice([0.3, 1, 2]), more.script, exclusive="x2"))
         return tuple(replace(call, has_rate=has_rate and call.exclusive in {"x1", "x2", "x3"}) for call in changed)
+
+    def _with_limit(self, call: Call) -> Call:
+        """The call, usually with the shared limit. Its exclusive key is then one that admits a single job."""
+        random = self._random
+        has_rates = "limit rates" in self._features
+        if (key := random.choice([None, "l1", "l1", "l1", "l2", "rate" if has_rates else "l1"])) is None:
+            return call
+        exclusive = random.choice([None, "x1"])
+        return replace(call, limit=key, exclusive=exclusive, has_rate=has_rates and key != "l1")
 
     def _script(self) -> tuple[str, ...]:
         behaviours = [behaviour for behaviour in _BEHAVIOURS if behaviour in self._features]

@@ -14,7 +14,15 @@ import pytest
 from tests.simulation.product.jobs.campaign import Outcome, run_program, run_seed
 from tests.simulation.product.jobs.known_faults import KNOWN_FAULTS, known_fault_of
 from tests.simulation.product.jobs.model import Violation
-from tests.simulation.product.jobs.program import AUTO_SEEDS, BATCH_SEEDS, SYNC_SEEDS, TENANT_SEEDS, generate
+from tests.simulation.product.jobs.program import (
+    AUTO_LIMIT_SEEDS,
+    AUTO_SEEDS,
+    BATCH_SEEDS,
+    LIMIT_SEEDS,
+    SYNC_SEEDS,
+    TENANT_SEEDS,
+    generate,
+)
 from tests.simulation.seeds import at_length, fresh
 
 from logmq.api.kafka.link import release_after_fork
@@ -27,12 +35,14 @@ _CI_COUNT = 40
 _CI_AUTO_COUNT = 10
 _CI_BATCH_COUNT = 8
 _CI_TENANT_COUNT = 10
+_CI_LIMIT_COUNT = 10
 _CI_SYNC_COUNT = 6
 _FRESH_COUNT = 160
 _LONG_COUNT = 10_000
 _LONG_AUTO_COUNT = 2_000
 _LONG_BATCH_COUNT = 500
 _LONG_TENANT_COUNT = 1_000
+_LONG_LIMIT_COUNT = 1_000
 _LONG_SYNC_COUNT = 500
 
 
@@ -55,11 +65,15 @@ def check(seed: int) -> Outcome:
         *(pytest.param(seed, marks=pytest.mark.slow) for seed in BATCH_SEEDS[:_CI_BATCH_COUNT]),
         *(pytest.param(seed, marks=pytest.mark.slow) for seed in TENANT_SEEDS[:_CI_TENANT_COUNT]),
         *(pytest.param(seed, marks=pytest.mark.slow) for seed in SYNC_SEEDS[:_CI_SYNC_COUNT]),
+        *(pytest.param(seed, marks=pytest.mark.slow) for seed in LIMIT_SEEDS[:_CI_LIMIT_COUNT]),
+        *(pytest.param(seed, marks=pytest.mark.slow) for seed in AUTO_LIMIT_SEEDS[:_CI_LIMIT_COUNT]),
         pytest.param(81_889, marks=pytest.mark.slow),  # days pass just after a child has arrived
         *fresh(_FRESH_COUNT),
         *at_length(range(_CI_COUNT, _LONG_COUNT)),
         *at_length(BATCH_SEEDS[_CI_BATCH_COUNT:_LONG_BATCH_COUNT]),
         *at_length(TENANT_SEEDS[_CI_TENANT_COUNT:_LONG_TENANT_COUNT]),
+        *at_length(LIMIT_SEEDS[_CI_LIMIT_COUNT:_LONG_LIMIT_COUNT]),
+        *at_length(AUTO_LIMIT_SEEDS[_CI_LIMIT_COUNT:_LONG_LIMIT_COUNT]),
         *at_length(SYNC_SEEDS[_CI_SYNC_COUNT:_LONG_SYNC_COUNT]),
     ],
 )

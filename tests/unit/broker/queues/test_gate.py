@@ -95,9 +95,9 @@ async def test_a_job_borrows_a_key_only_within_its_own_limit(rig: Rig) -> None:
     """One of the holders runs, and key order blocks the other two."""
     await prepare(rig, queue_key_order=True)
     await rig.send(call(1), key=b"a")
-    await rig.send(call(2), exclusive="x", max_per_key=3)
-    await rig.send(call(3), call(4), key=b"a", exclusive="x", max_per_key=3)
-    await rig.send(call(5), exclusive="x")
+    await rig.send(call(2), limit="x", limit_places=3)
+    await rig.send(call(3), call(4), key=b"a", limit="x", limit_places=3)
+    await rig.send(call(5), limit="x", limit_places=1)
     first, second = await rig.take(5)
     assert await rig.take(5, wait_ms=5000) == []
 

@@ -15,15 +15,15 @@ from logmq.broker.producing.contents import Content
 from logmq.broker.producing.rules import RecordRefused
 from logmq.broker.queues.core.chains import Chains
 from logmq.broker.queues.core.key_lines import KeyLines
-from logmq.broker.queues.gate import conditions, exclusion, parent_watch, uniqueness
-from logmq.broker.queues.gate.exclusion import Exclusion
+from logmq.broker.queues.gate import conditions, parent_watch, passage, uniqueness
 from logmq.broker.queues.gate.jobs import Job
+from logmq.broker.queues.gate.lines import Lines
 from logmq.broker.queues.intake import intake, lookahead
 from logmq.broker.queues.storing import state_log
 from logmq.broker.queues.tools import changing
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.model import TopicPartition
-from logmq.wire.jobs import JobId, Outcome
+from logmq.wire.jobs import JobId, JobState, Outcome
 
 
 def record_calls(monkeypatch: pytest.MonkeyPatch, owner: Any, name: str) -> list[tuple[Any, ...]]:
@@ -145,9 +145,9 @@ async def test_a_key_admits_its_number_of_jobs_and_holds_up_no_other_key(rig: Ri
 @on_one_broker
 async def test_each_job_counts_by_its_own_number_and_nobody_overtakes(rig: Rig) -> None:
     await prepare(rig)
-    await rig.send(call(1), exclusive="x", max_per_key=2)
-    await rig.send(call(2), exclusive="x")
-    await rig.send(call(3), call(4), exclusive="x", max_per_key=2)
+    await rig.send(call(1), limit="x", limit_places=2)
+    await rig.send(call(2), limit="x", limit_places=1)
+    await rig.send(call(3), call(4), limit="x", limit_places=2)
     await rig.broker.queues.reports(GROUP)
     assert numbers(await rig.take(100)) == [1]
     await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, 1)])
@@ -460,19 +460,17 @@ async def test_a_line_in_which_nobody_can_borrow_the_key_is_searched_once(
     assert numbers(await rig.take(100, wait_ms=5000)) == [30]
 
 
-@pytest.mark.parametrize(("modulus", "searches_max"), [(1 << 16, 2), (7, 10)])
 @on_one_broker
 async def test_a_job_leaves_a_line_of_jobs_with_one_due_time_without_walking_through_it(
-    rig: Rig, monkeypatch: pytest.MonkeyPatch, modulus: int, searches_max: int
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(exclusion, "_JOBS_PER_TURN", 1)
-    monkeypatch.setattr(exclusion, "_TURN_MODULUS", modulus)
+    monkeypatch.setattr(passage, "_JOBS_PER_TURN", 1)
     await prepare(rig)
     await rig.send(*map(call, range(50)), exclusive="x")
     await asyncio.sleep(1)
     searches = record_calls(monkeypatch, KeyLines, "discard")
     assert await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, 48)]) == 1
-    assert len(searches) <= searches_max
+    assert len(searches) <= 2
     assert await run_all(rig) == [[number] for number in range(50) if number != 48]
 
 
@@ -482,7 +480,7 @@ async def test_jobs_that_end_in_line_leave_nothing_in_it(rig: Rig, monkeypatch: 
     await rig.send(call(1), call(2), exclusive="x")
     await rig.send(*map(call, range(3, 30)), exclusive="x", expires="1s")
     await asyncio.sleep(3)
-    leaving = record_calls(monkeypatch, Exclusion, "_leave")
+    leaving = record_calls(monkeypatch, Lines, "remove")
     assert await run_all(rig) == [[1], [2]]
     assert len(leaving) == 1
 
@@ -504,3 +502,34 @@ async def test_jobs_in_runs_and_other_jobs_of_a_batch_share_their_keys_and_keep_
         Content(call(7), None, key),
     )
     assert await run_all(rig) == [[0, 5, 6], [1], [2], [3], [4], [7]]
+
+
+@on_one_broker
+async def test_a_crash_after_a_snapshot_cannot_undo_an_end_that_has_released_a_job_of_another_queue(
+    rig: SingleRig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await prepare(rig)
+    await rig.send(call(1), exclusive="x")
+    await rig.take()
+    await rig.send(call(2), topic=OTHER, exclusive="x")
+    await rig.broker.queues.reports(GROUP)
+    coordinator = rig.broker.queues.coordinators.of(GROUP)
+    snapshot_of, append = state_log.snapshot_of, coordinator.log._append
+    loaded: dict[int, Any] = {}
+
+    def end_holder_first(state: Any) -> Any:
+        if state.topic == OTHER:
+            coordinator.find(GROUP, TOPIC).queue.outcomes.finish(0, [0], [], "done")
+        return snapshot_of(state)
+
+    def load_and_append(rows: list[bytes]) -> Any:
+        for row in map(state_log.decode_row, rows):
+            if not isinstance(row, state_log.SnapshotStart | state_log.SnapshotEnd):
+                state_log._replay(loaded, row)
+        return append(rows)
+
+    monkeypatch.setattr(state_log, "snapshot_of", end_holder_first)
+    monkeypatch.setattr(coordinator.log, "_append", load_and_append)
+    coordinator.log.rewrite()
+    await coordinator.log.flush()
+    assert [state.partitions[0].state_of(0) for state in loaded.values()] == [None, JobState.READY]

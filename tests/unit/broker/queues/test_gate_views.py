@@ -91,7 +91,7 @@ async def test_jobs_that_a_rate_holds_back_wait_for_their_key(rig: SingleRig) ->
     assert queue.gate.waiting_count(queue) == 0
     assert queue.gate.oldest_key_wait_ms(queue) == pytest.approx(sent_ms, abs=100)
     (key,) = await queue.gate.busiest_keys(queue, 5)
-    assert (key.backlog, key.first.offset, key.holder_count) == (3, 1, 10)
+    assert (key.backlog, key.first.offset, key.holder_count) == (3, 1, 7)  # each job is counted once
     assert key.oldest_due_ms == pytest.approx(sent_ms, abs=100)
 
     await rig.send(call(4), call(5), exclusive="x", max_per_key=10, rate_per_key=0.01)

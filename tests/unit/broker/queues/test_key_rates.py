@@ -132,7 +132,7 @@ async def test_a_paced_job_is_ready_says_why_it_waits_and_can_be_cancelled(rig: 
     await rig.take(10)
     queue = rig.broker.queues.coordinators.of(GROUP).find(GROUP, TOPIC).queue
     job = await rig.broker.queues.job(GROUP, TOPIC, JobId(0, 1))
-    assert wait_reason(queue, job) == "it is ready, but its key is at its rate limit (0.2 per second)"
+    assert wait_reason(queue, job) == "it is ready, but its key in the limit 'step' is at its rate (0.2 per second)"
 
     assert await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, 1)]) == 1
     assert numbers(await rig.take(10, wait_ms=5500)) == [2]

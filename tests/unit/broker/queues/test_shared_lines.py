@@ -72,7 +72,7 @@ async def test_no_job_starts_while_a_line_is_half_moved(rig, monkeypatch):
     await prepare(rig)
     await rig.send(*map(call, range(50)), **EARLIER)
     running = await rig.take(wait_ms=1000)
-    monkeypatch.setattr(exclusion, "_JOBS_PER_TURN", 1)
+    monkeypatch.setattr(exclusion, "_MOVED_PER_TURN", 1)
     outcomes = rig.broker.queues.coordinators.of(GROUP).find(GROUP, TOPIC).queue.outcomes
     assign = SharedLines.assign
 

@@ -75,6 +75,13 @@ CALLS: dict[str, tuple[str, dict[str, Any], list[str]]] = {
         f"POST {path}": (path, {"json": {"task": "t", "queue": "a"}}, ["read group:tasks", "read topic:tasks.queue.a"])
         for path in ("/jobs/retry", "/jobs/cancel")
     },
+    "GET /groups/{group}/limits": ("/groups/shop/limits", {}, ["describe_configs group:shop"]),
+    "PUT /groups/{group}/limits/{limit}": (
+        "/groups/shop/limits/a",
+        {"json": {"rate": 2}},
+        ["alter_configs group:shop"],
+    ),
+    "DELETE /groups/{group}/limits/{limit}": ("/groups/shop/limits/a", {}, ["alter_configs group:shop"]),
     "GET /outboxes": ("/outboxes?group=shop", {}, ["describe group:shop"]),
     "PUT /groups/{group}/outboxes/{outbox}": ("/groups/shop/outboxes/a", {"json": {}}, ["read group:shop"]),
     "POST /groups/{group}/outboxes/{outbox}/cancel": ("/groups/shop/outboxes/a/cancel", {}, ["read group:shop"]),

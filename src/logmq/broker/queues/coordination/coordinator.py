@@ -441,7 +441,7 @@ class QueueCoordinator:
                 if await served.damage.recheck():
                     served.intake.restart()
                 self.gate_of(key[0]).look_for_deadlocks()
-                await self.gate_of(key[0]).reclaim_keys(served.queue)
+                await self.gate_of(key[0]).reclaim(served.queue)
                 is_due = self._context.clock.monotonic() >= served.tidied_s + _LETTERS_INTERVAL_S
                 if topic is not None or is_due:
                     served.tidied_s = self._context.clock.monotonic()

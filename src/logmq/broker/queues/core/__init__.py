@@ -24,14 +24,15 @@ What it keeps beside its state:
     parking.py            keeps jobs from the workers whose code cannot run them
     refusals.py           what workers have said that they cannot run
     rate.py               limits the jobs that start per second
-    key_rates.py          does so for each exclusive key
+    key_rates.py          does so for each key of a limit
+    limit_numbers.py      the places and the rate of a job, with the overrides of operators
     chores.py             background work whose failure is noticed
     holds.py              keeps retention and compaction from deleting what queues still need
 
 Jobs that share a key:
 
-    key_lines.py          the lines behind keys, for key order and for the gate's exclusive keys
-    busy_key.py           what the gate reports about an exclusive key
+    key_lines.py          the lines behind keys, for key order and for the gate
+    busy_key.py           what the gate reports about a key for which jobs wait
     key_order.py          the chains of jobs with one message key, of which only the first may run
     chains.py             keeps the other jobs of each chain blocked
     followers.py          keeps the order while one worker holds several of them

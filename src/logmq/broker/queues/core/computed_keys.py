@@ -14,10 +14,11 @@ from logmq.broker.queues.state.job_list import NEVER, Columns, pack_run
 from logmq.broker.queues.state.values import Lock
 from logmq.errors import InvalidJobHeader, InvalidJobRequest
 from logmq.records.job_headers import RULES, Conditions, read_conditions
+from logmq.records.job_keys import keys_of
 from logmq.wire.jobs import ComputedKeys
 
-_HEADERS_SIZE_MAX = 400
-"""Three hashes and a few numbers take less. The queue keeps the headers in memory."""
+_HEADERS_SIZE_MAX = 600
+"""Four hashes, the name of a limit and a few numbers take less. The queue keeps the headers in memory."""
 
 
 def send_to_gate(queue: Queue, lock: Lock, offsets: list[int], keys: ComputedKeys) -> None:
@@ -26,7 +27,10 @@ def send_to_gate(queue: Queue, lock: Lock, offsets: list[int], keys: ComputedKey
     (offset,) = offsets
     number, index = queue.state.number, lock.partition
     jobs = queue.state.partitions[index]
-    if jobs.cleared.key_of(offset) or jobs.unique_keys.get(offset) or offset in jobs.computed_headers.by_offset:
+    earlier = jobs.computed_headers.of(offset)  # a worker of another release may have computed only a limit
+    has_keys = jobs.cleared.exclusive_keys(offsets) or jobs.unique_keys.get(offset)
+    adds_limit = keys_of(None, conditions).limit is not None
+    if has_keys or (adds_limit and jobs.limit_keys.get(offset)) or dict(earlier).keys() & dict(keys.headers):
         raise InvalidJobRequest("the job already has keys")
 
     queue.refund_starts(1)
@@ -40,7 +44,8 @@ def send_to_gate(queue: Queue, lock: Lock, offsets: list[int], keys: ComputedKey
     if jobs.conditional.get(offset) is None:
         queue.apply(FactsSet(number, index, {"conditional": pack_run(offsets, NEVER)}))
     queue.apply(Requeued(number, index, waiting.pack(), is_delayed=True, is_gated=True))
-    queue.apply(FactsSet(number, index, {"computed_headers": ComputedHeaders.pack(offset, keys.headers)}))
+    headers = ComputedHeaders.pack(offset, [*earlier, *keys.headers])
+    queue.apply(FactsSet(number, index, {"computed_headers": headers}))
     queue.gate.reexamine(queue, index, offsets)
 
 

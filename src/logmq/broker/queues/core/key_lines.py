@@ -1,4 +1,4 @@
-"""The lines of jobs that share a key. Key order and exclusive keys are both built on them.
+"""The lines of jobs that share a key. Key order, exclusive keys and limits are built on them.
 
 A job is a row of numbers: the hash of its key, then its place in the line, then whatever identifies it. Jobs that have
 been admitted get the lowest place, so that a job which joins later cannot get ahead of them.
@@ -55,6 +55,19 @@ class KeyLines:
             if end < len(keys):
                 return
             index = 0
+
+    def walk(self, *start: int) -> Iterator[Row]:
+        """Yield the rows in the line of the key `start[0]`, from `start` on. The lines may change between two rows."""
+        while (row := self.first_from(start)) is not None:
+            yield row
+            start = _after(row)
+
+    def walk_all(self) -> Iterator[list[Row]]:
+        """Yield the rows of all keys, some hundreds at a time. The lines may change between two steps."""
+        start: Row = ()
+        while rows := self.some_rows_from(start):
+            yield rows
+            start = _after(rows[-1])
 
     def some_rows_from(self, start: Row) -> list[Row]:
         """The first rows that are not below `start`, of any keys: some hundreds at most, and none only at the end."""
@@ -137,3 +150,9 @@ class KeyLines:
             block[:] = [column[:-_BLOCK_COUNT] for column in block]
             self._blocks.insert(number + 1, rest)
             self._firsts.insert(number + 1, tuple([column[0] for column in rest]))
+
+
+def _after(row: Row) -> Row:
+    """The lowest row that is above this row."""
+    *others, last = row
+    return *others, last + 1

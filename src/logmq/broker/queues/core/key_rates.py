@@ -1,10 +1,10 @@
-"""Limits how many jobs with one exclusive key start per second (`rate_per_key`), in all queues of a group.
+"""Limits how many jobs with one key of a limit start per second, in all queues of a group.
 
     ready --- a worker would get the job before its key allows a start --> paced
           <-- the key allows a start, and the job is first in its line ----
 
 A job starts when it is handed out, so that is when it is checked. The limit then holds however the job has become
-ready, and jobs that have gathered while the workers were busy cannot start together. A paced job holds its key and is
+ready, and jobs that have gathered while the workers were busy cannot start together. A paced job holds its place and is
 shown as ready. Only its interval is stored, so after a restart each key allows its first start at once.
 """
 
@@ -17,6 +17,7 @@ from itertools import count
 from math import inf
 from typing import NamedTuple
 
+from logmq.broker.queues.core.limit_numbers import LimitNumbers
 from logmq.broker.queues.core.rate import BURST_S
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.runtime.clock import Clock
@@ -43,16 +44,27 @@ class _Paced(NamedTuple):
     rank: _Rank
     number: int
     """Keeps the remaining fields from being compared."""
-    interval_s: float
     jobs: PartitionState
     wake: Callable[[], None]
+
+
+class _Start(NamedTuple):
+    """The last start of a key."""
+
+    limit_name: int
+    own_interval_s: float
+    """The interval that the job was given, or 0."""
+    interval_s: float
+    """The interval that applies, which may be that of an override."""
 
 
 class KeyRates:
     """The keys of one group that have started a job within its interval. Not thread-safe."""
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, numbers: LimitNumbers, clock: Clock) -> None:
+        self._limit_numbers = numbers
         self._clock = clock
+        self._last_starts: dict[int, _Start] = {}
         self._allowed_s: dict[int, float] = {}
         """For each key, from when on it allows its next start."""
         self.lines: dict[int, list[_Paced]] = {}
@@ -68,16 +80,18 @@ class KeyRates:
 
         `offsets` are in the order in which the jobs would start. `wake` is called when a paced job is ready again.
         """
+        if not self._limit_numbers.may_have_rates(jobs):
+            return False
         now_s = self._clock.monotonic()
         allowed_s: dict[int, float] = {}  # as it will be once the jobs so far have started
         paced_count = jobs.paced.count
-        for offset, key, interval_s in _limited(jobs, offsets):
+        for offset, key, interval_s in self._limited(jobs, offsets):
             next_s = allowed_s.get(key) or self._allowed_s.get(key)
             first = self._first_in_line(key)
             rank = _rank_of(jobs, offset)
             if _is_too_early(next_s, now_s) or (first is not None and first.rank < rank):
                 self._watch(key, now_s)
-                heappush(self.lines.setdefault(key, []), _Paced(rank, next(self._numbers), interval_s, jobs, wake))
+                heappush(self.lines.setdefault(key, []), _Paced(rank, next(self._numbers), jobs, wake))
                 jobs.pace(offset)
             else:
                 allowed_s[key] = _after_start(next_s, now_s, interval_s)
@@ -86,21 +100,54 @@ class KeyRates:
     def spend(self, jobs: PartitionState, offsets: Iterable[int]) -> None:
         """Note that these jobs of a partition start now."""
         now_s = self._clock.monotonic()
-        for _, key, interval_s in _limited(jobs, offsets):
+        for offset, key, interval_s in self._limited(jobs, offsets):
+            name = jobs.limit_names.key_of(offset) or 0
+            self._last_starts[key] = _Start(name, jobs.start_intervals.interval_s(offset), interval_s)
             next_s = _after_start(self._allowed_s.get(key), now_s, interval_s)
             self._watch(key, next_s)
             self._allowed_s[key] = next_s
 
     def refund(self, jobs: PartitionState, offsets: Iterable[int]) -> None:
         """Note that jobs for which `spend` has just been called do not reach their worker after all."""
-        for _, key, interval_s in _limited(jobs, offsets):
+        for _, key, interval_s in self._limited(jobs, offsets):
             if key in self._allowed_s:
                 self._allowed_s[key] -= interval_s
+
+    def _limited(self, jobs: PartitionState, offsets: Iterable[int]) -> Iterator[tuple[int, int, float]]:
+        """Yield the offset, the key and the interval of each of these jobs that has a rate."""
+        for offset in offsets:
+            interval_s = self._limit_numbers.interval_s(jobs, offset)
+            if interval_s and (key := jobs.limit_keys.key_of(offset)):
+                yield offset, key, interval_s
+
+    def adopt_overrides(self) -> None:
+        """Let the overrides, which have just changed, also apply to the intervals that have begun."""
+        for key, start in self._last_starts.items():
+            override = self._limit_numbers.overrides.get(start.limit_name)
+            interval_s = start.own_interval_s if override is None or override.rate is None else 1 / override.rate
+            self._allowed_s[key] += interval_s - start.interval_s
+            self._last_starts[key] = start._replace(interval_s=interval_s)
+        self._checks = sorted([(allowed_s, key) for key, allowed_s in self._allowed_s.items()])
+        self._set_timer()
+
+    def next_release_s(self) -> float:
+        """The monotonic time at which the next paced job may start; infinite if no job is paced."""
+        return min([self._allowed_s[key] for key in self.lines if key in self._allowed_s], default=inf)
+
+    def last_interval_s(self, key: int) -> float:
+        """The interval of the job that has started last with a key; 0 if the key has been idle since."""
+        start = self._last_starts.get(key)
+        return 0 if start is None else start.interval_s
+
+    def paced_count(self, key: int) -> int:
+        """How many jobs wait for the rate of a key."""
+        return sum([1 for one in self.lines.get(key, ()) if one.jobs.paced.get(one.rank.offset)])
 
     def close(self) -> None:
         """Forget all keys, and stop the timer, as the group's queues are no longer served."""
         self.lines.clear()
         self._allowed_s.clear()
+        self._last_starts.clear()
         self._checks.clear()
         if self._timer is not None:
             self._timer.cancel()
@@ -120,6 +167,7 @@ class KeyRates:
                 heappush(self._checks, (self._allowed_s[key], key))
             elif self._first_in_line(key) is None:
                 del self._allowed_s[key]
+                self._last_starts.pop(key, None)
             else:
                 wakes |= self._release(key, now_s)
         self._set_timer()
@@ -135,7 +183,7 @@ class KeyRates:
         next_s = self._allowed_s[key]
         while not _is_too_early(next_s, now_s) and (first := self._first_in_line(key)) is not None:
             first.jobs.unpace(first.rank.offset)
-            next_s = _after_start(next_s, now_s, first.interval_s)
+            next_s = _after_start(next_s, now_s, self._limit_numbers.interval_s(first.jobs, first.rank.offset))
             wakes[first.wake] = None
         heappush(self._checks, (max(next_s, now_s + _RECHECK_MIN_S), key))
         return wakes
@@ -170,14 +218,6 @@ class KeyRates:
     def _on_timer(self) -> None:
         self._timer, self._timer_s = None, inf
         self.advance()
-
-
-def _limited(jobs: PartitionState, offsets: Iterable[int]) -> Iterator[tuple[int, int, float]]:
-    """Yield the offset, the key and the interval of each of these jobs that has a rate."""
-    for offset in offsets:
-        interval_s = jobs.start_intervals.interval_s(offset)
-        if interval_s and (key := jobs.lines.key_of(offset) or jobs.cleared.key_of(offset)):
-            yield offset, key, interval_s
 
 
 def _rank_of(jobs: PartitionState, offset: int) -> _Rank:

@@ -11,9 +11,11 @@ from collections.abc import Callable, Iterable, Mapping
 from logmq.broker.queues.core.cancelled_jobs import CancelledJobs
 from logmq.broker.queues.core.chains import Chains
 from logmq.broker.queues.core.counts import counters_of
+from logmq.broker.queues.core.limit_numbers import LimitNumbers
 from logmq.broker.queues.core.owner import StateOwner
 from logmq.broker.queues.core.recorder import Recorder
-from logmq.broker.queues.state.changes import AttemptsEnded, Failed, Finished, Requeued
+from logmq.broker.queues.state.changes import AttemptsEnded, FactsSet, Failed, Finished, Requeued
+from logmq.broker.queues.state.fact_lists import KeptKeys
 from logmq.broker.queues.state.job_list import Columns
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.values import Ending, Failure, JobEnd, JobResult, Lock
@@ -46,7 +48,13 @@ class Outcomes:
     """Ends the attempts and the jobs of one queue. Not thread-safe."""
 
     def __init__(
-        self, state: QueueState, owner: StateOwner, clock: Clock, settings: Callable[[], QueueSettings], chains: Chains
+        self,
+        state: QueueState,
+        owner: StateOwner,
+        clock: Clock,
+        settings: Callable[[], QueueSettings],
+        chains: Chains,
+        numbers: LimitNumbers,
     ) -> None:
         self.counters = counters_of(owner)
         self.records = Recorder(state, owner, clock, lambda: settings().keeps_records)
@@ -58,6 +66,7 @@ class Outcomes:
         self._clock = clock
         self._settings = settings
         self._chains = chains
+        self._numbers = numbers
 
     # -- ending attempts -----------------------------------------------------------------------------------------------
 
@@ -104,21 +113,21 @@ class Outcomes:
         """Return running jobs to the queue without counting their attempts: ready at once, or after `delay_ms`.
 
         Jobs that the lock no longer holds are left alone. The `reason` is kept only if there is a delay. `is_refused`
-        says that the worker cannot run the jobs. Those whose keys have no order then spend the delay at the gate.
+        says that the worker cannot run the jobs. Those that hold places then spend the delay at the gate.
         """
         ready_ms = self._clock.now_ms() + delay_ms if delay_ms else lock.started_ms
         if not (returned := self._drop_cancelled(lock, sorted(lock.attempts.keys() & offsets))):
             return
 
         partition = self._state.partitions[lock.partition]
-        in_turn = set(partition.cleared.taking_turns(returned) if self._state.has_turns and not delay_ms else ())
+        in_turn = set(partition.limit_keys.taking_turns(returned) if self._state.has_turns and not delay_ms else ())
         turn_ms = min(ready_ms, partition.turn_times_ms()[0] - 1)  # their turn had come, so they go to the front again
         jobs = Columns()
         for offset in returned:
             jobs.append(offset, turn_ms if offset in in_turn else ready_ms, lock.attempts[offset] - 1)
 
         reason = shortened(reason, JOB_SNOOZE_REASONS_KEPT_MAX) if delay_ms else ""
-        gated, others = jobs.split(set(partition.cleared.taking_turns(returned) if is_refused else ()))
+        gated, others = jobs.split(set(self.leave_places(lock.partition, returned) if is_refused else ()))
         number, index = self._state.number, lock.partition
         if others.offsets:
             self._apply(Requeued(number, index, others.pack(), bool(delay_ms), snooze_reason=reason))
@@ -140,7 +149,7 @@ class Outcomes:
 
         The next attempt is due `delay_ms` after `failed_ms`, or with None after the group's back-off. `is_crash` says
         that the lock has expired. `has_stopped` says that the worker itself has reported the failure, so that the jobs
-        no longer run. Those whose keys have no order then wait at the gate, and leave their places to other jobs.
+        no longer run. Those that hold places then wait at the gate, and leave the places to other jobs.
         """
         self._count_attempts(lock, offsets, failed_ms)
         forgiven = self._state.partitions[lock.partition].forgiven_attempts(offsets)
@@ -166,13 +175,25 @@ class Outcomes:
             self.records.of_attempts(lock, jobs.offsets, "retried", shortened(reason, len(jobs.offsets)))
         )
         backing_off = [offset for offset, due_ms, _ in jobs.entries() if due_ms > failed_ms]
-        keys = self._state.partitions[lock.partition].cleared
-        gated, others = jobs.split(set(keys.taking_turns(backing_off) if has_stopped else ()))
+        gated, others = jobs.split(set(self.leave_places(lock.partition, backing_off) if has_stopped else ()))
         if others.offsets:
             is_delayed = max(others.values) > failed_ms
             self._apply(Requeued(self._state.number, lock.partition, others.pack(), is_delayed, error, is_crash))
         if gated.offsets:
             self._apply(Requeued(self._state.number, lock.partition, gated.pack(), True, error, is_gated=True))
+
+    def leave_places(self, index: int, offsets: list[int]) -> list[int]:
+        """Return those of these jobs that hold places, for the caller to send to the gate. They keep their keys."""
+        leaving = self._numbers.needing_places(self._state.partitions[index], offsets)
+        self.keep_keys(index, leaving)
+        return leaving
+
+    def keep_keys(self, index: int, offsets: list[int]) -> None:
+        """Store that the jobs at these ascending offsets keep their exclusive keys while they are at the gate."""
+        jobs = self._state.partitions[index]
+        keys = jobs.cleared.exclusive_keys_or_none(offsets)
+        if keeping := [offset for offset, key in keys.items() if key and not jobs.kept_keys.has_key(offset)]:
+            self._apply(FactsSet(self._state.number, index, {"kept_keys": KeptKeys.pack(keeping, True)}))
 
     def _never_fails(self, lock: Lock, offset: int) -> bool:
         """Whether a running job has no limit on its attempts."""

@@ -5,12 +5,11 @@
 
 A worker cannot run a job if it does not list its task, or has refused the job or its shape (refusals.py). A queue does
 not know what its jobs call, so it looks at the messages that it is about to send. A parked job is still shown as ready,
-and keeps its place, its priority and its keys. Parking is not stored: a queue that has been loaded finds out again.
+and keeps its turn, its priority and its keys. Parking is not stored: a queue that has been loaded finds out again.
 `serving/unknown_tasks.py` has the parts that take time.
 
-One kind of job gives up its place: it takes turns, and was refused, and no connected worker can run it. That job is
-sent back to the gate, which is stored, and is parked from there. It returns to the gate too, for a new place. Jobs of
-an unknown task keep their places, since all jobs with their keys have the same task.
+A job gives up its place in a limit if no connected worker can run it. That job is sent back to the gate, which is
+stored, and is parked from there. It returns to the gate too, for a new place.
 """
 
 from __future__ import annotations
@@ -20,6 +19,7 @@ from math import ceil
 from typing import TypeAlias
 
 from logmq.broker.queues.core.chains import Chains
+from logmq.broker.queues.core.outcomes import Outcomes
 from logmq.broker.queues.core.owner import StateOwner
 from logmq.broker.queues.core.refusals import Refusals
 from logmq.broker.queues.messages.reading import Selection
@@ -49,15 +49,17 @@ class Parking:
         state: QueueState,
         owner: StateOwner,
         chains: Chains,
+        outcomes: Outcomes,
         refusals: Refusals,
         tell_gate: Callable[[int, list[int]], None],
     ) -> None:
-        """`tell_gate` gets the partition and the offsets of jobs that have moved between `gated` and `parked`."""
+        """`tell_gate` gets the partition and the offsets of jobs with limits that were parked or are back."""
         self.is_in_use = False
         """False only if no job is parked."""
         self._state = state
         self._apply = owner.apply
         self._chains = chains
+        self._outcomes = outcomes
         self._tell_gate = tell_gate
         self.refusals = refusals
         self._offered: list[JobId] = []
@@ -99,23 +101,28 @@ class Parking:
         has_freed_places = False
         for key, offsets in unfit.items():
             self._chains.block_followers(index, offsets)  # only blocked jobs lend their exclusive keys
-            if key.shape and not any(self.can_run(profile, index, key) for profile in workers):
+            if not any(self.can_run(profile, index, key) for profile in workers):
                 has_freed_places |= self._park_at_gate(index, key._replace(is_gated=True), offsets)
-            parked = self._state.partitions[index].park(key, offsets)
+            jobs = self._state.partitions[index]
+            parked = jobs.park(key, offsets)
+            if limited := jobs.limit_keys.taking_turns(parked):
+                self._tell_gate(index, limited)
             if key.shape:
                 self.refusals.note_waiting(index, parked)
             self.is_in_use = True
         return has_freed_places
 
     def _park_at_gate(self, index: int, key: ParkingKey, offsets: list[int]) -> bool:
-        """Take their places from the ready jobs that take turns, and park those. Returns whether there were any."""
+        """Take their places from the ready jobs that hold some, and park those. Returns whether there were any."""
         jobs = self._state.partitions[index]
-        leaving = Columns.of(filter(None, map(jobs.ready.get, jobs.cleared.taking_turns(offsets))))
+        ready = list(filter(jobs.ready.get, jobs.limit_keys.taking_turns(offsets)))
+        leaving = Columns.of(filter(None, map(jobs.ready.get, self._outcomes.leave_places(index, ready))))
         if not leaving.offsets:
             return False
         self._apply(Requeued(self._state.number, index, leaving.pack(), is_delayed=True, is_gated=True))
         parked = jobs.park(key, leaving.offsets.tolist())
-        self.refusals.note_waiting(index, parked)
+        if key.shape:
+            self.refusals.note_waiting(index, parked)
         self._tell_gate(index, parked)
         return True
 

@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.values import Lock
 from logmq.config.groups import is_task_queue
 from logmq.limits import JOB_PREFETCHED_WAIT_MAX_MS
@@ -144,12 +145,24 @@ class PrefetchRules:
             return True
         if jobs.batch_limits.count and jobs.batch_limits.get(offset):
             return True
-        if jobs.conditional.count and jobs.conditional.get(offset):
+        if jobs.conditional.count and jobs.conditional.get(offset) and not self._may_wait_with_keys(jobs, offset):
             return True
         if jobs.deadlines.count and jobs.deadlines.deadline_ms(offset) < back_ms:
             return True
         slow = self._slow_kinds.get(index)
         return slow is not None and offset in slow and not prefetch.allows(slow[offset], tried + 1)
+
+    def _may_wait_with_keys(self, jobs: PartitionState, offset: int) -> bool:
+        """Whether a job that has passed the gate has a key or a place, and may keep it while it waits at a worker.
+
+        A rate counts a job when it is handed out, and calls are merged into a unique job only until then.
+        """
+        numbers = self._queue.gate.numbers
+        if jobs.unique_keys.count and jobs.unique_keys.get(offset):
+            return False
+        if numbers.may_have_rates(jobs) and numbers.interval_s(jobs, offset):
+            return False
+        return bool(jobs.cleared.key_of(offset) or jobs.limit_keys.get(offset))
 
     # -- several jobs of one key ---------------------------------------------------------------------------------------
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from functools import partial
 from typing import Any, Protocol
@@ -23,6 +23,7 @@ from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.demand import Demand, RegisteredDemands
 from logmq.broker.queues.core.followers import Followers
 from logmq.broker.queues.core.key_rates import KeyRates
+from logmq.broker.queues.core.limit_numbers import LimitNumbers
 from logmq.broker.queues.core.outcomes import Outcomes
 from logmq.broker.queues.core.owner import StateOwner
 from logmq.broker.queues.core.parking import JobsByKey, Parking
@@ -54,7 +55,7 @@ from logmq.broker.queues.state.summary import SummaryUpdate
 from logmq.broker.queues.state.values import JobEnd, Lock, Range
 from logmq.broker.queues.storing.state_log import StateLog
 from logmq.broker.waiting import KeyedWaiters
-from logmq.config.groups import is_task_queue
+from logmq.config.groups import LimitOverride, is_task_queue
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import LogMQError, Throttled, UnknownTopic
@@ -133,8 +134,21 @@ def _keep_while(is_kept: Callable[[int], bool], offsets: list[int], attempts: li
 class QueueGate(Protocol):
     """What a queue and its parts need of the gate of their group. `Gate` builds on queues, so they cannot import it."""
 
+    numbers: LimitNumbers
     rates: KeyRates
-    """The rates of the group's exclusive keys."""
+    """These two are for the group's limits."""
+
+    def adopt_overrides(self, overrides: Mapping[str, LimitOverride]) -> None:
+        """Let the group's overrides of limits apply, if they have changed."""
+        ...
+
+    def review_limits(self) -> None:
+        """Note that a queue is served again, or no longer, so that places may have to go to other jobs."""
+        ...
+
+    def note_started(self, queue: Queue, index: int, offsets: list[int]) -> None:
+        """Note that jobs which may have rates are being handed out."""
+        ...
 
     def gathering(self, queue: Queue) -> AbstractContextManager[None]:
         """Within a block, collect the jobs that a queue gates, and examine them only at the block's end.
@@ -174,7 +188,7 @@ class QueueGate(Protocol):
         ...
 
     async def explain(self, queue: Queue, id: JobId) -> str:
-        """Name the job that holds a gated job's exclusive key by its uuid, which takes a read; empty without one."""
+        """Name the holder of the key, or the limit, for which a gated job waits. That takes a read. Empty otherwise."""
         ...
 
     def early_jobs(self, queue: Queue) -> list[DueList]:
@@ -198,13 +212,17 @@ class QueueGate(Protocol):
         ...
 
     async def busiest_keys(self, queue: Queue, count_max: int) -> list[BusyKey]:
-        """The exclusive keys for which the most jobs of a queue wait, with the longest backlog first."""
+        """The keys for which the most jobs of a queue wait, with the longest backlog first."""
         ...
 
 
 class Queue:
     """Hands out the jobs of one queue and tracks their locks. Not thread-safe."""
 
+    has_worker = False
+    """Whether a worker has asked for jobs lately. serving/attendance.py sets it."""
+    awaits_topic = False
+    """Whether its topic was missing when it was loaded, without having been deleted."""
     last_taker = WorkerProfile()
     """The worker that has last asked for jobs with a take, as all workers of an ordered queue do."""
 
@@ -219,7 +237,7 @@ class Queue:
         self.gate = gate
         self.settings = context.settings_of(state.group, state.topic)
         self.chains = Chains(state)
-        self.outcomes = Outcomes(state, self.owner, context.clock, lambda: self.settings, self.chains)
+        self.outcomes = Outcomes(state, self.owner, context.clock, lambda: self.settings, self.chains, gate.numbers)
         self.counters = self.outcomes.counters
         self.records = self.outcomes.records
         self.cancelled = self.outcomes.cancelled
@@ -228,7 +246,9 @@ class Queue:
         """The latest problem of each kind."""
         self.followers = Followers(state, self.outcomes)
         self.batches = Batches(state, self.owner, self.chains, context.clock)
-        self.parking = Parking(state, self.owner, self.chains, Refusals(context.clock), partial(gate.reexamine, self))
+        self.parking = Parking(
+            state, self.owner, self.chains, self.outcomes, Refusals(context.clock), partial(gate.reexamine, self)
+        )
         self.waiters: dict[Demand, None] = {}
         """The workers that wait and have credit, in the order in which they are served."""
         self.registered: RegisteredDemands = {}
@@ -240,8 +260,6 @@ class Queue:
         self.progress = QueueProgress(context.progress_budget)
         self.job_waiters = KeyedWaiters[JobId, None]()
         """The requests that wait until a job is finished or dead."""
-        self.awaits_topic = False
-        """Whether its topic was missing when it was loaded, without having been deleted."""
         self.closed: LogMQError | None = None
         self._clock = context.clock
         self._lock_clock = context.lock_clock
@@ -266,6 +284,7 @@ class Queue:
         The jobs that Kafka clients had locked go back to the queue instead, since those clients' sessions have ended.
         """
         self._adopt_rate()
+        self.gate.adopt_overrides(self.settings.limit_overrides)
         self._listen()
         if self.state.upgraded_ms is None:
             self.apply(Upgraded(self.state.number, self._clock.now_ms()))
@@ -414,6 +433,7 @@ class Queue:
         if settings is not self.settings:
             self.settings = settings
             self._adopt_rate()
+            self.gate.adopt_overrides(settings.limit_overrides)
             if not settings.is_ordered:
                 self._forget_order()
             self.wake()
@@ -667,7 +687,13 @@ class Queue:
         """Stop handing out jobs, or start again."""
         if is_paused != self.state.is_paused:
             self.apply(Paused(self.state.number, is_paused))
+            self.gate.review_limits()
             self.wake()
+
+    @property
+    def is_served(self) -> bool:
+        """Whether the queue's ready jobs can expect to start: it has a worker, and is not paused."""
+        return self.has_worker and not self.state.is_paused
 
     def _available(self, partitions: Collection[int] | None) -> int:
         """How many ready jobs the limits on each partition let run."""
@@ -832,6 +858,9 @@ class Queue:
         jobs = self.state.partitions[lock.partition]
         if jobs.computed_headers.count and any(map(jobs.computed_headers.by_offset.get, messages.found)):
             data = b"".join([encode([jobs.computed_headers.added_to(record)]) for record in records_of(data)])
+        numbers = self.gate.numbers
+        if numbers.overrides and any(numbers.has_more_places(jobs, offset) for offset in messages.found):
+            data = b"".join([encode([numbers.shown_to_worker(jobs, record)]) for record in records_of(data)])
         if jobs.returns.count:
             self.runs.note_handed_out(lock.partition, messages)
         may_be_spent = jobs.setbacks.count and not self.settings.never_skips
@@ -902,7 +931,7 @@ class Queue:
             has_order = self.settings.is_ordered or self.chains.orders is not None
             offsets, attempts = self._front_in_key_order(index, count_max) if has_order else ready.front(count_max)
             paced_count = jobs.paced.count
-            if not (jobs.start_intervals.count and self.gate.rates.hold_back(jobs, offsets, self.wake)):
+            if not (jobs.limit_keys.count and self.gate.rates.hold_back(jobs, offsets, self.wake)):
                 return offsets, attempts
             budget -= _PACING_WEIGHT * (jobs.paced.count - paced_count) + len(offsets)
         return [], []
@@ -1049,8 +1078,9 @@ class Queue:
         """
         if self._rate is not None:
             self._rate.spend(len(attempts))
-        if (jobs := self.state.partitions[index]).start_intervals.count:
+        if (jobs := self.state.partitions[index]).limit_keys.count and self.gate.numbers.may_have_rates(jobs):
             self.gate.rates.spend(jobs, attempts)
+            self.gate.note_started(self, index, list(attempts))
         self._token += 1
         duration_ms = request.lock_ms or self.settings.lock_ms
         lock = Lock(index, self._token, request.worker, request.is_kafka, self._clock.now_ms(), duration_ms, attempts)
@@ -1105,6 +1135,13 @@ class Queue:
         """Whether a worker that still takes jobs can run a task."""
         demands = itertools.chain(self.registered, self.waiting_workers())
         return any(demand.request.profile.can_run(task) for demand in demands)
+
+    def is_parked_for_nobody(self, id: JobId) -> bool:
+        """Whether a job is parked, and no connected worker can run it."""
+        if not self.parking.is_in_use or (key := self.parking.find(id)) is None:
+            return False
+        demands = itertools.chain(self.registered, self.waiters)
+        return not any(self.parking.can_run(demand.request.profile, id.partition, key) for demand in demands)
 
     def park_locked(self, lock: Lock, unfit: JobsByKey) -> bool:
         """Undo a lock from `lock_jobs`, and park those of its jobs that its worker cannot run. Returns as `park`."""

@@ -5,8 +5,13 @@ conditions.py     the steps through which each job passes; a new condition goes 
 dependencies.py   a job waits for its parents
 parent_watch.py   learns how parents end; verdicts.py says what that means for their children
 uniqueness.py     equal calls are merged
-exclusion.py      a job waits until it is due, and until its exclusive key has room
+passage.py        a job waits until it is due, then for its exclusive key, and then for a place in its limit
+exclusion.py      exclusive keys
+limits.py         the places of limits
+lines.py          the jobs that wait for keys and that hold keys, for those two
+busy_keys.py      the longest of those lines, for the tools
 shared_lines.py   which exclusive keys count as one
+spellings.py      which keys of limits count as one
 deadlocks.py      a child lets a job with its message key go first if it waits for that job
 jobs.py           where a job is, and what its message asks for
 """

@@ -1,7 +1,7 @@
 """The steps through which each job with conditions passes, in this order:
 
-    dependencies.py            uniqueness.py                        exclusion.py
-    its parents have ended ->  no equal call waits  -> `cleared` -> it is due, and its key has room -> `Requeued`
+    dependencies.py            uniqueness.py                        passage.py
+    its parents have ended ->  no equal call waits  -> `cleared` -> it is due, has a key and a place -> `Requeued`
     or it ends as they did     or one is a duplicate                or it waits in line
 
 The two changes store the decisions. A job that has been cleared needs neither its message nor the records of its
@@ -19,22 +19,25 @@ from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from functools import cache
+from itertools import starmap
 from operator import attrgetter
 
+from logmq.broker.queues.core.limit_numbers import LimitNumbers
 from logmq.broker.queues.gate.deadlocks import Deadlocks
 from logmq.broker.queues.gate.dependencies import Dependencies
-from logmq.broker.queues.gate.exclusion import Exclusion
-from logmq.broker.queues.gate.jobs import NO_KEY, Exclusive, Job, Source, exclusive_of, short_hash
+from logmq.broker.queues.gate.jobs import Job, Source
+from logmq.broker.queues.gate.passage import Passage
 from logmq.broker.queues.gate.uniqueness import Scope, Uniqueness
 from logmq.broker.queues.messages.scanning import KeyedRun, Message
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.changes import FactsSet, Requeued
-from logmq.broker.queues.state.fact_lists import StartIntervals
+from logmq.broker.queues.state.fact_lists import ExclusiveKeys, StartIntervals
 from logmq.broker.queues.state.job_list import NEVER, Columns, pack_run
 from logmq.broker.queues.state.values import JobEnd
 from logmq.errors import InvalidJobHeader
 from logmq.limits import QUEUE_RECHECK_S
 from logmq.records.job_headers import Conditions, read_conditions
+from logmq.records.job_keys import NO_KEY, JobKeys, hash_of_name, keys_of, short_hash
 from logmq.records.records import BatchRecord
 from logmq.runtime.clock import Clock
 
@@ -50,22 +53,27 @@ _DESCRIBED_COUNT_MAX = 20_000
 class GateSteps:
     """What the gate has in memory. It is thrown away as a whole when jobs disappear without being named."""
 
-    def __init__(self, queues: Callable[[], list[ServedQueue]], on_step: Callable[[], None], clock: Clock) -> None:
+    def __init__(
+        self, queues: Callable[[], list[ServedQueue]], on_step: Callable[[], None], numbers: LimitNumbers, clock: Clock
+    ) -> None:
         """`queues` returns the group's queues. `on_step` is called whenever jobs may have moved on."""
         self._queues = queues
         self._on_step = on_step
         self._clock = clock
         self.dependencies = Dependencies(queues, lambda job: self.examine(job.source, [job.offset]), clock)
         self.uniqueness = Uniqueness(self.read_jobs, self.dependencies, clock)
-        self.exclusion = Exclusion(clock)
+        self._numbers = numbers
+        self.passage = Passage(numbers, clock)
         self.deadlocks = Deadlocks(self.dependencies, clock)
         self._is_loaded = False
         self._unknown_holders = deque[tuple[Source, list[int]]]()
         """Jobs that an earlier release has let through the gate without storing their keys."""
+        self._unnamed = deque[tuple[Source, list[int]]]()
+        """Jobs that release 0.14 has cleared, and whose limits' names are only in their messages."""
         self._unexamined = deque[tuple[Source, list[int]]]()
         self._described: dict[tuple[Source, int], Job] = {}
-        self._described_keys = defaultdict[Source, dict[int, Exclusive]](dict)
-        """The unexamined jobs that have only exclusive keys, by offset. They need no `Job`."""
+        self._described_keys = defaultdict[Source, dict[int, JobKeys]](dict)
+        """The unexamined jobs that have only exclusive keys and limits, by offset. They need no `Job`."""
         self._unreadable: list[tuple[Source, list[int]]] = []
         self._recheck_ms = NEVER
 
@@ -78,7 +86,7 @@ class GateSteps:
         self._described_keys.clear()
         self.dependencies.close()
         self.uniqueness.close()
-        self.exclusion.close()
+        self.passage = Passage(self._numbers, self._clock)
         self.deadlocks.close()
 
     # -- news ----------------------------------------------------------------------------------------------------------
@@ -86,13 +94,12 @@ class GateSteps:
     def examine(self, source: Source, offsets: list[int]) -> None:
         """Accept jobs that have just been gated or parked, or that have a new due time.
 
-        Jobs that are already cleared go straight to the exclusion step. `advance` checks the conditions of the others.
+        Jobs that are already cleared go straight to the passage. `advance` checks the conditions of the others.
         """
-        cleared = source.jobs.cleared.get_many(offsets)
-        if cleared.offsets:
-            self.exclusion.withdraw(source, cleared)
-            self.exclusion.add(source, cleared)
-            offsets = sorted(set(offsets).difference(cleared.offsets))
+        if cleared := source.jobs.cleared.get_many(offsets).offsets.tolist():
+            self.passage.withdraw(source, cleared)
+            self.passage.add(source, cleared)
+            offsets = sorted(set(offsets).difference(cleared))
         self._unexamined += _in_steps(source, offsets)
 
     def describe(self, source: Source, messages: list[Message], runs: list[KeyedRun]) -> None:
@@ -101,9 +108,9 @@ class GateSteps:
         About `_DESCRIBED_COUNT_MAX` jobs of runs are kept at most, and as many of single messages.
         """
         if runs and sum(map(len, self._described_keys.values())) < _DESCRIBED_COUNT_MAX:
-            shared_exclusive_of = cache(exclusive_of)
+            shared_keys_of = cache(keys_of)
             for run in runs:
-                keys = map(shared_exclusive_of, run.tasks, run.conditions)
+                keys = map(shared_keys_of, run.tasks, run.conditions)
                 self._described_keys[source].update(zip(run.offsets, keys, strict=True))
 
         for message in messages[: _DESCRIBED_COUNT_MAX - len(self._described)]:
@@ -123,7 +130,7 @@ class GateSteps:
         self.dependencies.watch.note_ended(source, offsets, outcome)
         if source.jobs.cleared.count:
             self.uniqueness.remove(source, offsets, outcome)
-            self.exclusion.remove(source, offsets)
+            self.passage.remove(source, offsets)
 
     @property
     def has_unexamined_jobs(self) -> bool:
@@ -132,9 +139,9 @@ class GateSteps:
 
     def due_ms(self) -> int:
         """Return the time at which `advance` next has work: 0 if it has work now, and NEVER if it has none."""
-        if self.has_unexamined_jobs or self._unknown_holders:
+        if self.has_unexamined_jobs or self._unknown_holders or self._unnamed:
             return 0
-        return min(self.dependencies.due_ms(), self.exclusion.due_ms(), self._recheck_ms)
+        return min(self.dependencies.due_ms(), self.passage.due_ms(), self._recheck_ms)
 
     # -- in the background ---------------------------------------------------------------------------------------------
 
@@ -152,10 +159,11 @@ class GateSteps:
 
         await self._examine_steps(self._unknown_holders, len(self._unknown_holders))
         await self._examine_steps(self._unexamined, _STEPS_PER_ROUND)
-        await self.exclusion.start_due()
+        await self._name_limits()
+        await self.passage.start_due()
         self._on_step()
         await self._follow_parents()
-        await self.exclusion.start_due()
+        await self.passage.start_due()
 
     async def _load(self) -> None:
         """Collect all jobs with conditions from the states of the group's queues, before the first round.
@@ -170,7 +178,10 @@ class GateSteps:
                 end = offsets[-1] + 1
                 cleared = jobs.cleared.between(start, end)
                 self.uniqueness.add(source, jobs.unique_keys.between(start, end))
-                self.exclusion.add(source, cleared)
+                self.passage.add(source, cleared.offsets.tolist())
+                if jobs.limit_names.count < jobs.limit_keys.count:
+                    unnamed = set(jobs.limit_keys.offsets_in(start, end)) - set(jobs.limit_names.offsets_in(start, end))
+                    self._unnamed += _in_steps(source, sorted(unnamed))
                 if len(cleared.offsets) < len(offsets):
                     others = set(offsets).difference(cleared.offsets)
                     gated = others.intersection(jobs.gated.offsets_in(start, end))
@@ -180,6 +191,20 @@ class GateSteps:
                 await self._end_step()
         self._unexamined.extendleft(reversed(unexamined))  # before those that have arrived meanwhile
         self._is_loaded = True
+
+    async def _name_limits(self) -> None:
+        """Read and store the names of some limits that lack them, so that overrides apply to their jobs."""
+        for _ in range(min(_STEPS_PER_ROUND, len(self._unnamed))):
+            source, offsets = self._unnamed[0]
+            jobs = await self.read_jobs(source, offsets)
+            limits = [(job.offset, job.keys.limit) for job in jobs if source.jobs.limit_keys.get(job.offset)]
+            if names := sorted([(offset, hash_of_name(limit.name), 0) for offset, limit in limits if limit]):
+                queue, index = source
+                queue.apply(FactsSet(queue.state.number, index, {"limit_names": Columns.of(names).pack()}))
+            self._unnamed.popleft()
+            if self._numbers.overrides:
+                self.passage.review_limits()
+            await self._end_step()
 
     async def _examine_steps(self, steps: deque[tuple[Source, list[int]]], count: int) -> None:
         """Examine and remove up to `count` lists of jobs at the front of `steps`. A list that fails is not removed."""
@@ -225,7 +250,7 @@ class GateSteps:
         for _ in range(dependencies.watch.step_count()):
             await dependencies.watch.look_up(self._queues())
             await self._act_on_verdicts()
-            await self.exclusion.start_due()
+            await self.passage.start_due()
             await self._end_step()
 
     async def _act_on_verdicts(self) -> None:
@@ -245,7 +270,7 @@ class GateSteps:
     def _clear(self, jobs: list[Job], originals: dict[Scope, Job]) -> None:
         """Merge the duplicates among jobs that wait for no parents, and store the remaining jobs as cleared.
 
-        The cleared jobs go on to the exclusion step. `originals` is the result of `Uniqueness.originals_for`.
+        The cleared jobs go on to the passage. `originals` is the result of `Uniqueness.originals_for`.
         """
         mergeable = self.uniqueness.merge(jobs, originals)
         by_source = defaultdict[Source, dict[int, Job]](dict)
@@ -255,37 +280,38 @@ class GateSteps:
         for source, by_offset in by_source.items():
             some = [by_offset[offset] for offset in source.still_open(sorted(by_offset))]
             unique = [(job.offset, short_hash(job.call), 0) for job in some if job.call and job in mergeable]
-            self._store_cleared(source, {job.offset: job.exclusive for job in some}, Columns.of(unique))
-            self._count_as_due_now(
-                source, [job.offset for job in some if job.has_parents and job.exclusive.key != NO_KEY]
-            )
+            self._store_cleared(source, {job.offset: job.keys for job in some}, Columns.of(unique))
+            self._count_as_due_now(source, [job.offset for job in some if job.has_parents and job.keys != JobKeys()])
 
-    def _store_cleared(self, source: Source, keys: dict[int, Exclusive], unique: Columns) -> None:
-        """Store jobs as cleared, and pass them on to the exclusion step.
+    def _store_cleared(self, source: Source, keys: dict[int, JobKeys], unique: Columns) -> None:
+        """Store jobs as cleared, and pass them on to the passage.
 
         `keys` has all the jobs, by their ascending offsets. `unique` has their rows for `PartitionState.unique_keys`.
         """
         if not keys:
             return
-        cleared = Columns(keys, [one.key for one in keys.values()], [one.max_per_key for one in keys.values()])
-        lines = [(offset, one.line, 0) for offset, one in keys.items() if one.line != NO_KEY]
-        rates = [StartIntervals.entry(offset, one.rate_per_key) for offset, one in keys.items() if one.rate_per_key]
+        limits = [(offset, one.limit) for offset, one in keys.items() if one.limit is not None]
         facts = {
-            "cleared": cleared,
+            "limit_names": Columns.of([(offset, hash_of_name(limit.name), 0) for offset, limit in limits]),
+            "limit_keys": Columns.of([(offset, limit.key, limit.places) for offset, limit in limits]),
+            "cleared": Columns.of(starmap(ExclusiveKeys.entry, keys.items())),
             "unique_keys": unique,
-            "lines": Columns.of(lines),
-            "start_intervals": Columns.of(rates),
+            "lines": Columns.of([(offset, one.line, 0) for offset, one in keys.items() if one.line != NO_KEY]),
+            "start_intervals": Columns.of([StartIntervals.entry(at, one.rate) for at, one in limits if one.rate]),
         }
 
         queue, index = source
         queue.apply(FactsSet(queue.state.number, index, {name: jobs.pack() for name, jobs in facts.items()}))
         self.uniqueness.add(source, unique)
-        self.exclusion.add(source, cleared)
+        for _, limit in limits:
+            if limit.spelled_key != NO_KEY:
+                self.passage.spellings.note(limit.spelled_key, limit.key)
+        self.passage.add(source, list(keys))
 
     def _count_as_due_now(self, source: Source, offsets: list[int]) -> None:
         """Move the due times of these gated jobs up to the present, if those times have passed.
 
-        A job that has waited for its parents then joins the line for its exclusive key at the end.
+        A job that has waited for its parents then joins the line for its key or place at the end.
         """
         queue, index = source
         now_ms = self._clock.now_ms()

@@ -7,7 +7,7 @@ module listens to the queues and watches the time; conditions.py has the steps t
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import islice
@@ -15,7 +15,9 @@ from itertools import islice
 from logmq.broker.queues.core.busy_key import BusyKey
 from logmq.broker.queues.core.chores import Chore
 from logmq.broker.queues.core.key_rates import KeyRates
+from logmq.broker.queues.core.limit_numbers import LimitNumbers
 from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue, QueueGate
+from logmq.broker.queues.gate.busy_keys import busiest_keys
 from logmq.broker.queues.gate.conditions import GateSteps
 from logmq.broker.queues.gate.jobs import Source
 from logmq.broker.queues.messages.scanning import KeyedRun, Message
@@ -23,6 +25,7 @@ from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.changes import Buried, Failed, Finished, MessagesRead, Purged, Requeued, Sought
 from logmq.broker.queues.state.job_list import NEVER, DueList, Entry, JobList, packed_offsets
 from logmq.broker.queues.state.partition_state import PartitionState
+from logmq.config.groups import LimitOverride
 from logmq.diagnostics.problems import Problems
 from logmq.errors import LogMQError
 from logmq.limits import QUEUE_CATCH_UP_S, QUEUE_RETRY_S
@@ -41,7 +44,8 @@ class Gate(QueueGate):
 
     def __init__(self, group: str, queues: Callable[[], list[ServedQueue]], clock: Clock, problems: Problems) -> None:
         """`queues` returns those of the group, or none until all of them have been loaded."""
-        self.rates = KeyRates(clock)
+        self.numbers = LimitNumbers()
+        self.rates = KeyRates(self.numbers, clock)
         self._all_queues = queues
         self._clock = clock
         self._conditions: GateSteps | None = None
@@ -75,7 +79,7 @@ class Gate(QueueGate):
     def _in_use(self) -> GateSteps:
         """Return the object that tracks the conditions of jobs, and create it when the first job needs it."""
         if self._conditions is None:
-            self._conditions = GateSteps(self.queues, self._announce_step, self._clock)
+            self._conditions = GateSteps(self.queues, self._announce_step, self.numbers, self._clock)
         return self._conditions
 
     def stop(self) -> None:
@@ -179,10 +183,30 @@ class Gate(QueueGate):
             self._conditions.remove(source, change.offsets, change.outcome)
 
     def _pass_keys_on(self, _change: Finished | Failed) -> None:
-        """Give the exclusive keys that ended jobs have released to the next jobs in line."""
+        """Give the keys and places that ended jobs have released to the next jobs in line."""
         if self._conditions is not None:
-            self._conditions.exclusion.pass_keys_on()
+            self._conditions.passage.pass_on()
             self._start_if_due()
+
+    def note_started(self, queue: Queue, index: int, offsets: list[int]) -> None:
+        """Let limits that have only a rate admit the next jobs, since these jobs are being handed out."""
+        if self._conditions is not None:
+            limits = self._conditions.passage.limits
+            limits.note_not_ready(Source(queue, index), offsets)
+            if limits.changed:
+                self._work.start()
+
+    def adopt_overrides(self, overrides: Mapping[str, LimitOverride]) -> None:
+        """Let the group's overrides of limits apply to all its jobs, if the overrides have changed."""
+        if self.numbers.adopt(overrides):
+            self.rates.adopt_overrides()
+            self.review_limits()
+
+    def review_limits(self) -> None:
+        """Look at all lines for places again, since numbers have changed, or a queue is served again or no longer."""
+        if self._conditions is not None:
+            self._conditions.passage.review_limits()
+            self._work.start()
 
     def _note_recorded(self, uuids: Iterable[str]) -> None:
         """Tell the jobs that wait for parents that the jobs with these uuids now have records."""
@@ -204,17 +228,23 @@ class Gate(QueueGate):
         """Search for children that hold up their own parents, and note it if that has changed the lines for keys."""
         conditions = self._conditions
         if conditions is not None and await conditions.deadlocks.resolve():
-            conditions.exclusion.note_reordered()
+            conditions.passage.note_reordered()
 
-    async def reclaim_keys(self, queue: Queue) -> None:
-        """Take exclusive keys away from jobs that are blocked by key order, if other jobs can use those keys.
+    async def reclaim(self, queue: Queue) -> None:
+        """If a queue has jobs that cannot start, pass their keys and places on to jobs that can.
 
-        The job that blocks such a job may itself be waiting for the exclusive key, so that neither would ever start.
-        Call this every second or so.
+        A job that key order blocks may be behind a job that needs its key or its place, so that neither would ever
+        start. Call this every second or so.
         """
         conditions = self._conditions
-        if conditions is not None and any(jobs.blocked.count for jobs in queue.state.partitions.values()):
-            async for _ in in_turns(conditions.exclusion.reclaim_keys(queue), _STEP_COUNT):
+        if conditions is None:
+            return
+        partitions = queue.state.partitions.values()
+        if not queue.is_served and any(jobs.limit_keys.count and jobs.ready.count for jobs in partitions):
+            conditions.passage.review_served_queues()  # a job that has snoozed with its place may be ready again
+            self._work.start()
+        if any(_may_be_stuck(queue, jobs) for jobs in partitions):
+            async for _ in in_turns(conditions.passage.reclaim(), _STEP_COUNT):
                 if self._conditions is not conditions:
                     return
 
@@ -255,32 +285,44 @@ class Gate(QueueGate):
         await self.settle(queue)
 
     def waits_for(self, queue: Queue, id: JobId) -> str:
-        """In words, the parents or the holder of an exclusive key for which a gated job waits, if any."""
+        """In words, the parents, the holder of an exclusive key or the place for which a gated job waits, if any."""
         source = Source(queue, id.partition)
         unknown = "the broker to look at its conditions"
         if self._conditions is None:
             return unknown
         if not source.jobs.cleared.get(id.offset):
             return self._conditions.dependencies.waits_for(source, id.offset) or unknown
-        if (holder := self._conditions.exclusion.holder_before(source, id.offset)) is None:
+        if self._conditions.passage.limits.is_in_line(source, id.offset):
+            return "a place in its limit"
+        if (holder := self._holder_before(source, id.offset)) is None:
             return ""
         return _same_key(JobId(holder[0].partition, holder[1]))
 
     async def explain(self, queue: Queue, id: JobId) -> str:
-        """Name the job that holds a gated job's exclusive key by its uuid, which takes a read.
+        """Name the limit in which a gated job waits for a place, or the holder of its exclusive key by its uuid.
 
-        Empty without such a job.
+        That takes a read. Empty if the job waits for neither.
         """
         if (conditions := self._conditions) is None:
             return ""
-        if (holder := conditions.exclusion.holder_before(Source(queue, id.partition), id.offset)) is None:
+        source = Source(queue, id.partition)
+        if conditions.passage.limits.is_in_line(source, id.offset):
+            limits = [job.keys.limit for job in await conditions.read_jobs(source, [id.offset])]
+            return "".join([f"a place in the limit {limit.name!r}" for limit in limits if limit is not None])
+        if (holder := self._holder_before(source, id.offset)) is None:
             return ""
         jobs = await conditions.read_jobs(holder[0], [holder[1]])
         return _same_key(jobs[0].uuid) if jobs and jobs[0].uuid else ""
 
+    def _holder_before(self, source: Source, offset: int) -> tuple[Source, int] | None:
+        """The job that holds the exclusive key for which a job waits; None also if that job is not due yet."""
+        if self._conditions is None or source.due_ms(offset) > self._clock.now_ms():
+            return None
+        return self._conditions.passage.exclusion.holder_before(source, offset)
+
     def early_jobs(self, queue: Queue) -> list[DueList]:
         """The gated jobs of a queue that wait only for their due times."""
-        early = {} if self._conditions is None else self._conditions.exclusion.early
+        early = {} if self._conditions is None else self._conditions.passage.early
         return [jobs for source, jobs in early.items() if source.queue is queue]
 
     def waiting_count(self, queue: Queue) -> int:
@@ -311,19 +353,23 @@ class Gate(QueueGate):
 
     def _early_jobs_of(self, source: Source) -> JobList:
         """The gated jobs of one partition that wait only for their due times."""
-        early = None if self._conditions is None else self._conditions.exclusion.early.get(source)
+        early = None if self._conditions is None else self._conditions.passage.early.get(source)
         return JobList() if early is None else early
 
     def oldest_key_wait_ms(self, queue: Queue) -> int | None:
         """Since when the oldest job of a queue has waited for a place or for the rate of its key, if any job does."""
-        in_line = {} if self._conditions is None else self._conditions.exclusion.in_line
-        lists = [jobs for source, jobs in in_line.items() if source.queue is queue]
-        lists += [jobs.paced for jobs in queue.state.partitions.values()]
-        return min([jobs.lowest_value() for jobs in lists if jobs.count], default=None)
+        times_ms = [jobs.paced.lowest_value() for jobs in queue.state.partitions.values()]
+        if self._conditions is not None:
+            passage = self._conditions.passage
+            for lines in (passage.exclusion.lines, passage.limits.lines[queue]):
+                times_ms += [lines.oldest_due_ms(source.number) for source in passage.sources.of_queue(queue)]
+        return min([time_ms for time_ms in times_ms if time_ms != NEVER], default=None)
 
     async def busiest_keys(self, queue: Queue, count_max: int) -> list[BusyKey]:
-        """The exclusive keys for which the most jobs of a queue wait, with the longest backlog first."""
-        return [] if self._conditions is None else await self._conditions.exclusion.busiest_keys(queue, count_max)
+        """The keys for which the most jobs of a queue wait, with the longest backlog first."""
+        if self._conditions is None:
+            return []
+        return await busiest_keys(self._conditions.passage, self.rates, queue, count_max)
 
     # -- in the background ---------------------------------------------------------------------------------------------
 
@@ -368,6 +414,12 @@ class Gate(QueueGate):
         self._announce_step()
         await asyncio.sleep(QUEUE_RETRY_S)
         self._is_pausing = False
+
+
+def _may_be_stuck(queue: Queue, jobs: PartitionState) -> bool:
+    """Whether jobs of a partition may hold keys or places that they cannot use."""
+    may_be_unrunnable = jobs.unreadable.count or queue.parking.is_in_use
+    return bool(jobs.blocked.count or (jobs.limit_keys.count and may_be_unrunnable))
 
 
 def _same_key(holder: str | JobId) -> str:

@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
-from hashlib import blake2b
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from msgspec import Struct
 
 from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.gate.lines import Waiter
+from logmq.broker.queues.state.changes import Requeued
+from logmq.broker.queues.state.job_list import Columns
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.records.job_headers import Conditions, read_job_headers
+from logmq.records.job_keys import JobKeys, digest, keys_of
 from logmq.records.records import BatchRecord
 from logmq.wire.http.schedules import is_tick
 from logmq.wire.job_records import JobIdentity, identity_of
 from logmq.wire.jobs import JobId
-
-NO_KEY = 0
 
 _PARTITION_BITS = 32
 
@@ -67,22 +69,69 @@ class Source(NamedTuple):
             one for one in jobs.conditional.get_many(offsets).offsets if one not in cleared and one not in jobs.failed
         ]
 
+    def is_ready(self, offset: int) -> bool:
+        """Whether a job has passed the gate, and waits neither for a time nor at a worker."""
+        jobs = self.jobs
+        return any(one.get(offset) for one in jobs.due if one not in jobs.parked_at_gate)
 
-class Exclusive(Struct, frozen=True, gc=False):
-    """A job's exclusive key, and the limits that come with it."""
+    def is_stuck(self, offset: int) -> bool:
+        """Whether a ready job cannot start: key order blocks it, its message is unreadable, or no worker can run it."""
+        jobs = self.jobs
+        if jobs.blocked.get(offset) or jobs.unreadable.get(offset):
+            return True
+        return self.queue.is_parked_for_nobody(JobId(self.partition, offset))
 
-    key: int
-    """The hash of the key, or `NO_KEY`."""
-    max_per_key: int
-    line: int
-    """The exclusive key whose line it shares, or `NO_KEY`."""
-    rate_per_key: float | None
+    def send_back(self, offset: int, due_ms: int) -> DueJob:
+        """Store that a waiting job is at the gate with this due time."""
+        queue, index = self
+        job = DueJob(self, offset, due_ms, self.jobs.failed_attempts(offset))
+        packed = Columns.of([(offset, due_ms, job.attempts)]).pack()
+        queue.apply(Requeued(queue.state.number, index, packed, is_delayed=True, is_gated=True))
+        return job
 
 
-def exclusive_of(task: str | None, conditions: Conditions) -> Exclusive:
-    """Return the exclusive key and its limits for a job of this task with these conditions."""
-    key = _hash_of_key(task, conditions.exclusive)
-    return Exclusive(key, conditions.max_per_key, _hash_of_key(task, conditions.line), conditions.rate_per_key)
+class DueJob(NamedTuple):
+    """A cleared job at the gate whose time has come."""
+
+    source: Source
+    offset: int
+    due_ms: int
+    attempts: int
+
+    @property
+    def is_follower(self) -> bool:
+        """Whether key order keeps the job behind another job."""
+        return self.source.queue.chains.is_follower(self.source.partition, self.offset)
+
+
+class Sources:
+    """The sources that have had cleared jobs, by their numbers."""
+
+    def __init__(self) -> None:
+        self._by_number: dict[int, Source] = {}
+
+    def __getitem__(self, number: int) -> Source:
+        return self._by_number[number]
+
+    def add(self, source: Source) -> None:
+        """Make a source known."""
+        self._by_number[source.number] = source
+
+    def of_queue(self, queue: Queue) -> Iterator[Source]:
+        """The sources of one queue."""
+        return (source for source in self._by_number.values() if source.queue is queue)
+
+    def unserved(self) -> list[Source]:
+        """The sources whose queues are paused or have no worker."""
+        return [source for source in self._by_number.values() if not source.queue.is_served]
+
+    def job_in_line(self, waiter: Waiter) -> DueJob | None:
+        """The job that a line has; None if it has been put off, which the gate has yet to hear of."""
+        source = self._by_number[waiter.source_number]
+        if (gated := source.jobs.gated.get(waiter.offset)) is None:
+            return None
+        offset, due_ms, attempts = gated
+        return DueJob(source, offset, due_ms, attempts) if due_ms == waiter.due_ms else None
 
 
 class Job(Struct, eq=False):
@@ -95,7 +144,7 @@ class Job(Struct, eq=False):
     has_message_key: bool
     call: bytes | None
     """For a unique job, a digest of its task, its key and its parents. Only jobs with the same one are merged."""
-    exclusive: Exclusive
+    keys: JobKeys
     is_tick: bool = False
     latest_due_ms: int | None = None
     """For a debounced job, the time until which later calls may put it off."""
@@ -108,7 +157,7 @@ class Job(Struct, eq=False):
         job = cls.of_parts(source, message.offset, message.key, identity_of(message), conditions)
         job.is_tick = is_tick(message.headers)
         if job.call is not None and source.was_retried(job.offset):
-            job.retried_content = _digest((message.value or b"").replace((job.uuid or "").encode(), b""))
+            job.retried_content = digest((message.value or b"").replace((job.uuid or "").encode(), b""))
             job.latest_due_ms = None
         elif job.latest_due_ms is not None:  # the queue's state has the due time after the latest call
             first_due_ms, _, _ = read_job_headers(message.headers, message.timestamp_ms)
@@ -128,8 +177,8 @@ class Job(Struct, eq=False):
             uuid,
             has_parents=bool(conditions.after),
             has_message_key=key is not None,
-            call=None if unique is None else _digest(b"%a %b %b" % (task, conditions.after, unique)),
-            exclusive=exclusive_of(task, conditions),
+            call=None if unique is None else digest(b"%a %b %b" % (task, conditions.after, unique)),
+            keys=keys_of(task, conditions),
             latest_due_ms=None if conditions.debounce_ms is None else _latest_due_ms(source.due_ms(offset), conditions),
         )
 
@@ -156,18 +205,3 @@ class Job(Struct, eq=False):
 def _latest_due_ms(first_due_ms: int, conditions: Conditions) -> int:
     """The end of a debounced job's longest wait, which began `debounce_ms` before the job was first due."""
     return first_due_ms - (conditions.debounce_ms or 0) + (conditions.max_debounce_ms or 0)
-
-
-def _hash_of_key(task: str | None, key: bytes | None) -> int:
-    """Hash an exclusive key together with the name of its task. Returns `NO_KEY` if there is no key."""
-    return NO_KEY if key is None else short_hash(_digest(b"%a %b" % (task, key)))
-
-
-def _digest(data: bytes) -> bytes:
-    """Return a 16-byte hash of `data`. Hashes are stored, so this function and its inputs must never change."""
-    return blake2b(data, digest_size=16).digest()
-
-
-def short_hash(digest: bytes) -> int:
-    """Shorten a digest to the 63 bits that a queue's state has room for. The result is never `NO_KEY`."""
-    return int.from_bytes(digest[:8], "little") >> 1 or 1

@@ -23,10 +23,11 @@ from typing import NamedTuple
 
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.gate.dependencies import Dependencies
-from logmq.broker.queues.gate.jobs import Job, Source, short_hash
+from logmq.broker.queues.gate.jobs import Job, Source
 from logmq.broker.queues.state.changes import Requeued
 from logmq.broker.queues.state.job_list import NEVER, Columns
 from logmq.broker.queues.state.values import JobEnd
+from logmq.records.job_keys import short_hash
 from logmq.runtime.clock import Clock
 
 _ROW = struct.Struct("<qqq")

@@ -17,7 +17,7 @@ class NewJobs:
 
     def __init__(self, exclusive_ms: int) -> None:
         self.exclusive_ms = exclusive_ms
-        """When the last job with an exclusive key has arrived. No later one gets an earlier place behind its key."""
+        """When the last job with an exclusive key or a limit has arrived. No later job gets ahead of it in a line."""
         self.ready = Columns()
         self.delayed = Columns()
         self.gated = Columns()
@@ -53,7 +53,7 @@ class NewJobs:
         offset = message.first_offset
         conditions = message.conditions
         due_ms = max(arrived_ms, message.due_ms or 0)
-        if conditions.exclusive is not None:
+        if conditions.exclusive is not None or conditions.limit is not None:
             self.exclusive_ms = min(now_ms, max(self.exclusive_ms, arrived_ms))
             due_ms = max(due_ms, self.exclusive_ms)
         self.messages.append(message)

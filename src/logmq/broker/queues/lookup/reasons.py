@@ -5,6 +5,8 @@ from __future__ import annotations
 import time
 
 from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.lookup.keys import keys_of_job
+from logmq.records.job_keys import NO_KEY
 from logmq.wire.jobs import JobId, JobReport, JobState, WorkerProfile
 
 
@@ -18,7 +20,7 @@ def wait_reason(queue: Queue, job: JobReport) -> str:
     task = job.identity().task
     if lasting := _lasting_obstacles(queue, job, task):
         return f"it is ready, but {', and '.join(lasting)}"
-    if passing := _own_obstacle(queue, job.id) or queue.limit_reached(job.id.partition):
+    if passing := _own_obstacle(queue, job) or queue.limit_reached(job.id.partition):
         return f"it is ready, but {passing}"
     if not any(_can_run(queue, demand.request.profile, job.id, task) for demand in queue.waiting_workers()):
         return "it is ready, but all workers that can run it are busy"
@@ -51,15 +53,35 @@ def _lasting_obstacles(queue: Queue, job: JobReport, task: str | None) -> list[s
     return obstacles
 
 
-def _own_obstacle(queue: Queue, id: JobId) -> str:
+def _own_obstacle(queue: Queue, job: JobReport) -> str:
+    id = job.id
     jobs = queue.state.partitions[id.partition]
     if jobs.unreadable.get(id.offset):
         return "its message cannot be read"
     if jobs.blocked.get(id.offset) or queue.chains.is_follower(*id):
         return "an earlier job with the same key has not ended"
     if jobs.paced.get(id.offset):
-        return f"its key is at its rate limit ({1 / jobs.start_intervals.interval_s(id.offset):.3g} per second)"
+        return _rate_obstacle(queue, job)
     return ""
+
+
+def _rate_obstacle(queue: Queue, job: JobReport) -> str:
+    """A paced job waits out the interval of the job that has started last, whose rate may differ from its own."""
+    index, offset = job.id
+    jobs = queue.state.partitions[index]
+    own_s = queue.gate.numbers.interval_s(jobs, offset)
+    interval_s = queue.gate.rates.last_interval_s(jobs.limit_keys.key_of(offset) or NO_KEY) or own_s
+
+    limit = keys_of_job(queue, job.id, job.record).limit
+    key = "its key" if limit is None else f"its key in the limit {limit.name!r}"
+    if not interval_s:  # an override has just been cleared
+        return f"{key} is about to admit it"
+    rate = f"{1 / interval_s:.3g} per second"
+    if queue.gate.numbers.override_of(jobs, offset).rate is not None:
+        return f"{key} is at the rate that an operator has set ({rate})"
+    if interval_s != own_s:
+        return f"{key} is at the rate of an earlier job ({rate})"
+    return f"{key} is at its rate ({rate})"
 
 
 def _can_run(queue: Queue, worker: WorkerProfile, id: JobId, task: str | None) -> bool:

@@ -94,7 +94,7 @@ class RankedRun(NamedTuple):
 
 
 class KeyedRun(NamedTuple):
-    """Consecutive messages that are due at once, and whose only job headers concern their exclusive keys."""
+    """Consecutive messages that are due at once, and whose only job headers concern exclusive keys and limits."""
 
     offsets: list[int]
     times_ms: list[int]
@@ -373,10 +373,10 @@ def _messages(split: Split, first: int, stop: int, *, needs_keys: bool) -> Itera
 def _conditions_in_run(message: Message, headers: Headers) -> Conditions | None:
     """A message's conditions if every message with its headers can be in a `KeyedRun`; otherwise None."""
     conditions = message.conditions
-    has_only_exclusive_key = message.identity is not None and conditions.unique is None
+    has_only_keys = message.identity is not None and conditions.unique is None
     has_options = message.priority or (message.due_ms, message.dedup_id, conditions.expires_ms) != (None, None, None)
     names_task_in_headers = call_in(headers) is not None
-    return conditions if has_only_exclusive_key and not (has_options or names_task_in_headers) else None
+    return conditions if has_only_keys and not (has_options or names_task_in_headers) else None
 
 
 def _message(record: BatchRecord) -> Message:
@@ -399,7 +399,7 @@ def _message(record: BatchRecord) -> Message:
         relative_headers = ()
     if dedup_id is not None:
         sent_ms = read_arrival(record.headers, record.timestamp_ms) or sent_ms
-    has_only_keys = (conditions.unique or conditions.exclusive) and not conditions.after
+    has_only_keys = conditions.involve_other_jobs and not conditions.after
     identity = identity_of(record) if has_only_keys and not is_tick(record.headers) else None
     return Message(
         record.offset, sent_ms, record.key, due_ms, dedup_id, priority, "", conditions, relative_headers, identity

@@ -511,6 +511,27 @@ class Queues:
         """On the group's coordinator, pause or resume a queue. Cancelling the caller does not stop this."""
         await uninterrupted(self.coordinators.of(group).set_paused(group, topic, is_paused))
 
+    async def override_limits(self, group: str, changes: Mapping[str, str | None]) -> None:
+        """Change those settings of a group that override limits, and return when its queues use them.
+
+        Durability: when it returns. Raises: InvalidJobRequest, and as `GroupSettings.alter`.
+        """
+        if self._logs.cluster.membership.protocol <= protocol_3.NUMBER:
+            raise InvalidJobRequest("limits can be overridden only once all brokers have been upgraded")
+        await self._context.group_settings.alter(group, changes)
+        with suppress(UnknownGroup):  # its first queue will find them
+            await self.preconditions.check_exists(group)
+            await self._adopt_settings(group)
+
+    @routed("queues.adopt_settings")
+    async def _adopt_settings(self, group: str) -> None:
+        """On the group's coordinator, let the group's queues use the settings that another broker may have stored."""
+        if not self._logs.alone:
+            await self._logs.topics.refresh()
+            await self._context.group_settings.reload()
+        for one in self.coordinators.of(group).of_group(group):
+            one.queue.advance()
+
     async def retry(
         self,
         group: str,

@@ -128,7 +128,14 @@ class JobSearch:
 
     async def page(self, group: str, topics: list[str], wanted: JobFilter, cursor: str, count_max: int) -> FoundJobs:
         """The next jobs of a group's queues for `topics`, the newest first. `cursor` is empty, or an earlier `next`."""
-        return await self._page(group, topics, JobSelection.of(wanted), cursor, count_max, True)
+        selection = JobSelection.of(wanted)
+        self._check_key_filter(selection)
+        return await self._page(group, topics, selection, cursor, count_max, True)
+
+    def _check_key_filter(self, wanted: JobSelection) -> None:
+        """Raise InvalidJobRequest if a coordinator might ignore `wanted.key`, and so find too many jobs."""
+        if wanted.key is not None and self._context.logs.cluster.membership.protocol <= protocol_3.NUMBER:
+            raise InvalidJobRequest("jobs can be selected by their key only once all brokers have been upgraded")
 
     async def preview(
         self, group: str, topics: Sequence[str], wanted: JobSelection, other_states: Collection[str] = ()
@@ -137,6 +144,7 @@ class JobSearch:
 
         With `other_states`, the matches in those and in the wanted states are also counted by state, in the same pass.
         """
+        self._check_key_filter(wanted)
         time_ms = await self._time_ms(group)
         states = sorted({*wanted.states, *other_states})
         counted = replace(wanted, states=states, skips_records=True, failed_by_ms=time_ms)
@@ -161,6 +169,7 @@ class JobSearch:
         is_out_of_order: bool = False,
     ) -> int:
         """Make the jobs that match ready, or drop them. Returns their number. Durability: when it returns."""
+        self._check_key_filter(wanted)
         seen = None if preview is None else _Preview.parse(preview)
         if seen is not None and not seen.job_count:
             return 0

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from logmq.broker.queues.core.queue import Queue
 
+_ABSENT_S = 3.0
+"""After so long without a worker, a queue leaves the places of limits to other queues. A worker may poll this often."""
+
 
 class Attendance:
     """When a queue last had a worker. Loading it counts as well, since its workers have yet to reconnect."""
@@ -12,15 +15,38 @@ class Attendance:
         self._queue = queue
         self._attended_s = queue.context.lock_clock.monotonic()
         self._taken_count = 0
+        self._has_been_asked = False
+        """Whether a worker has asked for jobs since the last sample."""
+        self._asked_s = self._attended_s
+
+    def note_asked(self) -> None:
+        """Note that a worker asks for jobs."""
+        self._has_been_asked = True
+        if not self._queue.has_worker:
+            self._set_has_worker(True)
+
+    def _set_has_worker(self, has_worker: bool) -> None:
+        self._queue.has_worker = has_worker
+        self._queue.gate.review_limits()
 
     def sample(self) -> None:
         """Look for a worker. One that polls shows only by the jobs that it has taken."""
         queue = self._queue
         is_running = any(jobs.running for jobs in queue.state.partitions.values())
         has_able_worker = any(not demand.request.profile.problem for demand in queue.registered)
-        if has_able_worker or queue.waiting_workers() or is_running or queue.counters.taken != self._taken_count:
-            self._attended_s = queue.context.lock_clock.monotonic()
+        has_worker = has_able_worker or bool(queue.waiting_workers())
+        now_s = queue.context.lock_clock.monotonic()
+        if has_worker or is_running or queue.counters.taken != self._taken_count:
+            self._attended_s = now_s
             self._taken_count = queue.counters.taken
+
+        if has_worker or self._has_been_asked:
+            self._asked_s = now_s
+            self._has_been_asked = False
+            if not queue.has_worker:
+                self._set_has_worker(True)
+        elif queue.has_worker and now_s - self._asked_s >= _ABSENT_S:
+            self._set_has_worker(False)
 
     def unattended_ms(self, oldest_ready_ms: int) -> int:
         """For how long the queue has had both a ready job and no worker; 0 while it is paused."""

@@ -202,6 +202,7 @@ class ServedQueue:
         Raises: the reason why the queue has ended.
         """
         self._put_in_line(demand)
+        self.attendance.note_asked()
         self.queue.advance()
         self.intake.enter_arrivals()
         if self.queue.context.logs.alone and len(demand.request.topics) == 1:
@@ -330,6 +331,7 @@ class ServedQueue:
                 await queue.context.logs.topics.find_partition(TopicPartition(topic.name, index))
                 topic = queue.topic()
         queue.last_taker = handout.request.profile
+        self.attendance.note_asked()
         self.intake.note_take()
         queue.advance()
         self.intake.enter_arrivals()

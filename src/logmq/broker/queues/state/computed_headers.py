@@ -26,15 +26,20 @@ class ComputedHeaders:
         self.count = 0
 
     @staticmethod
-    def pack(offset: int, headers: Iterable[tuple[str, bytes]]) -> dict[int, bytes]:
+    def pack(offset: int, headers: Iterable[tuple[str, bytes | None]]) -> dict[int, bytes]:
         """The stored form of one job's headers."""
         return {offset: msgspec.msgpack.encode(list(headers))}
 
     def added_to(self, message: BatchRecord) -> BatchRecord:
         """A job's message as if its caller had sent the computed headers; the same object if there are none."""
-        if (packed := self.by_offset.get(message.offset)) is None:
+        if not (computed := self.of(message.offset)):
             return message
-        return replace(message, headers=(*_decode(packed), *message.headers))
+        return replace(message, headers=(*computed, *message.headers))
+
+    def of(self, offset: int) -> Headers:
+        """The computed headers of a job."""
+        packed = self.by_offset.get(offset)
+        return () if packed is None else _decode(packed)
 
     def offsets_in(self, start: int, end: int) -> list[int]:
         """The jobs in `[start, end)` that have computed headers."""

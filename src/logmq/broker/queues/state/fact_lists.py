@@ -10,8 +10,9 @@ from itertools import repeat
 from math import ceil
 from typing import NamedTuple
 
-from logmq.broker.queues.state.job_list import NEVER, DueList, Entry, JobList
+from logmq.broker.queues.state.job_list import NEVER, DueList, Entry, JobList, pack_run
 from logmq.broker.queues.state.runs import Returns, Setbacks
+from logmq.records.job_keys import NO_KEY, JobKeys
 
 _MICROSECONDS = 1_000_000
 
@@ -57,17 +58,62 @@ class KeyHashes(JobList):
 
 
 class ExclusiveKeys(KeyHashes):
-    """The value is the hash of a job's exclusive key, or 0. The attempts are its `max_per_key`."""
+    """The value is the hash of a job's exclusive key, or 0, and the attempts are 1.
+
+    A job that has a limit with several places, and no exclusive key, has that limit's key and places here instead.
+    Release 0.14 stores such entries, and needs them if it takes a queue over during an upgrade.
+    """
 
     __slots__ = ()
 
-    def max_per_key_of(self, offset: int) -> int:
-        """How many jobs may hold the key of a job in this list, once that job has started."""
+    @staticmethod
+    def entry(offset: int, keys: JobKeys) -> Entry:
+        """Make the entry for a job with these keys."""
+        if keys.exclusive == NO_KEY and keys.limit is not None and keys.limit.places > 1:
+            return offset, keys.limit.key, keys.limit.places
+        return offset, keys.exclusive, 1
+
+    def exclusive_keys(self, offsets: Iterable[int]) -> list[tuple[int, int]]:
+        """The offset and the exclusive key of those of these jobs that have one."""
+        return [(offset, key) for offset, key, places in filter(None, map(self.get, offsets)) if key and places == 1]
+
+    def exclusive_keys_or_none(self, offsets: list[int]) -> dict[int, int | None]:
+        """By offset, the exclusive key or None for each job at these ascending offsets that is in the list."""
+        entries = self.get_many(offsets).entries()
+        return {offset: key if key and places == 1 else None for offset, key, places in entries}
+
+
+class LimitKeys(KeyHashes):
+    """The value is the hash of a limit with the job's key in it. The attempts are the job's number of places."""
+
+    __slots__ = ()
+
+    def places_of(self, offset: int) -> int:
+        """A job's number of places; 0 if it has no limit, or only a rate."""
         return self.attempts_of(offset) or 0
 
     def taking_turns(self, offsets: list[int]) -> list[int]:
-        """The jobs at these ascending offsets whose `max_per_key` is above 1, so that their keys have no order."""
-        return [offset for offset, _, max_per_key in self.get_many(offsets).entries() if max_per_key > 1]
+        """The jobs at these ascending offsets that have a limit, and so take turns."""
+        return self.get_many(offsets).offsets.tolist()
+
+
+class KeptKeys(JobList):
+    """The value is 1 if a job has its exclusive key even at the gate, and 0 if it has lent that key since."""
+
+    __slots__ = ()
+
+    @staticmethod
+    def pack(offsets: list[int], has_key: bool) -> bytes:
+        """The stored form of this fact for some jobs."""
+        return pack_run(offsets, int(has_key))
+
+    def has_key(self, offset: int) -> bool:
+        """Whether a job keeps its key at the gate."""
+        return bool(self.holding([offset]))
+
+    def holding(self, offsets: list[int]) -> list[int]:
+        """The jobs at these ascending offsets that keep their keys at the gate."""
+        return [offset for offset, has_key, _ in self.get_many(offsets).entries() if has_key] if self.count else []
 
 
 class StartIntervals(JobList):
@@ -76,9 +122,9 @@ class StartIntervals(JobList):
     __slots__ = ()
 
     @staticmethod
-    def entry(offset: int, rate_per_key: float) -> Entry:
+    def entry(offset: int, rate: float) -> Entry:
         """Make the entry for a job with this rate, in jobs a second."""
-        return offset, ceil(_MICROSECONDS / rate_per_key), 0
+        return offset, ceil(_MICROSECONDS / rate), 0
 
     def interval_s(self, offset: int) -> float:
         """A job's interval in seconds; 0 if the job has no rate."""

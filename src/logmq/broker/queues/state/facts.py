@@ -15,8 +15,10 @@ from logmq.broker.queues.state.fact_lists import (
     ConditionalJobs,
     Deadlines,
     ExclusiveKeys,
+    KeptKeys,
     KeyHashes,
     LastFailures,
+    LimitKeys,
     Priorities,
     ReturnCounts,
     SetbackCounts,
@@ -90,9 +92,17 @@ class JobFacts:
     computed_headers: Annotated[ComputedHeaders, Fact(Lifetime.UNTIL_FINISHED)]
     """The keys that workers have computed. Setting them takes a job out of `cleared`, so snapshots store them first."""
 
+    limit_names: Annotated[KeyHashes, Fact(Lifetime.UNTIL_FAILED)]
+    limit_keys: Annotated[LimitKeys, Fact(Lifetime.UNTIL_FAILED)]
+    """The jobs in `cleared` that have a limit, each with the hash of its name and with its key. Snapshots store these
+    before `cleared`, so that stored_limits.py passes them over."""
+
     cleared: Annotated[ExclusiveKeys, Fact(Lifetime.UNTIL_FAILED)]
-    """The jobs in `conditional` whose parents have ended, and that are no duplicates. A job holds its exclusive key
-    unless it is gated; until then, its due time is its place in the line for that key."""
+    """The jobs in `conditional` whose parents have ended, and that are no duplicates. gate/passage.py says which of
+    them hold their keys and places."""
+
+    kept_keys: Annotated[KeptKeys, Fact(Lifetime.UNTIL_FAILED)]
+    """The jobs in `cleared` that have got their exclusive keys, and were at the gate afterwards for lack of a place."""
 
     unique_keys: Annotated[KeyHashes, Fact(Lifetime.UNTIL_FAILED)]
     """The jobs in `cleared` into which later calls can be merged, each with the hash of its `Job.call`."""
@@ -101,7 +111,7 @@ class JobFacts:
     """The jobs in `cleared` that name the line of another exclusive key, each with the hash of that key."""
 
     start_intervals: Annotated[StartIntervals, Fact(Lifetime.UNTIL_FAILED)]
-    """The jobs in `cleared` that have a `rate_per_key` (core/key_rates.py)."""
+    """The jobs in `cleared` whose limits have a rate (core/key_rates.py)."""
 
     early_retries: Annotated[JobList, Fact(Lifetime.UNTIL_FAILED)]
     """The jobs in `conditional` that had failed for good, and were retried before their dead letters were stored."""

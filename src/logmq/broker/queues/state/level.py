@@ -1,6 +1,6 @@
 """The ready jobs of a partition that have one priority, and the order in which they start.
 
-Most jobs start in the order of their offsets. A job whose key admits several jobs at once *takes turns* instead: it
+Most jobs start in the order of their offsets. A job that has a limit *takes turns* instead: it
 starts after the jobs that were ready before it. Otherwise each job of a long backlog would be older than the jobs of
 all other keys by the time it got its key, and would go first.
 """

@@ -63,7 +63,7 @@ class PartitionState(JobFacts):
         self.blocked = JobList()
         """Ready, but behind another job with the same key."""
         self.paced = JobList()
-        """Ready, but the rate of their exclusive keys allows no start yet."""
+        """Ready, but the rate of their limits allows no start yet."""
         self.unreadable = JobList()
         """Ready, but their messages are damaged, or behind an open transaction."""
         self.parked: dict[ParkingKey, RankedList] = {}

@@ -25,7 +25,7 @@ class RankedList:
         """The jobs in `normal` have priority 0, and take no turns. `facts` decide the place of any other job."""
         self.count = normal.count
         self._priorities = facts.priorities
-        self._keys = facts.cleared
+        self._keys = facts.limit_keys
         self._levels: defaultdict[int, Level] = defaultdict(Level, {0: Level(normal)} if normal.count else {})
         """None of them is empty."""
 

@@ -40,8 +40,9 @@ from logmq.broker.queues.state.changes import (
     Upgraded,
 )
 from logmq.broker.queues.state.dedup_ids import DedupIds
-from logmq.broker.queues.state.job_list import NEVER, Columns
+from logmq.broker.queues.state.job_list import NEVER, Columns, packed_offsets
 from logmq.broker.queues.state.partition_state import PartitionState
+from logmq.broker.queues.state.stored_limits import SHORT_FORM_FACTS, add_stored_limits
 from logmq.broker.queues.state.summary import Summary, SummaryUpdate
 from logmq.broker.queues.state.values import (
     Block,
@@ -81,7 +82,7 @@ class QueueState:
         self.has_priorities = False
         """Whether any job has had one since the queue was loaded."""
         self.has_turns = False
-        """Whether any job has had a `max_per_key` above 1 since then. Such jobs take turns (level.py)."""
+        """Whether any job has had a limit since then. Such jobs take turns (level.py)."""
         self.move: Move | None = None
         self.settings: SettingsCopy | None = None
         self.tokens = list(created.tokens)
@@ -300,8 +301,11 @@ class QueueState:
             jobs.cleared.remove(sorted(computed))  # the gate has cleared jobs with parents as if they had no keys
         if jobs.dead_priorities.count:  # they may be sent back
             self._rank(jobs)
-        cleared = change.facts.get("cleared")
-        if isinstance(cleared, bytes) and max(Columns.unpack(cleared).attempts, default=0) > 1:
+        if "limit_names" not in change.facts:
+            for packed in filter(None, map(change.facts.get, SHORT_FORM_FACTS)):
+                assert isinstance(packed, bytes)
+                add_stored_limits(jobs, packed_offsets(packed))
+        if jobs.limit_keys.count:
             self.has_turns = True
             jobs.rank()
 

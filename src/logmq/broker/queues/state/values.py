@@ -154,7 +154,7 @@ class ParkingKey(NamedTuple):
     refused_by: tuple[int, ...] = ()
     """The instances of the workers that have refused the values of its arguments."""
     is_gated: bool = False
-    """Whether the job has given up its place behind its exclusive key, and so is stored as a job at the gate."""
+    """Whether the job has given up its place in its limit, and so is stored as a job at the gate."""
 
 
 class Lock(Struct, array_like=True, eq=False, gc=False):

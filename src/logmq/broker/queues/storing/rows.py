@@ -85,6 +85,9 @@ class Scanned(Struct, frozen=True, array_like=True, gc=False, tag=4):
     computed_headers: Mapping[int, bytes] | None = None
     upgraded_ms: int | None = None
     copied_letters: tuple[Destination, dict[int, int]] | None = None
+    limit_names: bytes = b""
+    limit_keys: bytes = b""
+    kept_keys: bytes = b""
 
 
 _NOTE_FIELDS: dict[type[Untagged], tuple[str, ...]] = {

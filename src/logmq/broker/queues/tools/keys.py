@@ -1,11 +1,16 @@
-"""Reports the exclusive keys for which the most jobs of a queue wait."""
+"""Reports the keys for which the most jobs of a queue wait."""
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from logmq.broker.queues.lookup.ends import message_of
+from logmq.broker.queues.lookup.keys import keys_of_job
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.tools.admin import bring_up_to_date
 from logmq.broker.queues.tools.arguments import arguments_of, shown
+from logmq.config.groups import LimitOverride
+from logmq.records.job_keys import JobLimit, shown_key
 from logmq.runtime.turns import in_turns
 from logmq.wire.http.queues import KeyLine, KeyList
 from logmq.wire.job_records import identity_of
@@ -22,15 +27,33 @@ async def busiest_keys(served: ServedQueue, count_max: int) -> KeyList:
     async for key in in_turns(await queue.gate.busiest_keys(queue, count_max), _DESCRIBED_PER_TURN):
         message = await message_of(served, key.first)
         line = KeyLine(
-            hash=f"{key.hash:016x}",
+            hash=shown_key(key.hash),
             backlog=key.backlog,
             oldest_due_ms=key.oldest_due_ms,
             holder_count=key.holder_count,
             first_job=str(key.first),
             task=identity_of(message).task,
             arguments=None if message is None else shown(arguments_of(message, served.secret_parameters)),
+            waits_for=key.waits_for,
         )
+        limit = keys_of_job(queue, key.first, message).limit
+        if limit is not None and limit.key == key.hash:
+            line = _with_limit(line, limit, queue.settings.limit_overrides.get(limit.name))
         lines.append(line)
 
     queue.topic()  # a queue that was closed meanwhile has forgotten its jobs
     return KeyList(lines)
+
+
+def _with_limit(line: KeyLine, limit: JobLimit, override: LimitOverride | None) -> KeyLine:
+    """Add the name of a key's limit to its line, and the numbers that apply to the key's first job."""
+    numbers = override or LimitOverride()
+    places = numbers.max_in_progress or limit.places or None
+    return replace(
+        line,
+        limit=limit.name,
+        max_in_progress=places,
+        rate=numbers.rate or limit.rate,
+        overridden=override is not None,
+        waits_for="rate" if line.waits_for == "place" and places is None else line.waits_for,
+    )

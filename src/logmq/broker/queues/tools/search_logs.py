@@ -293,7 +293,7 @@ class Unfinished(SearchedLog):
         if wanted.task not in {None, task} or not wanted.has_time(time_ms or 0):
             return None
         announced = self.served.secret_parameters
-        if not wanted.has_message(message, announced):
+        if not (wanted.has_message(message, announced) and wanted.has_key(self.served.queue, id, message)):
             return None
         if not self._has_wanted_failure(id.offset):  # it may have failed while its message was read
             return None

@@ -244,6 +244,8 @@ class Ended(SearchedLog):
             return None
         if not self._wanted.has_message(message, announced) or not self.served.results.belongs_to(end, message):
             return None
+        if not self._wanted.has_key(self.served.queue, end.id, message):
+            return None
 
         held_as = state_of(self.served, end.id)
         if held_as is None and self._wanted.skips_records:

@@ -6,14 +6,17 @@ from collections.abc import Collection
 
 from msgspec.structs import astuple
 
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.lookup.keys import keys_of_job
 from logmq.broker.queues.tools.argument_filter import ArgumentFilter
+from logmq.records.job_keys import NO_KEY
 from logmq.records.records import BatchRecord
 from logmq.wire import protocol_3
 from logmq.wire.failure_causes import cause_of, chain_of
 from logmq.wire.http.schedules import NAME_HEADER
 from logmq.wire.job_records import JobRecord
 from logmq.wire.job_state import FoundState
-from logmq.wire.jobs import JobFilter, JobReport, JobState
+from logmq.wire.jobs import JobFilter, JobId, JobReport, JobState
 from logmq.wire.masking import SecretParameters
 
 
@@ -33,6 +36,8 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
     """Whether a job must be unfinished after a failed attempt, or must not. `release` is then that of the attempt."""
     is_for_protocol_3: bool = False
     """Whether `states`, and the states of the jobs that are found, have their meanings of that protocol."""
+    key: int | None = None
+    """The hash of an exclusive key, or of a limit's key."""
 
     @classmethod
     def of(cls, wanted: JobFilter) -> JobSelection:
@@ -100,3 +105,11 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
         if self.schedule is not None and (NAME_HEADER, self.schedule.encode()) not in message.headers:
             return False
         return self.argument is None or ArgumentFilter.parse(self.argument).matches(message, announced)
+
+    def has_key(self, queue: Queue, id: JobId, message: BatchRecord | None) -> bool:
+        """Whether it finds a job with the keys that this job has."""
+        if self.key is None:
+            return True
+        keys = keys_of_job(queue, id, message)
+        hashes = keys.exclusive, keys.line, NO_KEY if keys.limit is None else keys.limit.key
+        return self.key != NO_KEY and self.key in hashes

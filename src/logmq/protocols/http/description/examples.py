@@ -35,6 +35,7 @@ PARTS_OF_PATHS: Mapping[str, PathParameter] = {
         r"^([0-9]{1,9}-[0-9]{1,18}(-[0-9a-f]{1,15})?|[0-9a-fA-F-]{32,36})$",
     ),
     "schedule": PathParameter("the name of the schedule", "nightly", r"^[A-Za-z0-9._:-]{1,249}$"),
+    "limit": PathParameter("the name of the limit, or of a task with max_per_key or rate_per_key", "crm"),
     "outbox": PathParameter("the name of the outbox", "default", f"^{NAME_PATTERN}$"),
     "user": PathParameter("the name of the user", "alice"),
     "name": PathParameter("the name of the token", "nightly"),
@@ -251,6 +252,10 @@ EXAMPLES: Mapping[tuple[str, str], Example] = {
     ("GET", f"{_QUEUE}/keys"): Example(answer={"keys": []}),
     ("POST", f"{_QUEUE}/jobs/retry"): Example(body={"states": ["failed"]}, answer={"count": 1}),
     ("POST", f"{_QUEUE}/jobs/cancel"): Example(body={"ids": ["0-1"]}, answer={"count": 1}),
+    ("GET", "/groups/{group}/limits"): Example(answer={"overrides": []}),
+    ("PUT", "/groups/{group}/limits/{limit}"): Example(
+        body={"rate": 2}, answer={"limit": "crm", "max_in_progress": None, "rate": 2.0}
+    ),
     ("GET", "/tasks"): Example(answer={"tasks": [_TASK]}),
     ("GET", "/outboxes"): Example(answer={"outboxes": [_OUTBOX]}),
     ("PUT", "/groups/{group}/outboxes/{outbox}"): Example(

@@ -11,7 +11,7 @@ from starlette.responses import Response
 from logmq.broker.groups.offsets import check_group_name
 from logmq.broker.groups.settings import GROUP_SETTINGS, kind_of
 from logmq.config import SETTINGS
-from logmq.config.groups import QUEUE_SETTINGS, limit_of
+from logmq.config.groups import OVERRIDE_SETTINGS, QUEUE_SETTINGS, limit_of
 from logmq.protocols.http.access.sessions import session_of
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.handlers.topics import setting_text
@@ -44,7 +44,8 @@ def _answer(context: HttpContext, group: str) -> GroupSettingsAnswer:
     ]
     for name in sorted(own):
         if row := limit_of(name):
-            rows.append((name, own.get(row.name), f"Replaces {row.name} for the queue of this topic."))
+            for_queue = f"Replaces {row.name} for the queue of this topic."
+            rows.append((name, own.get(row.name), row.meaning if row.name in OVERRIDE_SETTINGS else for_queue))
     rows += [(name, getattr(context.config, field), SETTINGS[field].meaning) for name, field in GROUP_SETTINGS.items()]
     answers = []
     for name, default, meaning in rows:

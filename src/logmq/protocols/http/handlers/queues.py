@@ -224,7 +224,7 @@ def _unescaped(text: str) -> str:
 
 
 async def list_keys(request: Request) -> Response:
-    """List the exclusive keys for which the most jobs of a queue wait, each with its first job."""
+    """List the exclusive keys and limits' keys for which the most jobs of a queue wait, each with its first job."""
     query = query_of(request, KeysQuery)
     return answer_json(await context_of(request).broker.queues.busiest_keys(*queue_of(request), query.limit))
 

@@ -255,6 +255,7 @@ def _selection(given: JobSearchQuery | TaskToRetry | TaskToCancel, states: list[
         schedule=given.schedule,
         retrying=given.retrying,
         argument=given.argument,
+        key=None if given.key is None else int(given.key, 16),
     )
 
 

@@ -1,0 +1,144 @@
+"""The jobs that wait for keys, and the jobs that hold keys. Exclusive keys and limits are both built on these."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from itertools import takewhile
+from typing import NamedTuple
+
+from logmq.broker.queues.core.key_lines import KeyLines, Row
+from logmq.broker.queues.state.job_list import NEVER, Columns, JobList
+
+
+class Waiter(NamedTuple):
+    """A job in a line. The jobs of one key are served in the order of these fields."""
+
+    key: int
+    rank: int
+    """What counts before the time, such as whether the job is a retry."""
+    due_ms: int
+    source_number: int
+    offset: int
+
+
+class Holder(NamedTuple):
+    """A job that holds a key."""
+
+    key: int
+    source_number: int
+    offset: int
+
+
+class Lines:
+    """For each key, the jobs that wait for it. Not thread-safe."""
+
+    def __init__(self) -> None:
+        self.keys: dict[int, None] = {}
+        """The keys for which jobs wait. A key stays until `first` finds its line empty."""
+        self._rows = KeyLines(len(Waiter._fields))
+        self._jobs = defaultdict[int, JobList](JobList)
+        """By the number of their source, the due time and the rank of each job, which lead to its row."""
+
+    def add(self, waiters: list[Waiter]) -> None:
+        """Put jobs in line. The list must be sorted."""
+        by_key = defaultdict[int, list[Row]](list)
+        by_source = defaultdict[int, list[tuple[int, int, int]]](list)
+        for waiter in waiters:
+            by_key[waiter.key].append(waiter)
+            by_source[waiter.source_number].append((waiter.offset, waiter.due_ms, waiter.rank))
+
+        for key, rows in by_key.items():
+            self._rows.add_rows(rows)
+            self.keys[key] = None
+        for number, entries in by_source.items():
+            self._jobs[number].add(Columns.of(sorted(entries)))
+
+    def remove(self, key: int, source_number: int, offset: int) -> bool:
+        """Take a job out of the line of a key. Returns whether the job was there."""
+        if (entry := self._jobs[source_number].pop_one(offset)) is None:
+            return False
+        _, due_ms, rank = entry
+        return self._rows.discard((key, rank, due_ms, source_number, offset))
+
+    def among(self, source_number: int, offsets: list[int]) -> list[int]:
+        """Select the jobs at these ascending offsets that are in a line."""
+        return self._jobs[source_number].get_many(offsets).offsets.tolist()
+
+    def first(self, key: int) -> Waiter | None:
+        """The job that is next for a key."""
+        if key not in self.keys:
+            return None
+        if (row := self._rows.first_from((key,))) is None:
+            del self.keys[key]
+            return None
+        return Waiter._make(row)
+
+    def front_ms(self, key: int, rank: int) -> int:
+        """The due time of the first job with this rank in the line of a key; NEVER if there is none."""
+        row = self._rows.first_from((key, rank))
+        return NEVER if row is None or (first := Waiter._make(row)).rank != rank else first.due_ms
+
+    def of_key(self, key: int) -> Iterator[Waiter]:
+        """Yield the line of a key. The line may change between two jobs."""
+        return map(Waiter._make, self._rows.walk(key))
+
+    def in_steps(self) -> Iterator[list[Waiter]]:
+        """Yield all lines, some hundred jobs at a time. The lines may change between two steps."""
+        return (list(map(Waiter._make, rows)) for rows in self._rows.walk_all())
+
+    def oldest_due_ms(self, source_number: int) -> int:
+        """The earliest due time among the jobs of a source; NEVER if none waits."""
+        return self._jobs[source_number].lowest_value()
+
+
+class Holders:
+    """For each key, the jobs that hold it. Not thread-safe."""
+
+    def __init__(self) -> None:
+        self._rows = KeyLines(len(Holder._fields))
+
+    def add(self, key: int, source_number: int, offset: int) -> None:
+        """Let a job hold a key, unless it does."""
+        self._rows.add((key, source_number, offset))
+
+    def remove(self, key: int, source_number: int, offset: int) -> bool:
+        """Take a key from a job. Returns whether the job has held it."""
+        return self._rows.discard((key, source_number, offset))
+
+    def count(self, key: int) -> int:
+        """How many jobs hold a key."""
+        return self._rows.count_before((key, NEVER))
+
+    def of_key(self, key: int) -> Iterator[Holder]:
+        """Yield the holders of a key. They may change between two jobs."""
+        return map(Holder._make, self._rows.walk(key))
+
+    def of_source(self, key: int, source_number: int) -> Iterator[Holder]:
+        """Yield the holders of a key that are in one source."""
+        holders = map(Holder._make, self._rows.walk(key, source_number))
+        return takewhile(lambda holder: holder.source_number == source_number, holders)
+
+
+class CountedHolders(Holders):
+    """For keys that have many holders, whose number is needed for each job. The counts take more memory."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._counts: dict[int, int] = {}
+
+    def add(self, key: int, source_number: int, offset: int) -> None:
+        """Let a job hold a key, unless it does."""
+        if self._rows.add((key, source_number, offset)):
+            self._counts[key] = self._counts.get(key, 0) + 1
+
+    def remove(self, key: int, source_number: int, offset: int) -> bool:
+        """Take a key from a job. Returns whether the job has held it."""
+        has_held = self._rows.discard((key, source_number, offset))
+        if has_held and (count := self._counts.pop(key) - 1):
+            self._counts[key] = count
+        return has_held
+
+    def count(self, key: int) -> int:
+        """How many jobs hold a key."""
+        return self._counts.get(key, 0)

@@ -1,0 +1,252 @@
+"""The way of a cleared job through the rest of the gate:
+
+    early --it is due--> exclusion.py --it has its exclusive key--> limits.py --it has a place--> ready
+
+All of this follows from the queues' states, so a key or a place never outlives its job, whatever happens to a worker or
+to the broker. A job that is not at the gate has both. A job at the gate has no place, and has its exclusive key only if
+`kept_keys` says so. Its due time gives its position in a line. A parked job that is stored as gated (core/parking.py)
+is in no line.
+
+The order is the same for all jobs, and no job waits for a key while it has a place, so keys and places alone cannot
+deadlock. Key order can close a cycle, which `reclaim` breaks.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+
+from logmq.broker.queues.core.limit_numbers import LimitNumbers
+from logmq.broker.queues.gate.exclusion import Exclusion
+from logmq.broker.queues.gate.jobs import DueJob, Source, Sources
+from logmq.broker.queues.gate.limits import Limits
+from logmq.broker.queues.gate.spellings import Spellings
+from logmq.broker.queues.state.changes import Requeued
+from logmq.broker.queues.state.job_list import NEVER, Columns, DueList
+from logmq.runtime.clock import Clock
+from logmq.runtime.turns import in_turns
+
+_SORTED_COUNT = 10_000
+"""So many jobs that have become due together are put in order before the first of them asks for its key."""
+_JOBS_PER_TURN = 500
+
+
+class Passage:
+    """The cleared jobs of a group. Not thread-safe."""
+
+    def __init__(self, numbers: LimitNumbers, clock: Clock) -> None:
+        self.early: dict[Source, DueList] = {}
+        """The jobs that are not in a line yet, with their due times."""
+        self.sources = Sources()
+        self.exclusion = Exclusion(self.sources)
+        self.limits = Limits(self.sources, numbers)
+        self.spellings = Spellings(self.sources, self.limits)
+        self._clock = clock
+        self._unreviewed: list[int] = []
+        """The keys of limits that have to be looked at again, since their numbers or their queues have changed."""
+        self._is_passing = False
+
+    # -- news ----------------------------------------------------------------------------------------------------------
+
+    def add(self, source: Source, offsets: list[int]) -> None:
+        """Accept cleared jobs, by their ascending offsets. For known jobs, call `withdraw` first."""
+        self.sources.add(source)
+        jobs = source.jobs
+        gated = jobs.gated.get_many(offsets)
+        self.early.setdefault(source, DueList()).update(gated)
+
+        passed = []
+        if len(gated.offsets) < len(offsets):
+            at_gate = {*gated.offsets, *_parked_at_gate(source, offsets)}
+            passed = [offset for offset in offsets if offset not in at_gate]
+        self.exclusion.add(source, offsets, [*passed, *jobs.kept_keys.holding(offsets)])
+        self.limits.add_holders(source, passed)
+        self.pass_on()
+
+    def withdraw(self, source: Source, offsets: list[int]) -> None:
+        """Take jobs out of their lines that have come back to the gate, have new due times, or were parked.
+
+        What they no longer hold goes to the next jobs in `add`.
+        """
+        jobs = source.jobs
+        parked = _parked_at_gate(source, offsets)
+        if source in self.early:
+            self.early[source].remove(parked)
+
+        at_gate = sorted([*jobs.gated.get_many(offsets).offsets, *parked])
+        self.exclusion.withdraw(source, [offset for offset in at_gate if not jobs.kept_keys.has_key(offset)])
+        self.limits.remove(source, at_gate)
+        self.limits.note_not_ready(source, offsets)
+
+    def remove(self, source: Source, offsets: list[int]) -> None:
+        """Forget jobs that are about to end. Call this while the state still has them, and `pass_on` afterwards."""
+        if source in self.early and self.early[source].count:
+            self.early[source].remove(offsets)
+        self.exclusion.remove(source, offsets)
+        self.limits.remove(source, offsets)
+
+    def review_limits(self) -> None:
+        """Have `start_due` look at all lines for places again."""
+        self._unreviewed = self.limits.keys_in_demand()
+
+    def review_served_queues(self) -> None:
+        """Have `start_due` look whether the jobs of served queues can take places from those of other queues."""
+        self._unreviewed = self._unreviewed or self.limits.keys_of_served_queues()
+
+    def note_reordered(self) -> None:
+        """Note that key order holds up fewer jobs than before."""
+        self.exclusion.note_reordered()
+        self.limits.note_reordered()
+
+    # -- becoming due --------------------------------------------------------------------------------------------------
+
+    def due_ms(self) -> int:
+        """Return the time at which `start_due` next has work, or NEVER if it has none."""
+        return 0 if self._unreviewed or self.limits.changed else self._next_due_ms()
+
+    def _next_due_ms(self) -> int:
+        return min([early.wake_ms() for early in self.early.values()], default=NEVER)
+
+    async def start_due(self) -> None:
+        """Let the jobs that have become due ask for their keys and places, and release those that get them."""
+        await self.exclusion.join_lines()
+        async for moved in in_turns(self.spellings.move(), _JOBS_PER_TURN):
+            if moved is not None:
+                source, offset = moved
+                self.early[source].update(source.jobs.gated.get_many([offset]))
+        self.pass_on()
+
+        keys, self._unreviewed = self._unreviewed, []
+        async for key in in_turns(keys, _JOBS_PER_TURN):
+            self.limits.changed[key] = None
+            self.pass_on()
+
+        now_ms = self._clock.now_ms()
+        while self._next_due_ms() <= now_ms:
+            due = self._pop_due(now_ms)
+            async for start in in_turns(range(0, len(due), _JOBS_PER_TURN), 1):
+                self._line_up(due[start : start + _JOBS_PER_TURN])
+
+    def _pop_due(self, now_ms: int) -> list[tuple[int, int, int]]:
+        """Remove about `_SORTED_COUNT` due jobs at most from `early`.
+
+        Returns the due time, the number of the source and the offset of each, with the earliest first.
+        """
+        due: list[tuple[int, int, int]] = []
+        sources = [source for source, early in self.early.items() if early.wake_ms() <= now_ms]
+        while sources and len(due) < _SORTED_COUNT:
+            source = min(sources, key=lambda one: self.early[one].wake_ms())
+            number = source.number
+            due += [(due_ms, number, offset) for offset, due_ms, _ in self.early[source].pop_due(now_ms).entries()]
+            if self.early[source].wake_ms() > now_ms:
+                sources.remove(source)
+        return sorted(due)
+
+    def _line_up(self, due: list[tuple[int, int, int]]) -> None:
+        """Let due jobs ask for their exclusive keys, or for their places if they need no key or have it."""
+        by_source = defaultdict[int, dict[int, int]](dict)
+        for due_ms, number, offset in due:
+            by_source[number][offset] = due_ms
+
+        asking = []
+        onward = []
+        for number, times_ms in by_source.items():
+            source = self.sources[number]
+            for job, key in self._arrivals(source, times_ms):
+                if key is None:
+                    onward.append(job)
+                else:
+                    asking.append((job, key))
+        self.pass_on([*onward, *self.exclusion.ask(asking)])
+
+    def _arrivals(self, source: Source, times_ms: dict[int, int]) -> Iterator[tuple[DueJob, int | None]]:
+        """Yield each of some due jobs, with the exclusive key that it lacks. `times_ms` has their due times, by offset.
+
+        Jobs are left out if they have ended, were put off or have got in line since they became due.
+        """
+        jobs = source.jobs
+        offsets = sorted(times_ms)
+        keys = jobs.cleared.exclusive_keys_or_none(offsets)
+        for offset in jobs.kept_keys.holding(offsets):
+            keys[offset] = None
+        for lines in (self.exclusion.lines, self.limits.lines[source.queue]):
+            for offset in lines.among(source.number, offsets):
+                keys.pop(offset, None)
+
+        for offset, due_ms, attempts in jobs.gated.get_many(offsets).entries():
+            if due_ms == times_ms[offset] and offset in keys:
+                yield DueJob(source, offset, due_ms, attempts), keys[offset]
+
+    # -- getting keys and places ---------------------------------------------------------------------------------------
+
+    def pass_on(self, with_keys: Iterable[DueJob] = (), with_places: Iterable[DueJob] = ()) -> None:
+        """Give out the free keys and places, and release the jobs that have all that they need.
+
+        The jobs `with_keys` are ready to ask for places, and those `with_places` have just got them.
+        """
+        if self._is_passing:  # a job was sent back to make room, and the outer call goes on
+            return
+        self._is_passing = True
+        try:
+            released = list(with_places)
+            asking = []
+            for job in (*with_keys, *self.exclusion.grant()):
+                if (key := self.spellings.key_of(job.source, job.offset)) is None:
+                    released.append(job)
+                else:
+                    asking.append((job, key))
+            if asking:
+                released += self.limits.ask(asking)
+            released += self.limits.grant()
+        finally:
+            self._is_passing = False
+
+        if asking:
+            self._keep_keys({job for job, _ in asking}.difference(released))
+        self._release(released)
+
+    def _keep_keys(self, waiting: set[DueJob]) -> None:
+        """Store that jobs which now wait for places have their exclusive keys."""
+        by_source = defaultdict[Source, list[int]](list)
+        for job in waiting:
+            by_source[job.source].append(job.offset)
+        for source in sorted(by_source, key=lambda one: one.number):
+            source.queue.outcomes.keep_keys(source.partition, sorted(by_source[source]))
+
+    def _release(self, released: list[DueJob]) -> None:
+        """Make jobs ready. The time that is stored for them decides their turns (state/level.py)."""
+        by_source = defaultdict[Source, dict[int, int]](dict)
+        for job in released:
+            by_source[job.source][job.offset] = job.attempts
+
+        for source, attempts in by_source.items():
+            _, last_turn_ms = source.jobs.turn_times_ms()
+            now_ms = max(self._clock.now_ms(), last_turn_ms)  # the date may have been set back
+            jobs = Columns.of([(offset, now_ms, attempts[offset]) for offset in sorted(attempts)])
+            queue, index = source
+            queue.apply(Requeued(queue.state.number, index, jobs.pack(), is_delayed=False))
+            queue.wake()
+
+    # -- taking keys and places back -----------------------------------------------------------------------------------
+
+    def reclaim(self) -> Iterator[None]:
+        """Pass the keys and places of jobs that cannot start on to jobs that can. This yields after each small step."""
+        for borrower in self.exclusion.lend_keys(self._is_held_up):
+            if borrower is not None:
+                self.pass_on(with_keys=[borrower])
+            yield
+        for borrower in self.limits.lend_places():
+            self.pass_on(with_places=[] if borrower is None else [borrower])
+            yield
+
+    def _is_held_up(self, source: Source, offset: int) -> bool:
+        """Whether key order keeps the holder of an exclusive key from starting. It may still be waiting for a place."""
+        if source.jobs.blocked.get(offset):
+            return True
+        return self.limits.is_in_line(source, offset) and source.queue.chains.is_follower(source.partition, offset)
+
+
+def _parked_at_gate(source: Source, offsets: list[int]) -> list[int]:
+    """Select the jobs that are parked without places."""
+    lists = source.jobs.parked_at_gate
+    return [offset for offset in offsets if any(one.get(offset) for one in lists)] if lists else []

@@ -1,0 +1,67 @@
+"""Lets the jobs with one key of a limit count together, although only some of them name the key's usual spelling.
+
+Tasks always name it (`logmq-job-line`). Other producers need not, and jobs that old releases have stored do not.
+Once a job has told the usual spelling of a key, the other jobs with that key are stored with the usual one too.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Iterator
+
+from logmq.broker.queues.gate.jobs import Source, Sources
+from logmq.broker.queues.gate.limits import Limits
+from logmq.broker.queues.state.changes import FactsSet
+from logmq.broker.queues.state.job_list import Columns
+
+_KEYS_MAX = 10_000
+
+
+class Spellings:
+    """The keys that jobs have lately spelled in an unusual way. Not thread-safe."""
+
+    def __init__(self, sources: Sources, limits: Limits) -> None:
+        self._sources = sources
+        self._limits = limits
+        self._usual = OrderedDict[int, int]()
+        self._unmoved: list[int] = []
+        """The keys that may still have holders or a line of their own."""
+
+    def note(self, spelled: int, usual: int) -> None:
+        """Learn the usual spelling of a key."""
+        if spelled not in self._usual and usual not in self._usual:
+            self._usual[spelled] = usual
+            self._unmoved.append(spelled)
+            if len(self._usual) > _KEYS_MAX:
+                self._usual.popitem(last=False)
+
+    def key_of(self, source: Source, offset: int) -> int | None:
+        """The key of a job that is in no line and has no place; None without a limit. A new spelling is stored."""
+        if (entry := source.jobs.limit_keys.get(offset)) is None:
+            return None
+        _, key, places = entry
+        if (usual := self._usual.get(key)) is None:
+            return key
+        queue, index = source
+        queue.apply(FactsSet(queue.state.number, index, {"limit_keys": Columns.of([(offset, usual, places)]).pack()}))
+        return usual
+
+    def move(self) -> Iterator[tuple[Source, int] | None]:
+        """Move the holders of keys that have got usual spellings. Yields None after each key.
+
+        Before that, the waiting jobs leave their lines. Each of them is yielded, and has to ask for a place again.
+        """
+        limits = self._limits
+        while self._unmoved:
+            key = self._unmoved.pop()
+            for lines in list(limits.lines.values()):
+                for waiter in lines.of_key(key):
+                    lines.remove(key, waiter.source_number, waiter.offset)
+                    yield self._sources[waiter.source_number], waiter.offset
+
+            for _, number, offset in list(limits.holders.of_key(key)):
+                source = self._sources[number]
+                limits.remove(source, [offset])
+                self.key_of(source, offset)
+                limits.add_holders(source, [offset])
+            yield None

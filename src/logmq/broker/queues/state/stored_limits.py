@@ -1,0 +1,24 @@
+"""Gives the jobs that release 0.14 has cleared their limits. That release stores only exclusive keys with numbers."""
+
+from __future__ import annotations
+
+from logmq.broker.queues.state.facts import JobFacts
+from logmq.broker.queues.state.job_list import Columns
+from logmq.records.job_keys import NO_KEY, translate_short_form
+
+SHORT_FORM_FACTS = ("cleared", "lines", "start_intervals")
+"""The facts from which those limits follow. A snapshot has a row for each."""
+
+
+def add_stored_limits(jobs: JobFacts, offsets: list[int]) -> None:
+    """Derive the limits of those of these jobs that have none by name. The gate reads the names from their messages."""
+    named = set(jobs.limit_names.get_many(offsets).offsets)
+    limits = Columns()
+    for offset, key, max_per_key in jobs.cleared.get_many([one for one in offsets if one not in named]).entries():
+        if max_per_key > 1 or jobs.start_intervals.count:
+            interval_s = jobs.start_intervals.interval_s(offset)
+            line = jobs.lines.key_of(offset) or NO_KEY
+            keys = translate_short_form("", key, line, max_per_key, 1 / interval_s if interval_s else None)
+            if keys.limit is not None:
+                limits.append(offset, keys.limit.key, keys.limit.places)
+    jobs.limit_keys.update(limits)

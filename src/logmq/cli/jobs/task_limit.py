@@ -1,0 +1,75 @@
+"""`logmq task limit`, which overrides the numbers of a limit, and lists the overrides."""
+
+from __future__ import annotations
+
+import click
+from msgspec.structs import asdict
+
+from logmq.cli.jobs.task_applications import application_option
+from logmq.cli.options.broker import server_option
+from logmq.cli.options.parameters import CountParameter, OutputFormat, argument, format_option
+from logmq.cli.output.terminal import Cell, print_list
+from logmq.client.address import Address
+from logmq.limits import JOBS_PER_KEY_MAX, RATE_PER_KEY_MAX, RATE_PER_KEY_MIN
+from logmq.remote.calls import call
+from logmq.wire.http.queues import (
+    CLEAR_OVERRIDE,
+    LIST_OVERRIDES,
+    LIST_QUEUES_OF_GROUP,
+    OVERRIDE_LIMIT,
+    LimitNumbersBody,
+    OverrideLine,
+)
+
+_HEADERS = ("LIMIT", "MAX IN PROGRESS", "RATE")
+_PLACES = CountParameter(min=1, max=JOBS_PER_KEY_MAX)
+_RATE = click.FloatRange(RATE_PER_KEY_MIN, RATE_PER_KEY_MAX)
+
+
+@click.command()
+@argument("name", required=False, help="The name of a limit, or of a task with max_per_key or rate_per_key.")
+@click.option("--max-in-progress", type=_PLACES, help="How many jobs of each key may run at once.")
+@click.option("--rate", type=_RATE, metavar="NUMBER", help="How many jobs of each key may start per second.")
+@click.option("--clear", is_flag=True, help="Let the jobs use their own numbers again.")
+@application_option
+@server_option
+@format_option
+def limit(
+    *,
+    name: str | None,
+    max_in_progress: int | None,
+    rate: float | None,
+    clear: bool,
+    group: str,
+    server: Address,
+    output: OutputFormat,
+) -> None:
+    """Override the numbers of a limit, or list the overrides.
+
+    An override applies at once to each key of the limit, also to the jobs that are already waiting, and lasts until you
+    clear it. A number that you leave out stays as it is. `logmq task keys` shows the names of the busy limits.
+    """
+    has_numbers = max_in_progress is not None or rate is not None
+    if (has_numbers or clear) and not name:
+        raise click.UsageError("name the limit, as in: logmq task limit crm --rate 2")
+    if has_numbers and clear:
+        raise click.UsageError("pass numbers or --clear, not both")
+
+    found = [one for one in call(server, LIST_OVERRIDES(group=group)).overrides if name in {None, one.limit}]
+    if name and clear:
+        if not found:
+            raise click.ClickException(f"the limit {name!r} of {group} has no override")
+        call(server, CLEAR_OVERRIDE(group=group, limit=name))
+        found = []
+    elif name and has_numbers:
+        call(server, LIST_QUEUES_OF_GROUP(group=group))  # which refuses a misspelt application
+        earlier = found[0] if found else OverrideLine(name, None, None)
+        numbers = LimitNumbersBody(max_in_progress or earlier.max_in_progress, rate or earlier.rate)
+        found = [call(server, OVERRIDE_LIMIT(numbers, group=group, limit=name))]
+
+    nothing = f"the limit {name!r} has no override" if name else "no limit has an override"
+    print_list(output, list(map(asdict, found)), _HEADERS, list(map(_row, found)), nothing)
+
+
+def _row(override: OverrideLine) -> list[Cell]:
+    return [override.limit, override.max_in_progress or "-", f"{override.rate:g}" if override.rate else "-"]

@@ -1,1 +1,0 @@
-import{Dn as e,rn as t,vn as n,wr as r}from"./index-DIwW6vuq.js";function i(t,n,i={}){return e(`tasks`,...t?[t]:[])+r({...i,...n})}var a={delayed:`warn`,waiting:`warn`,running:`accent`,done:`good`,retried:`warn`,failed:`bad`,expired:`warn`};function o({state:e}){return n(t,{tone:a[e]??`plain`,children:e})}export{i as n,o as t};

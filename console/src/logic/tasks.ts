@@ -36,16 +36,20 @@ export function canRunAgain(queue: QueueName, { state, in_queue, task, record }:
   return fields !== null && !fields.has("queue_name");
 }
 
-/** The filter for the first argument of these calls that is exactly a word, such as `customer="initech"`. Empty if there is none. */
-export function exactArgument(calls: readonly string[], word: string): string {
-  for (const call of calls) {
-    for (const [position, item] of (itemsOf(`(${call})`) ?? []).entries()) {
-      const [, name = String(position), written = ""] = /^(?:(\w+)=)?(.*)$/s.exec(item)!;
-      const text = /^(["'])(.*)\1$/s.exec(written)?.[2];
-      if ((text ?? written).toLowerCase() === word.toLowerCase()) return `${name}=${text === undefined ? written : JSON.stringify(text)}`;
-    }
-  }
-  return "";
+/** The arguments of a call that are exactly a word: the name or position of each, and its value as the exact filter takes it. */
+export function exactArguments(call: string, word: string): { name: string; value: string }[] {
+  return (itemsOf(`(${call})`) ?? []).flatMap((item, position) => {
+    const [, name = String(position), written = ""] = /^(?:(\w+)=)?(.*)$/s.exec(item)!;
+    const text = /^(["'])(.*)\1$/s.exec(written)?.[2];
+    const isWord = (text ?? written).toLowerCase() === word.toLowerCase();
+    return isWord ? [{ name, value: text === undefined ? written : JSON.stringify(text) }] : [];
+  });
+}
+
+/** The names of the positional arguments in the value of a job's message. Empty if it has none, as with Celery. */
+export function parameterNames(value: unknown): string[] {
+  const names = typeof value === "string" ? jsonOf(fieldsOf(value)?.get("names") ?? null) : null;
+  return Array.isArray(names) ? names.map(String) : [];
 }
 
 /** `id=7` as `id="7"`, since the filter takes 7 for a number. Empty if the value already is a string. */

@@ -161,6 +161,57 @@ test("before words change jobs, the dialog says that they match parts of values,
   await expect.poll(queue.counts).toMatchObject({ ready: 13 });
 });
 
+test("the offer of Exact covers an argument that was passed by position and by name, and says what it leaves out", async () => {
+  const queue = queueOf(broker, "mixed");
+  const byPosition = (count: number, call: object) => broker.call("POST", `/topics/${queue.topic}/records`, { records: Array(count).fill({ value: { args: ["initech", 1], ...call } }) });
+  await queue.enqueue(3, "charge", { customer: "initech", order: 100 });
+  await byPosition(120, { task: "charge", names: ["customer", "order"] }); // only these are among the rows
+  const { view, page, dialog } = await open("#/tasks/jobs?group=mixed&search=initech");
+  await click(view, "Cancel matches…");
+  await dialog.getByText("Finds all 123 jobs.").waitFor();
+  expect(await dialog.getByRole("button", { name: "Use Exact" }).allInnerTexts()).toEqual(['Use Exact: customer="initech"']);
+  await page.keyboard.press("Escape");
+
+  await byPosition(2, { task: "refund" }); // without the names of its parameters
+  await click(view, "Search again");
+  await view.rows("Jobs").getByText("refund").first().waitFor();
+  await click(view, "Cancel matches…");
+  await dialog.getByText("Finds 123 of the 125 jobs, and leaves out 2.").waitFor();
+  await dialog.getByText("Finds 122 of the 125 jobs, and leaves out 3.").waitFor();
+  expect(await dialog.getByRole("button", { name: "Use Exact" }).allInnerTexts()).toEqual(['Use Exact: customer="initech"', 'Use Exact: 0="initech"']);
+});
+
+test("a count of jobs outlasts a restart, and a new count has to be accepted", async () => {
+  const own = await Broker.start();
+  onTestFinished(() => own.remove());
+  const queue = queueOf(own, "restarted");
+  await queue.enqueue(5, "mail");
+  const { view, page, dialog } = await open(`#/queues/restarted/${queue.topic}`, own);
+  await click(view, "Cancel all…");
+  await button(view, "Cancel 5 jobs").waitFor();
+  await queue.enqueue(200, "mail");
+  await own.stop();
+  await page.getByText("has not responded").first().waitFor();
+  let recounts = 0;
+  page.on("request", (request) => request.url().endsWith("/jobs/cancel") && (recounts += 1));
+  await Promise.all([page.waitForResponse("**/groups/restarted"), own.start()]); // the page asks for everything again
+  expect(recounts).toBe(0);
+  await click(view, "Cancel 5 jobs");
+  await page.getByText("Cancelled 5 jobs").waitFor();
+  expect(await queue.counts()).toMatchObject({ ready: 200 });
+
+  await click(view, "Cancel all…");
+  await button(view, "Cancel 200 jobs").waitFor();
+  await queue.enqueue(10, "mail");
+  await page.route("**/jobs/cancel", (route) => route.fulfill({ status: 409, json: { detail: "count again" } }), { times: 1 });
+  await click(view, "Cancel 200 jobs");
+  await dialog.getByText("from 200 jobs to 210 jobs").waitFor();
+  expect(await button(view, "Cancel 210 jobs").isDisabled()).toBe(true);
+  await dialog.getByLabel("Continue anyway").check();
+  await click(view, "Cancel 210 jobs");
+  await page.getByText("Cancelled 210 jobs").waitFor();
+});
+
 test("Delete messages spares the messages and the partitions that came after its count", async () => {
   await broker.call("POST", "/topics", { name: "emptied", partitions: 201 }); // more than one request names
   const produceTo = (...partitions: number[]) => broker.call("POST", "/topics/emptied/records", { records: partitions.map((partition) => ({ value: "a", partition })) });

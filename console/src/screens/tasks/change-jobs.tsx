@@ -4,22 +4,23 @@ import { useSignal } from "@preact/signals";
 import { useState } from "preact/hooks";
 import { changeJobs, countJobs } from "../../api/application";
 import { getGroup } from "../../api/broker";
-import { isOutcomeUnknown } from "../../api/client";
+import { isOutcomeUnknown, isPassing } from "../../api/client";
 import { prospectsOf, sampleOfSearch } from "../../api/prospects";
 import type { JobAction } from "../../api/queues";
 import { BY_ATTEMPTS, type JobFilter } from "../../api/tasks";
-import type { ListedState } from "../../api/types";
+import type { ListedState, Schemas } from "../../api/types";
 import { count, listed, plural } from "../../logic/format";
 import { isTaskQueue } from "../../logic/jobs";
 import { erasedLetters } from "../../logic/losses";
 import { retriedText, withProspects } from "../../logic/prospects";
 import { readingOf } from "../../logic/time";
 import { useResource } from "../../resource";
-import { Button } from "../../ui/controls";
+import { useChangedAmount } from "../../ui/changed-amount";
 import { FormDialog, type Report } from "../../ui/form-dialog";
-import { Facts, Notice, Problem } from "../../ui/page";
+import { Facts, Problem } from "../../ui/page";
 import { useOutOfOrder } from "../queue/out-of-order";
 import { JOB_STATES, STATES } from "../queue/queue-table";
+import { ExactOffer, type ExactChoice } from "./exact-offer";
 
 const OFFERED: Record<JobAction, ListedState[]> = { retry: ["failed", "delayed", "waiting"], cancel: JOB_STATES };
 /** As in the commands. */
@@ -50,8 +51,8 @@ interface Props {
   action: JobAction;
   /** Takes the place of "Retry" or "Cancel". */
   verb?: string;
-  /** The offer to search for an exact argument instead of words. `argument` is empty if none could be guessed. */
-  exact?: { argument: string; onChoose: () => void };
+  /** For the offer to search for an exact argument instead of words. */
+  exact?: ExactChoice;
   onDone: () => void;
   onClose: () => void;
 }
@@ -63,23 +64,33 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
   const outOfOrder = useOutOfOrder();
   const toggle = (state: ListedState) => {
     outOfOrder.forget();
+    recounted.restart(null);
     states.value = states.value.includes(state) ? states.value.filter((each) => each !== state) : [...states.value, state];
   };
 
   // A count is only ever used with the states for which it was made.
   const chosen = states.value;
   const change = { filter, topic, action, states: chosen };
-  const { data, error, reload } = useResource(chosen.join(), async (signal) => ({ chosen, ...(await countJobs(change, possible, signal)) }));
-  const counted = data.value?.chosen === chosen && error.value === null ? data.value : null;
-  const matchesIn = (state: ListedState) => data.value?.by_state?.[state] ?? 0;
+  const kept = useSignal<(Schemas["ChangedJobs"] & { chosen: ListedState[] }) | null>(null);
+  const { error, reload } = useResource(chosen.join(), async (signal) => {
+    // A preview outlasts a restart and a login. A new one would cover jobs that nobody has seen.
+    if (kept.peek()?.chosen !== chosen) kept.value = { chosen, ...(await countJobs(change, possible, signal)) };
+  });
+  const counted = kept.value?.chosen === chosen && error.value === null ? kept.value : null;
+  const shown = counted && plural(counted.count, "job");
+  const recounted = useChangedAmount(shown);
+  const matchesIn = (state: ListedState) => kept.value?.by_state?.[state] ?? 0;
   const left = listed(possible.filter((state) => !chosen.includes(state) && matchesIn(state) > 0).map((state) => plural(matchesIn(state), `${state} job`)));
 
   const send = async () => {
     try {
       return await outOfOrder.send((consent) => changeJobs(change, { preview: counted!.preview!, ...consent }));
     } catch (failure) {
-      // After a lost answer the same preview is sent again, which spares the jobs that came later.
-      if (!isOutcomeUnknown(failure)) reload();
+      // After a lost answer or a login the same preview is sent again, which spares the jobs that came later.
+      if (isOutcomeUnknown(failure) || isPassing(failure)) throw failure;
+      kept.value = null;
+      recounted.restart(shown);
+      reload();
       throw failure;
     }
   };
@@ -99,7 +110,7 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
     return missed > 0 ? { warning: text } : text;
   };
 
-  const jobs = counted === null ? "jobs" : plural(counted.count, "job");
+  const jobs = shown ?? "jobs";
   const erasesLetters = action === "cancel" && (topic === undefined || isTaskQueue({ group: filter.group, topic }));
   return (
     <FormDialog
@@ -108,7 +119,7 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
       dismiss="Close"
       danger={action === "cancel"}
       {...outOfOrder.question}
-      disabled={!counted?.count}
+      disabled={!counted?.count || recounted.needsConsent}
       submit={submit}
       done={(report) => report}
       ifUnknown="Some or all of these jobs may have been changed. You can send the request again, which covers only the jobs that were counted."
@@ -116,8 +127,9 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
       onClose={onClose}
     >
       {outOfOrder.notice}
+      {recounted.notice}
       <Facts facts={factsOf(filter, failureName ?? filter.failure, filter.state || stateOf(filter))} />
-      {filter.search.trim() !== "" && exact && <PartialWords word={filter.search.trim().split(/\s+/)[0]!} {...exact} />}
+      {filter.search.trim() !== "" && exact && <ExactOffer change={change} total={counted?.count ?? null} {...exact} />}
       {possible.length > 1 && (
         <fieldset class="task-states">
           <legend class="unseen">States</legend>
@@ -126,7 +138,7 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
             .map((state) => (
               <label key={state}>
                 <input type="checkbox" checked={chosen.includes(state)} onChange={() => toggle(state)} /> {STATES[state]}{" "}
-                {data.value && <span class="quiet">({count(matchesIn(state))})</span>}
+                {kept.value && <span class="quiet">({count(matchesIn(state))})</span>}
               </label>
             ))}
         </fieldset>
@@ -153,17 +165,6 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
         <p class="field-note">A job that has failed because of its parent has no release, and is in a group of its own. Retry that group after the parents.</p>
       )}
     </FormDialog>
-  );
-}
-
-function PartialWords({ word, argument, onChoose }: { word: string; argument: string; onChoose: () => void }) {
-  return (
-    <Notice tone="warn">
-      <p>
-        Words also match parts of values, errors and task names. “{word}” includes a job with “{word}-eu”, even if that job is not among the rows that you have seen.
-      </p>
-      <Button onClick={onChoose}>{argument ? `Use Exact: ${argument}` : "Use Exact…"}</Button>
-    </Notice>
   );
 }
 

@@ -9,7 +9,7 @@ import { BY_ATTEMPTS, findJob, type FoundJob, type JobFilter, type Scope } from 
 import type { Job, ListedState } from "../../api/types";
 import { ago, count, span, timestamp } from "../../logic/format";
 import { isUuid, OTHER_TASKS, partsOfError } from "../../logic/jobs";
-import { asStringArgument, exactArgument } from "../../logic/tasks";
+import { asStringArgument } from "../../logic/tasks";
 import { parsePeriod, readingOf } from "../../logic/time";
 import { useResource, useRested } from "../../resource";
 import { remember } from "../../router";
@@ -63,10 +63,6 @@ export function JobSearch({ scope, query }: { scope: Scope; query: URLSearchPara
     change(argument ? { search: "", argument } : {});
     setTimeout(() => document.querySelector<HTMLElement>(".filter-argument")?.focus()); // once the dialog has given the focus back
   };
-  const exactOffer = ({ search }: JobFilter) => {
-    const argument = exactArgument(jobs.map((job) => job.arguments ?? ""), search.trim());
-    return { argument, onChoose: () => searchExactly(argument) };
-  };
 
   return (
     <div class="job-search">
@@ -115,7 +111,7 @@ export function JobSearch({ scope, query }: { scope: Scope; query: URLSearchPara
         </div>
       )}
       {open.value !== null && <OpenJob key={open.value} group={scope.group} place={open.value} mayChange={mayChange} onChange={restart} onClose={() => (open.value = null)} />}
-      {changing.value && filter && <ChangeJobs filter={filter} exact={exactOffer(filter)} action={changing.value} onDone={restart} onClose={() => (changing.value = null)} />}
+      {changing.value && filter && <ChangeJobs filter={filter} exact={{ jobs, onChoose: searchExactly }} action={changing.value} onDone={restart} onClose={() => (changing.value = null)} />}
     </div>
   );
 }

@@ -1,1 +1,0 @@
-import{Er as e,an as t,bn as n,kn as r}from"./index-BptH1CM1.js";function i(t,n,i={}){return r(`tasks`,...t?[t]:[])+e({...i,...n})}var a={delayed:`warn`,waiting:`warn`,running:`accent`,done:`good`,retried:`warn`,failed:`bad`,expired:`warn`};function o({state:e}){return n(t,{tone:a[e]??`plain`,children:e})}export{i as n,o as t};

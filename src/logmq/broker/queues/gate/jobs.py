@@ -90,7 +90,7 @@ class Source(NamedTuple):
         return job
 
 
-class DueJob(NamedTuple):
+class DueJob(Struct, frozen=True, gc=False):
     """A cleared job at the gate whose time has come."""
 
     source: Source

@@ -22,6 +22,7 @@ from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.core.rate import BURST_S
 from logmq.broker.queues.gate.jobs import DueJob, Source, Sources
 from logmq.broker.queues.gate.lines import CountedHolders, Holder, Holders, Lines, Waiter
+from logmq.broker.queues.state.fact_lists import Priorities
 from logmq.limits import JOB_PRIORITY_MAX
 from logmq.records.job_keys import NO_MAXIMUM
 
@@ -86,11 +87,15 @@ class Limits:
 
     # -- getting a place -----------------------------------------------------------------------------------------------
 
-    def ask(self, asking: list[tuple[DueJob, int]]) -> list[DueJob]:
+    def ask(self, asking: dict[Source, list[tuple[DueJob, int]]]) -> list[DueJob]:
         """Let due jobs, each with its key, ask for places. Returns those that get one; the others get in line."""
         by_key = defaultdict[int, list[tuple[Waiter, DueJob]]](list)
-        for job, key in asking:
-            by_key[key].append((_waiter(key, job), job))
+        for source, jobs in asking.items():
+            number = source.number
+            priorities = source.jobs.priorities
+            for job, key in jobs:
+                rank = _rank(priorities, job.offset, job.attempts)
+                by_key[key].append((Waiter(key, rank, job.due_ms, number, job.offset), job))
 
         granted = []
         joining = defaultdict[Queue, list[Waiter]](list)
@@ -214,21 +219,17 @@ class Limits:
         """Take a job's place, and put the job first in line among those of its rank. It keeps its exclusive key."""
         source = self._sources[holder.source_number]
         lines = self.lines[source.queue]
-        rank = _rank(source, holder.offset, source.jobs.failed_attempts(holder.offset))
+        rank = _rank(source.jobs.priorities, holder.offset, source.jobs.failed_attempts(holder.offset))
         due_ms = min(lines.front_ms(holder.key, rank) - 1, source.queue.context.clock.now_ms())
 
         self.holders.remove(*holder)
         self._unstarted.remove(*holder)
         source.queue.outcomes.keep_keys(source.partition, [holder.offset])
-        lines.add([_waiter(holder.key, source.send_back(holder.offset, max(0, due_ms)))])
+        job = source.send_back(holder.offset, max(0, due_ms))
+        lines.add([Waiter(holder.key, rank, job.due_ms, source.number, job.offset)])
 
 
-def _waiter(key: int, job: DueJob) -> Waiter:
-    return Waiter(key, _rank(job.source, job.offset, job.attempts), job.due_ms, job.source.number, job.offset)
-
-
-def _rank(source: Source, offset: int, attempts: int) -> int:
+def _rank(priorities: Priorities, offset: int, attempts: int) -> int:
     """A job's rank in a line: each priority has one for its retries, and the next for its other jobs."""
-    priorities = source.jobs.priorities
     priority = priorities.priority_of(offset) if priorities.count else 0
     return 2 * (JOB_PRIORITY_MAX - priority) + (0 if attempts else 1)

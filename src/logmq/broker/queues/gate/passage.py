@@ -189,43 +189,34 @@ class Passage:
         self._is_passing = True
         try:
             released = list(with_places)
-            asking = []
-            for job in (*with_keys, *self.exclusion.grant()):
-                if (key := self.spellings.key_of(job.source, job.offset)) is None:
-                    released.append(job)
-                else:
-                    asking.append((job, key))
+            asking = {}
+            for source, jobs in _by_source([*with_keys, *self.exclusion.grant()]).items():
+                keys = self.spellings.keys_of(source, sorted(jobs))
+                released += [job for offset, job in jobs.items() if offset not in keys]
+                if keys:
+                    asking[source] = [(jobs[offset], key) for offset, key in keys.items()]
             if asking:
                 released += self.limits.ask(asking)
             released += self.limits.grant()
         finally:
             self._is_passing = False
 
-        if asking:
-            self._keep_keys({job for job, _ in asking}.difference(released))
-        self._release(released)
+        ready = _by_source(released)
+        for source, asked in asking.items():
+            admitted = ready.get(source, {})
+            waiting = [job.offset for job, _ in asked if job.offset not in admitted]
+            source.queue.outcomes.keep_keys(source.partition, waiting)
+        for source, jobs in ready.items():
+            self._release(source, jobs)
 
-    def _keep_keys(self, waiting: set[DueJob]) -> None:
-        """Store that jobs which now wait for places have their exclusive keys."""
-        by_source = defaultdict[Source, list[int]](list)
-        for job in waiting:
-            by_source[job.source].append(job.offset)
-        for source in sorted(by_source, key=lambda one: one.number):
-            source.queue.outcomes.keep_keys(source.partition, sorted(by_source[source]))
-
-    def _release(self, released: list[DueJob]) -> None:
+    def _release(self, source: Source, jobs: dict[int, DueJob]) -> None:
         """Make jobs ready. The time that is stored for them decides their turns (state/level.py)."""
-        by_source = defaultdict[Source, dict[int, int]](dict)
-        for job in released:
-            by_source[job.source][job.offset] = job.attempts
-
-        for source, attempts in by_source.items():
-            _, last_turn_ms = source.jobs.turn_times_ms()
-            now_ms = max(self._clock.now_ms(), last_turn_ms)  # the date may have been set back
-            jobs = Columns.of([(offset, now_ms, attempts[offset]) for offset in sorted(attempts)])
-            queue, index = source
-            queue.apply(Requeued(queue.state.number, index, jobs.pack(), is_delayed=False))
-            queue.wake()
+        _, last_turn_ms = source.jobs.turn_times_ms()
+        now_ms = max(self._clock.now_ms(), last_turn_ms)  # the date may have been set back
+        ready = Columns.of([(offset, now_ms, jobs[offset].attempts) for offset in sorted(jobs)])
+        queue, index = source
+        queue.apply(Requeued(queue.state.number, index, ready.pack(), is_delayed=False))
+        queue.wake()
 
     # -- taking keys and places back -----------------------------------------------------------------------------------
 
@@ -244,6 +235,14 @@ class Passage:
         if source.jobs.blocked.get(offset):
             return True
         return self.limits.is_in_line(source, offset) and source.queue.chains.is_follower(source.partition, offset)
+
+
+def _by_source(jobs: list[DueJob]) -> dict[Source, dict[int, DueJob]]:
+    """Group jobs by their sources, and then by their offsets."""
+    by_source: dict[Source, dict[int, DueJob]] = defaultdict(dict)
+    for job in jobs:
+        by_source[job.source][job.offset] = job
+    return by_source
 
 
 def _parked_at_gate(source: Source, offsets: list[int]) -> list[int]:

@@ -35,16 +35,19 @@ class Spellings:
             if len(self._usual) > _KEYS_MAX:
                 self._usual.popitem(last=False)
 
-    def key_of(self, source: Source, offset: int) -> int | None:
-        """The key of a job that is in no line and has no place; None without a limit. A new spelling is stored."""
-        if (entry := source.jobs.limit_keys.get(offset)) is None:
-            return None
-        _, key, places = entry
-        if (usual := self._usual.get(key)) is None:
-            return key
-        queue, index = source
-        queue.apply(FactsSet(queue.state.number, index, {"limit_keys": Columns.of([(offset, usual, places)]).pack()}))
-        return usual
+    def keys_of(self, source: Source, offsets: list[int]) -> dict[int, int]:
+        """By offset, the keys of those jobs at these ascending offsets that have limits. New spellings are stored.
+
+        The jobs must be in no line, and have no places.
+        """
+        limits = source.jobs.limit_keys.get_many(offsets)
+        keys = dict(zip(limits.offsets, limits.values, strict=True))
+        usual = self._usual
+        if respelled := [(offset, usual[key], places) for offset, key, places in limits.entries() if key in usual]:
+            queue, index = source
+            queue.apply(FactsSet(queue.state.number, index, {"limit_keys": Columns.of(respelled).pack()}))
+            keys.update({offset: key for offset, key, _ in respelled})
+        return keys
 
     def move(self) -> Iterator[tuple[Source, int] | None]:
         """Move the holders of keys that have got usual spellings. Yields None after each key.
@@ -62,6 +65,6 @@ class Spellings:
             for _, number, offset in list(limits.holders.of_key(key)):
                 source = self._sources[number]
                 limits.remove(source, [offset])
-                self.key_of(source, offset)
+                self.keys_of(source, [offset])
                 limits.add_holders(source, [offset])
             yield None

@@ -13,8 +13,8 @@ from tests.unit.broker.queues.test_key_rates import gaps, starts
 from logmq.broker.producing.rules import RecordRefused
 from logmq.broker.queues.lookup.reasons import wait_reason
 from logmq.broker.queues.storing import state_log
-from logmq.records.job_headers import LIMIT_PLACES
-from logmq.wire.jobs import Ack, JobId, Outcome, WorkerProfile
+from logmq.records.job_headers import EXCLUSIVE, LIMIT_PLACES
+from logmq.wire.jobs import Ack, ComputedKeys, JobId, Outcome, WorkerProfile
 
 CRM = {"limit": "crm", "limit_key": "acme", "limit_places": 2}
 ONE = {**CRM, "limit_places": 1}
@@ -174,6 +174,19 @@ async def test_jobs_that_key_order_holds_up_yield_their_keys_and_places(rig: Rig
         jobs = await rig.take(10, wait_ms=8000)
         assert numbers(jobs) == [number]
         await rig.ack(*jobs)
+
+
+@on_one_broker
+async def test_a_job_that_gets_its_keys_while_the_queue_reads_does_not_wait_for_its_own_place(rig: SingleRig) -> None:
+    await prepare(rig)
+    await rig.send(call(0), **ONE)
+    (job,) = await rig.take()
+    served = rig.broker.queues.coordinators.of(GROUP).find(GROUP, TOPIC)
+    ack = Ack(TOPIC, 0, [0], Outcome.RETURN, job.token, keys=ComputedKeys([(EXCLUSIVE, b"x")], 0))
+    async with served.intake.lock:
+        with served.queue.gate.gathering(served.queue):
+            await rig.broker.queues.workers.acknowledge(GROUP, "w", [ack])
+    assert await run_all(rig) == [[0]]
 
 
 @pytest.mark.parametrize("short_form", [False, True])

@@ -51,7 +51,7 @@ class Gate(QueueGate):
         self._conditions: GateSteps | None = None
         """None until a job has conditions."""
         self._gathered: dict[Queue, list[tuple[Source, list[int]]]] = {}
-        """For each queue within `gathering`, the jobs that have been gated since then."""
+        """For each queue within `gathering`, the gated jobs that it has read since then."""
         self._work = Chore(f"checking the conditions of jobs in group {group}", self._run, problems)
         self._resolving = Chore(f"looking for deadlocks in group {group}", self._resolve_deadlocks, problems)
         self._timer: asyncio.TimerHandle | None = None
@@ -121,7 +121,9 @@ class Gate(QueueGate):
 
         If messages have failed or were skipped as they were read, also tell the jobs that may wait for them as parents.
         """
-        if change.gated:
+        if change.gated and queue in self._gathered:
+            self._gathered[queue].append((Source(queue, change.partition), change.gated))
+        elif change.gated:
             self._examine(Source(queue, change.partition), change.gated)
         if self._conditions is None:
             return
@@ -133,7 +135,7 @@ class Gate(QueueGate):
 
     @contextmanager
     def gathering(self, queue: Queue) -> Iterator[None]:
-        """Within a block, collect the jobs that a queue gates, and examine them only at the block's end.
+        """Within a block, collect the gated jobs that a queue reads, and examine them only at the block's end.
 
         The caller must hold the lock of the queue's intake.
         """
@@ -165,12 +167,9 @@ class Gate(QueueGate):
             self._examine(source, gated)
 
     def _examine(self, source: Source, offsets: list[int]) -> None:
-        """Have the conditions of these gated jobs checked in the background. Within `gathering`, only collect them."""
-        if source.queue in self._gathered:
-            self._gathered[source.queue].append((source, offsets))
-        else:
-            self._in_use().examine(source, offsets)
-            self._work.start()
+        """Have the conditions of these gated jobs checked in the background. Their places are freed at once."""
+        self._in_use().examine(source, offsets)
+        self._work.start()
 
     def _note_end(self, queue: Queue, change: Finished | Failed) -> None:
         """Tell the jobs that wait for other jobs, as their parents or for their keys, that these jobs have ended."""

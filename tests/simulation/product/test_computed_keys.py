@@ -101,6 +101,32 @@ async def test_remote_calls_keep_to_the_rate_of_their_key(simulation: Simulation
     assert min(bank.gaps_s("ann")) >= 4.9
 
 
+@pytest.mark.parametrize("option", ["unique", "exclusive"])
+@on_both_engines
+async def test_a_caller_with_a_key_of_its_own_gets_the_limit(simulation: Simulation, option: str) -> None:
+    bank = Bank(simulation, limit=logmq.Limit("bank", key=by_account, max_in_progress=1), max_attempts=1)
+    jobs = [await bank.remote.using(**{option: f"key {number}"}).enqueue("ann") for number in range(8)]
+    bank.work(concurrency=4)
+    await asyncio.sleep(2.5)
+    await simulation.stop_all_brokers(1)
+    await asyncio.gather(*[job.result() for job in jobs])
+    assert len(bank.runs) == 8 and min(bank.gaps_s("ann")) >= 1
+
+
+@on_one_broker
+async def test_a_job_keeps_its_exclusive_key_while_it_gets_its_limit(simulation: Simulation) -> None:
+    bank = Bank(simulation, limit=logmq.Limit("bank", max_in_progress=5, rate=0.2))
+    await bank.known.enqueue("first")
+    for number, task in enumerate([bank.remote, bank.known] * 3):
+        job = await task.using(exclusive="ledger").enqueue(number)
+    bank.work(concurrency=4)
+    await asyncio.sleep(2.5)
+    await simulation.stop_all_brokers(1)
+    await job.result()
+    assert [account for account, _, _ in bank.runs] == ["first", *range(6)]
+    assert min(later[1] - first[1] for first, later in pairwise(bank.runs[1:])) >= 4.9
+
+
 @on_one_broker
 async def test_a_remote_call_with_a_parent_waits_for_its_key(simulation: Simulation) -> None:
     bank = Bank(simulation, exclusive=by_account)

@@ -19,29 +19,36 @@ if TYPE_CHECKING:
     from logmq.api.task_queue.middleware import TaskCall
 
 _MERGING_HEADERS = frozenset({job_headers.UNIQUE, job_headers.DEBOUNCE, job_headers.MAX_DEBOUNCE})
+_KEY_HEADERS = frozenset({job_headers.UNIQUE, job_headers.EXCLUSIVE})
+_LIMIT_HEADERS = frozenset({job_headers.LIMIT, job_headers.MAX_PER_KEY, job_headers.RATE_PER_KEY})
 
 
-def lacks_keys(attempt: Attempt, stored: Call) -> bool:
-    """Whether a job's caller did not know the task, and neither the caller nor a worker has given the job keys."""
-    headers = dict(attempt.record.raw_headers or ())
-    return stored.names is None and job_headers.UNIQUE not in headers and job_headers.EXCLUSIVE not in headers
+def _missing_options(options: ConditionOptions, attempt: Attempt) -> ConditionOptions:
+    """Those of a task's options that neither the caller nor a worker has applied to a job."""
+    names = dict(attempt.record.raw_headers or ()).keys()
+    if not names.isdisjoint(_KEY_HEADERS):
+        options = ConditionOptions(limit=options.limit)
+    return options if names.isdisjoint(_LIMIT_HEADERS) else options.without_limit()
 
 
 def computed_keys(attempt: Attempt, options: ConditionOptions, call: TaskCall, stored: Call) -> ComputedKeys | None:
-    """The keys that a task's `options` give a job; None if the job is to run without any.
+    """The keys that a task's `options` give a job; None if the job is to run as it is.
 
     Raises: TypeError, ValueError, and whatever the function for a key raises.
     """
+    options = _missing_options(options, attempt)
+    if not options.has_keys:
+        return None
+
     sent = attempt.record.raw_headers or ()
-    conditions = job_headers.read_conditions(sent, 0)
-    without = conditions.without
+    without = job_headers.read_conditions(sent, 0).without
     if "unique" in without:
         options = options._replace(unique=False, debounce_ms=None)
     if "debounce" in without:
         options = options._replace(debounce_ms=None)
     if "exclusive" in without:
         options = options._replace(exclusive=False)
-    if "limit" in without or conditions.limit is not None:
+    if "limit" in without:
         options = options.without_limit()
 
     is_old = may_be_from_0_14(attempt, stored)

@@ -17,7 +17,7 @@ from logmq.api.jobs.handles import log_rejection
 from logmq.api.jobs.reasons import reason_text
 from logmq.api.jobs.snoozing import Snooze, has_only, snooze_if_asked
 from logmq.api.task_queue import failures
-from logmq.api.task_queue.computed_keys import computed_keys, lacks_keys, may_be_from_0_14
+from logmq.api.task_queue.computed_keys import computed_keys, may_be_from_0_14
 from logmq.api.task_queue.current import AnyJob, TaskContext, task_context
 from logmq.api.task_queue.defined_task import definition_of
 from logmq.api.task_queue.deployments import Waits, next_delay_s, refuse
@@ -126,14 +126,14 @@ class TaskRunner:
             return _nothing() if task.options.rules.is_async else None
         if job.raw_headers and job.raw_headers[-1][0] == WAITED:  # the task may pass its headers on
             job.raw_headers = job.raw_headers[:-1]
-        if call.names is None and task.conditions.has_keys and lacks_keys(job._attempt, call):
+        if call.names is None and task.conditions.has_keys:
             return self._call_after_gate(job, task, call, args, kwargs)
         return self._call(job, task, args, kwargs)
 
     def _call_after_gate(
         self, job: AnyJob, task: TaskDefinition, stored: Call, args: list[Any], kwargs: dict[str, Any]
     ) -> Awaitable[None] | None:
-        """Give a job back with the keys that its caller could not compute. If it is to have none, call its task."""
+        """Give a job back with the keys that its caller could not compute. If it lacks none, call its task."""
         attempt = job._attempt
         call = _task_call(job, task, args, kwargs)
         try:

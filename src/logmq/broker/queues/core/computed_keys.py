@@ -3,13 +3,17 @@
     ready --> running --the worker returns the job with its keys--> gated --> ready --> running
 
 The queue keeps the keys as headers. The gate and the job's next worker see them as if the caller had sent them.
+A job that already has a unique or exclusive key can only get a limit. That job stays cleared, and keeps its key.
 """
 
 from __future__ import annotations
 
+from typing import Any
+
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.state.changes import FactsSet, Requeued
 from logmq.broker.queues.state.computed_headers import ComputedHeaders
+from logmq.broker.queues.state.fact_lists import limit_facts
 from logmq.broker.queues.state.job_list import NEVER, Columns, pack_run
 from logmq.broker.queues.state.values import Lock
 from logmq.errors import InvalidJobHeader, InvalidJobRequest
@@ -27,11 +31,13 @@ def send_to_gate(queue: Queue, lock: Lock, offsets: list[int], keys: ComputedKey
     (offset,) = offsets
     number, index = queue.state.number, lock.partition
     jobs = queue.state.partitions[index]
-    earlier = jobs.computed_headers.of(offset)  # a worker of another release may have computed only a limit
-    has_keys = jobs.cleared.exclusive_keys(offsets) or jobs.unique_keys.get(offset)
-    adds_limit = keys_of(None, conditions).limit is not None
-    if has_keys or (adds_limit and jobs.limit_keys.get(offset)) or dict(earlier).keys() & dict(keys.headers):
+    earlier = jobs.computed_headers.of(offset)  # a worker of another release may have computed only some
+    limit = keys_of(None, conditions).limit
+    has_keys = bool(jobs.cleared.exclusive_keys(offsets) or jobs.unique_keys.get(offset))
+    if has_keys and (limit is None or conditions.unique or conditions.exclusive):
         raise InvalidJobRequest("the job already has keys")
+    if (limit is not None and jobs.limit_keys.get(offset)) or dict(earlier).keys() & dict(keys.headers):
+        raise InvalidJobRequest("the job already has a limit, or one of these keys")
 
     queue.refund_starts(1)
     if jobs.cancellations.get(offset):
@@ -43,9 +49,14 @@ def send_to_gate(queue: Queue, lock: Lock, offsets: list[int], keys: ComputedKey
     waiting = Columns.of([(offset, due_ms, lock.attempts[offset] - 1)])
     if jobs.conditional.get(offset) is None:
         queue.apply(FactsSet(number, index, {"conditional": pack_run(offsets, NEVER)}))
+    queue.outcomes.keep_keys(index, offsets)
     queue.apply(Requeued(number, index, waiting.pack(), is_delayed=True, is_gated=True))
-    headers = ComputedHeaders.pack(offset, [*earlier, *keys.headers])
-    queue.apply(FactsSet(number, index, {"computed_headers": headers}))
+
+    facts: dict[str, Any] = {"computed_headers": ComputedHeaders.pack(offset, [*earlier, *keys.headers])}
+    if has_keys and limit is not None:
+        lists = {"cleared": jobs.cleared.get_many(offsets), **limit_facts([(offset, limit)])}
+        facts |= {name: columns.pack() for name, columns in lists.items()}
+    queue.apply(FactsSet(number, index, facts))
     queue.gate.reexamine(queue, index, offsets)
 
 

@@ -31,7 +31,7 @@ from logmq.broker.queues.gate.uniqueness import Scope, Uniqueness
 from logmq.broker.queues.messages.scanning import KeyedRun, Message
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.changes import FactsSet, Requeued
-from logmq.broker.queues.state.fact_lists import ExclusiveKeys, StartIntervals
+from logmq.broker.queues.state.fact_lists import ExclusiveKeys, limit_facts
 from logmq.broker.queues.state.job_list import NEVER, Columns, pack_run
 from logmq.broker.queues.state.values import JobEnd
 from logmq.errors import InvalidJobHeader
@@ -292,12 +292,10 @@ class GateSteps:
             return
         limits = [(offset, one.limit) for offset, one in keys.items() if one.limit is not None]
         facts = {
-            "limit_names": Columns.of([(offset, hash_of_name(limit.name), 0) for offset, limit in limits]),
-            "limit_keys": Columns.of([(offset, limit.key, limit.places) for offset, limit in limits]),
+            **limit_facts(limits),
             "cleared": Columns.of(starmap(ExclusiveKeys.entry, keys.items())),
             "unique_keys": unique,
             "lines": Columns.of([(offset, one.line, 0) for offset, one in keys.items() if one.line != NO_KEY]),
-            "start_intervals": Columns.of([StartIntervals.entry(at, one.rate) for at, one in limits if one.rate]),
         }
 
         queue, index = source

@@ -10,9 +10,9 @@ from itertools import repeat
 from math import ceil
 from typing import NamedTuple
 
-from logmq.broker.queues.state.job_list import NEVER, DueList, Entry, JobList, pack_run
+from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, Entry, JobList, pack_run
 from logmq.broker.queues.state.runs import Returns, Setbacks
-from logmq.records.job_keys import NO_KEY, JobKeys
+from logmq.records.job_keys import NO_KEY, JobKeys, JobLimit, hash_of_name
 
 _MICROSECONDS = 1_000_000
 
@@ -130,6 +130,15 @@ class StartIntervals(JobList):
         """A job's interval in seconds; 0 if the job has no rate."""
         entry = self.get(offset)
         return 0 if entry is None else entry[1] / _MICROSECONDS
+
+
+def limit_facts(limits: list[tuple[int, JobLimit]]) -> dict[str, Columns]:
+    """The facts that store the limits of the jobs at these ascending offsets, by name."""
+    return {
+        "limit_names": Columns.of([(offset, hash_of_name(limit.name), 0) for offset, limit in limits]),
+        "limit_keys": Columns.of([(offset, limit.key, limit.places) for offset, limit in limits]),
+        "start_intervals": Columns.of([StartIntervals.entry(at, limit.rate) for at, limit in limits if limit.rate]),
+    }
 
 
 class Deadlines(DueList):

@@ -295,10 +295,10 @@ class QueueState:
 
     def _set_facts(self, jobs: PartitionState, change: FactsSet) -> None:
         """Set facts about jobs, such as their deadlines, from the packed lists in a change."""
-        for name, packed in change.facts.items():
-            jobs.fact(name).update_packed(packed)
         if isinstance(computed := change.facts.get("computed_headers"), dict):
             jobs.cleared.remove(sorted(computed))  # the gate has cleared jobs with parents as if they had no keys
+        for name, packed in change.facts.items():
+            jobs.fact(name).update_packed(packed)
         if jobs.dead_priorities.count:  # they may be sent back
             self._rank(jobs)
         if "limit_names" not in change.facts:

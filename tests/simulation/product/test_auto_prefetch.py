@@ -195,6 +195,20 @@ async def test_jobs_with_places_are_prefetched_and_a_small_customer_still_gets_i
     assert shop.started.index(-1) < started_count + 150
 
 
+@on_both_engines
+async def test_jobs_that_take_turns_in_another_order_than_they_were_stored_all_run(simulation: Simulation) -> None:
+    limit = logmq.Limit("share", key=lambda call: call.arguments["number"] % 3, max_in_progress=20)
+    shop = Shop(simulation, limit=limit)
+    for first in range(0, 600, 100):
+        delayed = [shop.task.using(delay=2 + (number * 7 % 40) / 200) for number in range(first, first + 100)]
+        await shop.mq.enqueue_many(task.bind(number) for number, task in enumerate(delayed, first))
+    await shop.enqueue(600, 1200)
+    shop.start(**TASKS, concurrency=2)
+    await asyncio.sleep(30)
+    assert (await shop.queue.info()).problems == []
+    assert sorted(shop.started) == list(range(1200))
+
+
 @on_one_broker
 async def test_a_backlog_starves_no_other_queue_or_group(simulation: Simulation) -> None:
     shop = Shop(simulation, other_queues=["rare"])

@@ -131,7 +131,8 @@ class PrefetchRules:
         if not choice.attempts:
             return None, choice.needs_slot
         self._expect_back(prefetch.wait_ms)
-        lock = queue.lock_chosen(index, request, choice.attempts, choice.after, is_batch=False)
+        ascending = dict(sorted(choice.attempts.items()))  # jobs that take turns are ready in any order
+        lock = queue.lock_chosen(index, request, ascending, choice.after, is_batch=False)
         return lock, choice.needs_slot
 
     def _needs_slot(self, index: int, offset: int, tried: int, prefetch: Prefetch, back_ms: int) -> bool:
@@ -188,7 +189,6 @@ class PrefetchRules:
             choice.after[offset] = previous
             if (following := next(followers, None)) is not None:
                 heappush(lines, (following, offset, followers))
-        choice.attempts = dict(sorted(choice.attempts.items()))
 
     def _held_keys(self, index: int, choice: _Choice, prefetch: Prefetch) -> list[tuple[int, int]]:
         """For each key that moves along at the worker, its last job there and the number of its jobs there."""

@@ -1020,8 +1020,8 @@ class Queue:
     ) -> Lock:
         """Lock the jobs that prefetch.py or batches.py has chosen. If this lock expires, its jobs keep their attempts.
 
-        `attempts` has the number of each job's attempt, by offset. `after` says which job has to succeed before another
-        job with the same key may start.
+        `attempts` has the number of each job's attempt, by ascending offset. `after` says which job has to succeed
+        before another job with the same key may start.
         """
         lock = self._new_lock(index, request, request.id, request.count_max, attempts)
         lock.keeps_attempts = True

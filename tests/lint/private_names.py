@@ -50,6 +50,10 @@ ALLOWED = {
         {"_ConnectionRecord__pool", "_creator"},
         "nothing else tells the pool of a connection",
     ),
+    "api/worker/databases/libraries.py": (
+        {"_on_connect_isolation_level"},
+        "nothing else tells, for every driver, that an engine was created with AUTOCOMMIT",
+    ),
     "api/worker/slots/process/forks.py": (
         {
             *("_bootstrap", "_exit_function", "_parent_pid"),

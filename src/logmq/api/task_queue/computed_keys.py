@@ -24,7 +24,7 @@ _LIMIT_HEADERS = frozenset({job_headers.LIMIT, job_headers.MAX_PER_KEY, job_head
 
 
 def _missing_options(options: ConditionOptions, attempt: Attempt) -> ConditionOptions:
-    """Those of a task's options that neither the caller nor a worker has applied to a job."""
+    """Return the options of a task that neither the caller nor a worker has applied to a job."""
     names = dict(attempt.record.raw_headers or ()).keys()
     if not names.isdisjoint(_KEY_HEADERS):
         options = ConditionOptions(limit=options.limit)

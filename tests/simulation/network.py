@@ -29,12 +29,15 @@ class Socket:
     def __init__(self, silence_s: Callable[[], float] = float) -> None:
         self._silence_s = silence_s
         self._sends_keepalives = False
+        self.is_closed = False
         self.written_size = self.acknowledged_size = self.received_size = 0
 
     def fileno(self) -> int:
         return -1
 
     def setsockopt(self, level: int, option: int, _value: int) -> None:
+        if self.is_closed:
+            raise OSError("the socket is closed")
         self._sends_keepalives |= (level, option) == (SOL_SOCKET, SO_KEEPALIVE)
 
     def getsockopt(self, _level: int, _option: int, size: int) -> bytes:
@@ -106,6 +109,7 @@ class End(asyncio.Transport):
         self.close()
 
     def _report_loss(self) -> None:
+        self.get_extra_info("socket").is_closed = True
         self._protocol.connection_lost(None)
 
     def is_closing(self) -> bool:

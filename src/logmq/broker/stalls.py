@@ -25,7 +25,7 @@ _LOGGED_STALL_MIN_S = 5.0
 
 
 class ServingClock:
-    """A `Clock` whose monotonic time leaves out the stalls between `start` and `stop`. Not thread-safe.
+    """A `Clock` whose monotonic time leaves out the stalls after `start`, and ends at `stop`. Not thread-safe.
 
     Stalls are measured with the machine's clock. So time passes as usual when a test moves the broker's clock.
     """
@@ -58,7 +58,8 @@ class ServingClock:
         self._check()
 
     def stop(self) -> None:
-        """Stop the timer."""
+        """Stop the clock for good, since clients can no longer reach the broker."""
+        self._runs_until_s = min(self._runs_until_s, SYSTEM_CLOCK.monotonic())
         if self._timer is not None:
             self._timer.cancel()
 

@@ -304,6 +304,7 @@ class Connections:
         After `timeout_s`, `give_up` must let appends that still wait fail. Remaining connections are dropped.
         """
         self._broker.health.drain()
+        self._broker.serving_clock.stop()  # no client can renew a lock or a session from now on
         early: list[Detector | Waiting | RefusingProtocol] = [
             *self._undecided,
             *chain(*self._waiting.values()),

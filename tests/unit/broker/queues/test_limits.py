@@ -176,6 +176,36 @@ async def test_jobs_that_key_order_holds_up_yield_their_keys_and_places(rig: Rig
         await rig.ack(*jobs)
 
 
+@pytest.mark.parametrize("obstacle", ["priorities", "delays"])
+@on_one_broker
+async def test_jobs_that_key_order_blocks_yield_their_places_at_once(rig: Rig, obstacle: str) -> None:
+    await prepare(rig, queue_key_order=True)
+    for number in range(12):
+        options = {"priority": 10 * (number % 2)} if obstacle == "priorities" else {"delay": f"{300 - number}ms"}
+        await rig.send(call(number), key=b"%d" % (number % 3), **options, **CRM)
+    await asyncio.sleep(0.3)
+
+    started: list[int] = []
+    while jobs := await rig.take(10, wait_ms=50):
+        assert len(jobs) <= 2
+        started += numbers(jobs)
+        await rig.ack(*jobs)
+    assert sorted(started, key=lambda number: number % 3) == [0, 3, 6, 9, 1, 4, 7, 10, 2, 5, 8, 11]
+
+
+@on_one_broker
+async def test_new_jobs_get_the_places_of_blocked_jobs_at_once(rig: Rig) -> None:
+    await prepare(rig, queue_key_order=True)
+    await rig.send(call(0), key=b"a", delay="1h")
+    await rig.send(call(1), call(2), key=b"a", **CRM)
+    assert await rig.take(10, wait_ms=2000) == []
+    for number in range(3, 8):
+        await rig.send(call(number), key=b"b", **CRM)
+        jobs = await rig.take(10, wait_ms=50)
+        assert numbers(jobs) == [number]
+        await rig.ack(*jobs)
+
+
 @on_one_broker
 async def test_a_job_that_gets_its_keys_while_the_queue_reads_does_not_wait_for_its_own_place(rig: SingleRig) -> None:
     await prepare(rig)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 
 from logmq.broker.queues.core.key_order import KeyOrder
@@ -20,10 +20,12 @@ from logmq.model import Boundary
 class Chains:
     """Moves the jobs of a queue between `ready` and `blocked`. Not thread-safe."""
 
-    def __init__(self, state: QueueState) -> None:
+    def __init__(self, state: QueueState, on_blocked: Callable[[], None]) -> None:
+        """`on_blocked` is called when jobs have been blocked that may hold places of a limit."""
         self.orders: dict[int, KeyOrder] | None = None
         """By partition. None unless the group runs keys in order and reading the keys has begun."""
         self._state = state
+        self._on_blocked = on_blocked
         self._boundaries: list[Sequence[int]] = []
         """The ends of the partitions in each generation but the last."""
         self._is_paused = False
@@ -91,9 +93,15 @@ class Chains:
 
     def block_followers(self, index: int, offsets: Iterable[int]) -> bool:
         """Block those of these ready jobs that have to wait for their key. Returns whether there were any."""
-        return index in (self.orders or {}) and self._state.partitions[index].block(
-            self.followers(index, list(offsets))
-        )
+        return index in (self.orders or {}) and self.block(index, self.followers(index, list(offsets)))
+
+    def block(self, index: int, followers: list[int]) -> bool:
+        """Block those of these followers that are ready. Returns whether there were any."""
+        jobs = self._state.partitions[index]
+        has_blocked = jobs.block(followers)
+        if has_blocked and jobs.limit_keys.count:
+            self._on_blocked()
+        return has_blocked
 
     def followers(self, index: int, offsets: list[int]) -> list[int]:
         """The given jobs that have to wait for their key. The offsets must ascend."""

@@ -146,6 +146,10 @@ class QueueGate(Protocol):
         """Note that a queue is served again, or no longer, so that places may have to go to other jobs."""
         ...
 
+    def note_blocked(self) -> None:
+        """Note that key order has blocked jobs whose places other jobs may be able to use."""
+        ...
+
     def note_started(self, queue: Queue, index: int, offsets: list[int]) -> None:
         """Note that jobs which may have rates are being handed out."""
         ...
@@ -236,7 +240,7 @@ class Queue:
         self.context = context
         self.gate = gate
         self.settings = context.settings_of(state.group, state.topic)
-        self.chains = Chains(state)
+        self.chains = Chains(state, gate.note_blocked)
         self.outcomes = Outcomes(state, self.owner, context.clock, lambda: self.settings, self.chains, gate.numbers)
         self.counters = self.outcomes.counters
         self.records = self.outcomes.records

@@ -36,6 +36,8 @@ from logmq.wire.jobs import JobId
 _STEP_COUNT = 250
 _TIMER_MAX_S = 1.0
 """The date may be set, so it is looked at this often while anything depends on it."""
+_LENDING_PAUSE_S = 0.0001
+"""The pause after a search for jobs that can borrow places, for each of its steps. A step takes a tenth of that."""
 _PROBLEM = "conditions"
 
 
@@ -54,6 +56,10 @@ class Gate(QueueGate):
         """For each queue within `gathering`, the gated jobs that it has read since then."""
         self._work = Chore(f"checking the conditions of jobs in group {group}", self._run, problems)
         self._resolving = Chore(f"looking for deadlocks in group {group}", self._resolve_deadlocks, problems)
+        self._lending = Chore(f"lending the places of blocked jobs in group {group}", self._lend_places, problems)
+        self._may_have_lenders = False
+        """Whether jobs that key order blocks may hold places."""
+        self._is_lending_due = False
         self._timer: asyncio.TimerHandle | None = None
         self._round_count = 0
         self._has_stepped = asyncio.Event()
@@ -91,6 +97,7 @@ class Gate(QueueGate):
         """Drop all that the steps of the gate have in memory, and stop their work."""
         self._work.cancel()
         self._resolving.cancel()
+        self._lending.cancel()
         if self._timer is not None:
             self._timer.cancel()
         if self._conditions is not None:
@@ -186,6 +193,7 @@ class Gate(QueueGate):
         if self._conditions is not None:
             self._conditions.passage.pass_on()
             self._start_if_due()
+            self._start_lending()
 
     def note_started(self, queue: Queue, index: int, offsets: list[int]) -> None:
         """Let limits that have only a rate admit the next jobs, since these jobs are being handed out."""
@@ -228,6 +236,27 @@ class Gate(QueueGate):
         conditions = self._conditions
         if conditions is not None and await conditions.deadlocks.resolve():
             conditions.passage.note_reordered()
+
+    def note_blocked(self) -> None:
+        """Pass on the places of the jobs that key order has just blocked, if other jobs can use those places."""
+        self._may_have_lenders = True
+        self._start_lending()
+
+    def _start_lending(self) -> None:
+        """If blocked jobs may hold places, look for borrowers. Call this when jobs have ended or have got in line."""
+        if self._may_have_lenders:
+            self._is_lending_due = True
+            self._lending.start()
+
+    async def _lend_places(self) -> None:
+        """Lend the places of blocked jobs. A search may walk a whole backlog, so a pause follows each search."""
+        while self._is_lending_due and self._conditions is not None:
+            self._is_lending_due = False
+            self._may_have_lenders = any(jobs.blocked.count and jobs.limit_keys.count for jobs in self._partitions())
+            pause_s = 0.0
+            async for _ in in_turns(self._conditions.passage.lend_places(), _STEP_COUNT):
+                pause_s += _LENDING_PAUSE_S
+            await asyncio.sleep(pause_s)
 
     async def reclaim(self, queue: Queue) -> None:
         """If a queue has jobs that cannot start, pass their keys and places on to jobs that can.
@@ -387,6 +416,7 @@ class Gate(QueueGate):
                 await self._pause(error)
             else:
                 self._round_count += 1
+                self._start_lending()
                 for served in self._all_queues():
                     served.queue.problems.pop(_PROBLEM, None)
                 self._announce_step()

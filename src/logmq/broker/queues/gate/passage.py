@@ -226,6 +226,10 @@ class Passage:
             if borrower is not None:
                 self.pass_on(with_keys=[borrower])
             yield
+        yield from self.lend_places()
+
+    def lend_places(self) -> Iterator[None]:
+        """Do the part of `reclaim` that concerns places. This yields after each small step."""
         for borrower in self.limits.lend_places():
             self.pass_on(with_places=[] if borrower is None else [borrower])
             yield

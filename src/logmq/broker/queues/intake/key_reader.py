@@ -140,7 +140,7 @@ class KeyReader:
         followers = queue.chains.followers(index, read)
         if len(followers) < len(read):
             jobs.unblock(filterfalse(set(followers).__contains__, read))
-        jobs.block(followers)
+        queue.chains.block(index, followers)
         return lacking[len(read)] if len(read) < len(lacking) else end
 
 

@@ -281,7 +281,8 @@ class KeyLine(Struct, frozen=True):
     times. `waits_for` says why: another job has the exclusive `key`, no `place` is free, or the `rate` allows no start.
     `holder_count` other jobs of the group hold the key or its places now. `first_job` is the id of the job that is
     next. Its `arguments` are written as in a call, shortened, and with secrets masked. `max_in_progress` and `rate`
-    apply to that job, and `overridden` says that an operator has set either.
+    apply to that job, and `overridden` says that an operator has set either. While the jobs wait out the interval of an
+    earlier job, `rate` is that of the earlier job.
     """
 
     hash: str

@@ -266,6 +266,7 @@ async def test_a_job_names_the_rate_that_it_waits_for(rig: SingleRig) -> None:
     assert numbers(await rig.take(10)) == [0]
     key = "it is ready, but its key in the limit 'crm'"
     assert await reason_of(rig, 1) == f"{key} is at the rate of an earlier job (0.01 per second)"
+    assert [one.rate for one in (await rig.broker.queues.busiest_keys(GROUP, TOPIC, 5)).keys] == [0.01]
     await override(rig, rate=0.1)
     assert await reason_of(rig, 1) == f"{key} is at the rate that an operator has set (0.1 per second)"
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from math import isclose
+
 from msgspec.structs import replace
 
 from logmq.broker.queues.lookup.ends import message_of
@@ -17,6 +19,8 @@ from logmq.wire.job_records import identity_of
 
 _DESCRIBED_PER_TURN = 10
 """Each may take a read, and the decompression of a batch."""
+_RATE_TOLERANCE = 0.001
+"""A rate is stored as a rounded interval."""
 
 
 async def busiest_keys(served: ServedQueue, count_max: int) -> KeyList:
@@ -39,6 +43,8 @@ async def busiest_keys(served: ServedQueue, count_max: int) -> KeyList:
         limit = keys_of_job(queue, key.first, message).limit
         if limit is not None and limit.key == key.hash:
             line = _with_limit(line, limit, queue.settings.limit_overrides.get(limit.name))
+            if line.waits_for == "rate" and (interval_s := queue.gate.rates.last_interval_s(key.hash)):
+                line = _with_interval(line, interval_s)
         lines.append(line)
 
     queue.topic()  # a queue that was closed meanwhile has forgotten its jobs
@@ -57,3 +63,9 @@ def _with_limit(line: KeyLine, limit: JobLimit, override: LimitOverride | None) 
         overridden=override is not None,
         waits_for="rate" if line.waits_for == "place" and places is None else line.waits_for,
     )
+
+
+def _with_interval(line: KeyLine, interval_s: float) -> KeyLine:
+    """Show the rate of the key's last start, if the key's first job has another rate."""
+    is_own = line.rate is not None and isclose(line.rate, 1 / interval_s, rel_tol=_RATE_TOLERANCE)
+    return line if is_own else replace(line, rate=1 / interval_s)

@@ -268,12 +268,26 @@ def _checked_rule(rule: KeyRule, name: str) -> KeyRule:
     return rule
 
 
+def _computed_key(function: Callable[[TaskCall], object], call: TaskCall, *, is_remote: bool) -> object:
+    """Call the function for a key. Raises: TypeError, and whatever that function raises."""
+    try:
+        return function(call)
+    except KeyError as error:
+        if not is_remote:
+            raise
+        raise TypeError(
+            f"cannot make a key for task {call.task}: the key's function has not found {error}, and the arguments of a"
+            " remote task are known only as 'args' and 'kwargs'; give the key as a string, or leave the option to the"
+            " task's decorator"
+        ) from error
+
+
 def _key_of(rule: KeyRule | None, call: TaskCall, stored: Call | None) -> Key | None:
     if rule is None or rule is False:
         return None
     signature = cast(TaskSignature, call._task.signature)  # only tasks have conditions
     if rule is not True:
-        key = rule if isinstance(rule, str) else rule(call)
+        key = rule if isinstance(rule, str) else _computed_key(rule, call, is_remote=signature.is_remote)
     elif stored is None or signature.is_remote:  # only its worker knows the types of a remote task
         key = call.arguments
     else:

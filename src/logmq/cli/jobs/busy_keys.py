@@ -18,7 +18,7 @@ from logmq.client.address import Address
 from logmq.limits import JOB_SEARCH_PAGE_MAX
 from logmq.remote.calls import call
 from logmq.values.escaping import visible_line
-from logmq.wire.http.queues import LIST_KEYS, KeyLine, KeysQuery
+from logmq.wire.http.queues import DESCRIBE_QUEUE, LIST_KEYS, KeyLine, KeysQuery
 from logmq.wire.http.tasks import queue_name
 
 _ARGUMENTS_SIZE = 60
@@ -36,6 +36,7 @@ class KeyOfQueue(NamedTuple):
 
     queue: str
     key: KeyLine
+    is_paused: bool
 
 
 @click.command()
@@ -56,40 +57,46 @@ def keys(name: str, topic: str, limit: int, server: Address, output: OutputForma
 def keys_of(server: Address, group: str, topic: str, limit: int) -> list[KeyOfQueue]:
     """The busiest keys of one queue. Raises: as `call`."""
     found = call(server, LIST_KEYS(KeysQuery(limit), group=group, topic=topic))
-    return [KeyOfQueue(queue_name(group, topic), key) for key in found.keys]
+    is_paused = bool(found.keys) and call(server, DESCRIBE_QUEUE(group=group, topic=topic)).paused
+    return [KeyOfQueue(queue_name(group, topic), key, is_paused) for key in found.keys]
 
 
 def print_keys(found: Sequence[KeyOfQueue], output: OutputFormat) -> None:
     """Print keys as a table or as JSON."""
-    rows = [_row(queue, key) for queue, key in found]
+    rows = list(map(_row, found))
     if output is not OutputFormat.JSON and found and is_too_wide(_HEADERS, rows):
-        for queue, key in found:
-            _print_narrow(queue, key)
+        for one in found:
+            _print_narrow(one)
     else:
-        documents = [{"queue": queue, **asdict(key)} for queue, key in found]
+        documents = [{"queue": queue, **asdict(key)} for queue, key, _ in found]
         print_list(output, documents, _HEADERS, rows, "no job waits for a key")
 
 
-def _row(queue: str, key: KeyLine) -> list[Cell]:
+def _row(found: KeyOfQueue) -> list[Cell]:
+    queue, key, _ = found
     first_job = [key.first_job, one_line(key.task or "-", 250), one_line(key.arguments or "-", _ARGUMENTS_SIZE)]
-    limit = [one_line(key.limit or "-", 250), _cause(key)]
+    limit = [one_line(key.limit or "-", 250), _cause(found)]
     return [key.hash, queue, key.backlog, key.holder_count, local_time(key.oldest_due_ms), *first_job, *limit]
 
 
-def _cause(key: KeyLine) -> str:
+def _cause(found: KeyOfQueue) -> str:
     """What the jobs of a key wait for, with the number that applies."""
+    key = found.key
     cause = "the exclusive key"
-    if key.waits_for == "place":
+    if found.is_paused:
+        cause = "the paused queue"
+    elif key.waits_for == "place":
         cause = f"a place (of {key.max_in_progress})" if key.max_in_progress else "a place"
     elif key.waits_for == "rate":
         cause = f"the rate ({key.rate:.3g}/s)" if key.rate else "the rate"
     return f"{cause}, overridden" if key.overridden else cause
 
 
-def _print_narrow(queue: str, key: KeyLine) -> None:
+def _print_narrow(found: KeyOfQueue) -> None:
     """Print a key for a narrow terminal, where a table would fold the arguments by which the key is recognized."""
+    queue, key, _ = found
     width = shutil.get_terminal_size().columns
     click.secho(one_line(f"{key.task or ''}({key.arguments or ''})", width), bold=True)
     click.echo(f"  {key.backlog:,} waiting since {local_time(key.oldest_due_ms)}, {key.holder_count:,} holding the key")
-    click.echo(visible_line(f"  waits for {_cause(key)}" + (f", in the limit {key.limit}" if key.limit else "")))
+    click.echo(visible_line(f"  waits for {_cause(found)}" + (f", in the limit {key.limit}" if key.limit else "")))
     click.echo(visible_line(f"  key {key.hash}, first job {key.first_job} of queue {queue}"))

@@ -2,34 +2,44 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 import click
 from msgspec.structs import asdict
 
-from logmq.cli.jobs.task_applications import application_option
+from logmq.api.arguments.limits import checked_rate
+from logmq.cli.jobs.task_applications import application_option, queues_of_task
 from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import CountParameter, OutputFormat, argument, format_option
 from logmq.cli.output.terminal import Cell, print_list
 from logmq.client.address import Address
-from logmq.limits import JOBS_PER_KEY_MAX, RATE_PER_KEY_MAX, RATE_PER_KEY_MIN
+from logmq.errors import LogMQError
+from logmq.limits import JOBS_PER_KEY_MAX
+from logmq.records.job_headers import LIMIT_NAME_RULE, is_limit_name
 from logmq.remote.calls import call
+from logmq.values.escaping import visible_line
 from logmq.wire.http.queues import (
     CLEAR_OVERRIDE,
+    LIST_KEYS,
     LIST_OVERRIDES,
     LIST_QUEUES_OF_GROUP,
     OVERRIDE_LIMIT,
+    KeysQuery,
     LimitNumbersBody,
     OverrideLine,
+    QueueAnswer,
 )
 
 _HEADERS = ("LIMIT", "MAX IN PROGRESS", "RATE")
 _PLACES = CountParameter(min=1, max=JOBS_PER_KEY_MAX)
-_RATE = click.FloatRange(RATE_PER_KEY_MIN, RATE_PER_KEY_MAX)
+_KEYS_EXAMINED = KeysQuery(100)
+"""The busiest keys of each queue, among which the name of a limit is looked for."""
 
 
 @click.command()
 @argument("name", required=False, help="The name of a limit, or of a task with max_per_key or rate_per_key.")
 @click.option("--max-in-progress", type=_PLACES, help="How many jobs of each key may run at once.")
-@click.option("--rate", type=_RATE, metavar="NUMBER", help="How many jobs of each key may start per second.")
+@click.option("--rate", type=float, metavar="NUMBER", help="How many jobs of each key may start per second.")
 @click.option("--clear", is_flag=True, help="Let the jobs use their own numbers again.")
 @application_option
 @server_option
@@ -54,6 +64,10 @@ def limit(
         raise click.UsageError("name the limit, as in: logmq task limit crm --rate 2")
     if has_numbers and clear:
         raise click.UsageError("pass numbers or --clear, not both")
+    try:
+        rate = None if rate is None else checked_rate(rate, "--rate")
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
 
     found = [one for one in call(server, LIST_OVERRIDES(group=group)).overrides if name in {None, one.limit}]
     if name and clear:
@@ -62,13 +76,27 @@ def limit(
         call(server, CLEAR_OVERRIDE(group=group, limit=name))
         found = []
     elif name and has_numbers:
-        call(server, LIST_QUEUES_OF_GROUP(group=group))  # which refuses a misspelt application
+        queues = call(server, LIST_QUEUES_OF_GROUP(group=group)).queues  # which refuses a misspelt application
+        if not (found or is_limit_name(name) or queues_of_task(server, group, name)):
+            raise click.UsageError(f"{group} has no task {name!r}, and the name of a limit must be {LIMIT_NAME_RULE}")
         earlier = found[0] if found else OverrideLine(name, None, None)
         numbers = LimitNumbersBody(max_in_progress or earlier.max_in_progress, rate or earlier.rate)
         found = [call(server, OVERRIDE_LIMIT(numbers, group=group, limit=name))]
+        _warn_if_unused(server, group, queues, name)
 
     nothing = f"the limit {name!r} has no override" if name else "no limit has an override"
     print_list(output, list(map(asdict, found)), _HEADERS, list(map(_row, found)), nothing)
+
+
+def _warn_if_unused(server: Address, group: str, queues: list[QueueAnswer], name: str) -> None:
+    """Warn of a name that may be misspelt. The broker knows the name of a limit only from that limit's jobs."""
+    with suppress(LogMQError):  # the user may not be allowed to read the queues
+        topics = [queue.topic for queue in queues if queue.waiting or queue.oldest_key_wait_ms]
+        answers = [call(server, LIST_KEYS(_KEYS_EXAMINED, group=group, topic=topic)) for topic in topics]
+        busy = sorted({key.limit for answer in answers for key in answer.keys if key.limit})
+        if name not in busy:
+            others = f" (limits with waiting jobs: {', '.join(busy)})" if busy else ""
+            click.echo(visible_line(f"found no job that waits for {name!r}, so check the name{others}"), err=True)
 
 
 def _row(override: OverrideLine) -> list[Cell]:

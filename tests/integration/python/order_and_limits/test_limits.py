@@ -123,6 +123,38 @@ def test_an_operator_overrides_a_limit_and_finds_the_jobs_of_a_key(mq, logmq_own
     assert mq.list_limit_overrides() == []
 
 
+def test_the_commands_point_out_mistakes_and_a_paused_queue(mq, logmq_own_broker):
+    @mq.task(name="push it", limit=CRM)
+    def push(tenant: str) -> None: ...
+
+    def task(*arguments):
+        return command("task", *arguments, f"--server=127.0.0.1:{logmq_own_broker.port}")
+
+    mq.enqueue_many(push.bind("acme") for _ in range(3))
+    for name, rate, message in [("a b:c", "1", job_headers.LIMIT_NAME_RULE), ("crm", "nan", "rate must be from")]:
+        code, output = task("limit", name, "--rate", rate)
+        assert code == 2
+        assert message in output
+    assert mq.list_limit_overrides() == []
+
+    assert "check the name" not in task("limit", "crm", "--rate=2")[1]
+    assert "check the name (limits with waiting jobs: crm)" in task("limit", "crmm", "--rate=2")[1]
+    task("limit", "push it", "--rate=2")
+    assert [one.name for one in mq.list_limit_overrides()] == ["crm", "crmm", "push it"]
+
+    assert "paused" not in task("keys")[1]
+    mq.queue("tasks", "tasks.queue.default").pause()
+    assert "the paused queue" in task("keys")[1]
+
+
+def test_a_remote_call_explains_why_its_key_function_finds_no_argument(mq):
+    push = mq.remote_task("push")
+    with pytest.raises(TypeError, match=r"cannot make a key for task push: .*'tenant'.* give the key as a string"):
+        push.using(limit=CRM).enqueue(tenant="acme")
+    jobs = [push.using(limit=replace(CRM, key="acme")).enqueue(tenant="acme") for _ in range(2)]
+    assert states(*jobs) == ["ready", "waiting"]
+
+
 def test_one_worker_uses_the_places_that_an_override_adds(mq):
     barrier = threading.Barrier(3, timeout=20)
 

@@ -98,7 +98,8 @@ class GraphHistory:
         original = self._original(job)
         if job.unique is None or original.unique != job.unique:
             yield f"wrongly merged: {job} into {original}"
-        if original.outcome == "done" and not any(run.got_s > job.sent_s for run in original.runs):
+        is_older = original.sent_s < job.sent_s  # jobs of one batch can be sent and started at the same virtual time
+        if is_older and original.outcome == "done" and not any(run.got_s > job.sent_s for run in original.runs):
             yield f"change lost: {job} was merged into {original}, which had started"
 
     def _locks(self) -> Iterator[str]:

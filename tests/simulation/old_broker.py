@@ -69,7 +69,10 @@ class OldBroker(Rig):
     def __init__(self, path: Path) -> None:
         self.path = path
         self.config = Config(
-            data_dir=path, sync=SyncMode("never", is_temporary=True), journal_file_size_bytes=JOURNAL_FIRST_FILE_SIZE
+            offsets_retention_ms=7 * DAY,  # by default, idle groups stay up to the limit on groups
+            data_dir=path,
+            sync=SyncMode("never", is_temporary=True),
+            journal_file_size_bytes=JOURNAL_FIRST_FILE_SIZE,
         )
         self.clock = MovedClock(1_800_000_000_000)
         self.bucket = Bucket()

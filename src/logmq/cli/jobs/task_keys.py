@@ -22,7 +22,7 @@ from logmq.wire.http.tasks import queue_name
 @limit_option
 @report_options
 def keys(limit: int, group: str, queue: str | None, server: Address, output: OutputFormat) -> None:
-    """List the exclusive keys and the keys of limits for which the most jobs wait.
+    """List the keys for which the most jobs wait.
 
     The broker keeps only a hash of each key, so recognize a key by the task and the arguments of its first job. BACKLOG
     counts the jobs of a queue that are due and wait, and HOLDERS the other jobs that have the key or its places now.

@@ -40,7 +40,7 @@ async def test_malformed_headers_are_refused_when_produced(rig: Rig) -> None:
     """In records given field by field, and in Kafka's batches, compressed or not."""
     await rig.create()
     topic = rig.broker.topics.get(TOPIC)
-    for headers in [*[(header,) for header in MALFORMED], ((DELAY, b"1s"), (DUE, b"1893456000000"))]:
+    for headers in [*[(header,) for header in MALFORMED], ((DUE, b"1893456000000"), (DELAY, b"1s"))]:
         with pytest.raises(RecordRefused, match=f"header {headers[-1][0]} cannot be"):
             await rig.send(Content(b"a", None, headers))
         for compression in (Compression.NONE, Compression.LZ4):

@@ -49,7 +49,7 @@ async def no_refresh() -> None:
 
 def no_security() -> Security:
     """Everybody may do everything; nobody is known."""
-    return Security(cast(Meta, EntriesInMemory()), Config(), SYSTEM_CLOCK, bytes(32))
+    return Security(cast(Meta, EntriesInMemory()), Config(authentication="off"), SYSTEM_CLOCK, bytes(32))
 
 
 def required_security(config: Config | None = None, clock: Clock = SYSTEM_CLOCK) -> Security:

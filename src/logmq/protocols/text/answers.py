@@ -55,6 +55,7 @@ CODES: Mapping[type[LogMQError], str] = {
     errors.JobFinished: "JOB_FINISHED",
     errors.JobFinishedElsewhere: "JOB_FINISHED",
     errors.WrongJobState: "WRONG_JOB_STATE",
+    errors.JobOvertaken: "WRONG_JOB_STATE",
     errors.MessageTooLarge: "MESSAGE_TOO_LARGE",
     errors.InvalidTimestamp: "BAD_REQUEST",
     errors.Conflict: "BAD_REQUEST",

@@ -56,11 +56,12 @@ def test_a_child_that_crashes_costs_the_prefetched_jobs_no_attempt(broker: Broke
         if job.value == b"crash":
             assert may_crash.wait(WAIT_S)
             os._exit(1)
+        assert job.attempt == 1
 
     may_crash = multiprocessing.Event()
     stop = threading.Event()
     with logmq.Client(broker.address) as log:
-        topic, queue = filled(log, name, b"crash", *[b"job"] * 5, max_attempts=1)
+        topic, queue = filled(log, name, b"crash", *[b"job"] * 5, max_attempts=2)  # a last attempt is not prefetched
         with working(topic, handle, processes=1, prefetch=3, stop=stop):
             until(lambda: counts(queue) == (2, 0, 4, 0))
             may_crash.set()

@@ -26,6 +26,7 @@ class _CalledTask:
     """One of Django's tasks, as a `TaskCall` needs it."""
 
     provided = frozenset[str]()
+    is_remote = False
 
     def __init__(self, task: Task) -> None:
         self.name: str = task.module_path

@@ -28,6 +28,7 @@ OWNERS = {
     "_log_destroy_pending": "asyncio.tasks",
     "_max_workers": "concurrent.futures.thread",
     "_maybe_set_cache": "celery.result",
+    "_on_connect_isolation_level": "sqlalchemy.engine.default",
     "_parent_pid": "multiprocessing.process",
     "_recycle": "sqlalchemy.pool.base",
     "_register_atexit": "threading",

@@ -5,12 +5,13 @@ The bytes of a log are covered by its index up to the checkpoint, and later ones
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from itertools import pairwise
 
 from logmq.limits import OPEN_FILES_MAX
-from logmq.model import TRANSACTIONS_TOPIC
+from logmq.model import TRANSACTIONS_TOPIC, TopicPartition
 from logmq.records.checksum import crc32c
 from logmq.records.codec import CODECS
 from logmq.runtime.clock import Clock
@@ -130,6 +131,11 @@ class _Verification:
         self._opened = OpenFiles(files, OPEN_FILES_MAX)
         self._checked = 0
         self._total = sum(size for name, size in sizes.items() if name.endswith(".log"))
+        self._bases = defaultdict[TopicPartition, list[int]](list)
+        """The base offsets of the segments of each partition, as that appears in file names."""
+        for name in filter(None, map(parse_segment, sizes)):
+            if name.kind == "log":
+                self._bases[name.stored].append(name.base_offset)
 
     def count(self, size: int) -> VerifyProgress:
         """Add bytes that were checked."""
@@ -138,12 +144,7 @@ class _Verification:
 
     def check_log(self, spec: LogSpec, state: LogCheckpoint | None) -> Iterator[VerifyProgress | Finding]:
         """All segments of one partition up to its checkpoint."""
-        bases = sorted(
-            name.base_offset
-            for name in map(parse_segment, self._sizes)
-            if name is not None and name.stored == stored_partition(spec.partition) and name.kind == "log"
-        )
-        for base_offset in bases:
+        for base_offset in sorted(self._bases[stored_partition(spec.partition)]):
             last = state is not None and base_offset == state.base_offset
             yield from self._check_segment(spec, base_offset, state if last else None)
 

@@ -53,7 +53,7 @@ async def find_topics(meta: SqliteMeta, files: Files, config: Config, now_ms: in
     for topic in _converted_since(files, sizes, topics):
         await _mark_converted(meta, topic)
     found = _unknown_topics(files, sizes, known)
-    formats = {one.name: format for one in found if one.name and (format := _format_of(files, one)) is not None}
+    formats = {one.name: format for one in found if one.name and (format := _format_of(files, sizes, one))}
     if not formats:
         return []
     taken = {log_id for topic in known for log_id in topic.log_ids}
@@ -137,9 +137,8 @@ def _note_id(files: Files, found: _Found, parsed: SegmentName, name: str) -> Non
     found.log_ids[parsed.stored.index] = log_id or found.log_ids.get(parsed.stored.index, 0)
 
 
-def _format_of(files: Files, found: _Found) -> Format | None:
+def _format_of(files: Files, sizes: Mapping[str, int], found: _Found) -> Format | None:
     """The format of the first records; None if these files are not logs."""
-    sizes = files.sizes()
     for name in found.logs:
         if sizes[name]:
             head = files.open(name).read_at(0, _HEAD_SIZE)

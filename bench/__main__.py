@@ -73,6 +73,7 @@ SCENARIOS = {
     "prefetch": Scenario("prefetch", 3, "workers with and without prefetching, on slow disks, networks and clusters"),
     "router": Scenario("router", 3, "tasks with results through nginx with TLS, against a direct connection"),
     "fan-in": Scenario("tasks", 3, "one job after 10,000 others, against Celery's chord on Redis"),
+    "trees": Scenario("trees", 3, "a tree of 100,000 jobs, against the same jobs without a tree and Celery's chord"),
     "tenants": Scenario("tenants", 3, "tasks with exclusive keys, and one tenant's wait behind another's backlog"),
     "many-tenants": Scenario("tenants", 1, "a million exclusive keys"),
     "schedules": Scenario("schedules", 1, "the ticks of 10,000 schedules"),

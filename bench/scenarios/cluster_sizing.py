@@ -1,7 +1,6 @@
 """What a cluster of many brokers asks of etcd and the object store.
 
 Counted in virtual time on the real engine, one broker of them at its share of the load.
-docs/running/clusters.md has the table.
 A lane has one leader, so that no more brokers than lanes carry anything. Prices are S3's and AWS' list prices.
 """
 

@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from logmq.api.task_queue.middleware import Middleware, TaskCall
     from logmq.api.task_queue.options import PROVIDED
     from logmq.api.task_queue.task import AsyncTask, Task
+    from logmq.api.task_queue.trees import AsyncTree, Tree, TreeStatus
     from logmq.api.topic import Buffer, Subscription, Topic, Transaction
     from logmq.client.errors import (
         CannotConnect,
@@ -101,18 +102,18 @@ if TYPE_CHECKING:
 
 __all__ = [
     "PROVIDED", "AsyncBuffer", "AsyncClient", "AsyncJob", "AsyncJobs", "AsyncLog", "AsyncQueue", "AsyncSubscription",
-    "AsyncTable", "AsyncTask", "AsyncTaskJob", "AsyncTopic", "AsyncTransaction", "AsyncWorker", "AuthenticationFailed",
-    "BoundTask", "Broker", "BrokerClosed", "Buffer", "CannotConnect", "Client", "ClientClosed", "ClientError",
-    "Conflict", "ConnectionLost", "CurrentJob", "Damaged", "DecodeError", "DirectoryInUse", "FailureGroup", "FoundJob",
-    "GroupHasMembers", "GroupInUse", "GroupInfo", "GroupPartitionInfo", "InvalidConfig", "InvalidGroupName",
-    "InvalidSchedule", "InvalidSetting", "InvalidTopicName", "Job", "JobFinished", "JobInfo", "JobOvertaken",
-    "JobRecord", "Jobs", "Limit", "LimitOverride",
-    "LockLost", "Log", "LogMQError", "Message", "MessageTooLarge", "Middleware", "NotAuthenticated", "NotAuthorized",
-    "OffsetOutOfRange", "OutboxInfo", "OutcomeUnknown", "PartitionInfo", "PartitionLost", "ProduceError",
-    "ProtocolViolation", "Queue", "QueueInfo", "QueueSettings", "Receipt", "Record", "RefusedRow", "RequestError",
-    "ScheduleInfo", "SendError", "ServerError", "Snooze", "StartupError", "Subscription", "Table", "Task", "TaskCall",
-    "TaskFailed", "TaskInfo", "TaskJob", "TaskState", "TaskStatus", "TimedOut", "Topic", "TopicExists", "TopicInfo",
-    "Transaction", "UnknownGroup", "UnknownJob", "UnknownPartition", "UnknownQueue", "UnknownSchedule", "UnknownTopic",
+    "AsyncTable", "AsyncTask", "AsyncTaskJob", "AsyncTopic", "AsyncTransaction", "AsyncTree", "AsyncWorker",
+    "AuthenticationFailed", "BoundTask", "Broker", "BrokerClosed", "Buffer", "CannotConnect", "Client", "ClientClosed",
+    "ClientError", "Conflict", "ConnectionLost", "CurrentJob", "Damaged", "DecodeError", "DirectoryInUse",
+    "FailureGroup", "FoundJob", "GroupHasMembers", "GroupInUse", "GroupInfo", "GroupPartitionInfo", "InvalidConfig",
+    "InvalidGroupName", "InvalidSchedule", "InvalidSetting", "InvalidTopicName", "Job", "JobFinished", "JobInfo",
+    "JobOvertaken", "JobRecord", "Jobs", "Limit", "LimitOverride", "LockLost", "Log", "LogMQError", "Message",
+    "MessageTooLarge", "Middleware", "NotAuthenticated", "NotAuthorized", "OffsetOutOfRange", "OutboxInfo",
+    "OutcomeUnknown", "PartitionInfo", "PartitionLost", "ProduceError", "ProtocolViolation", "Queue", "QueueInfo",
+    "QueueSettings", "Receipt", "Record", "RefusedRow", "RequestError", "ScheduleInfo", "SendError", "ServerError",
+    "Snooze", "StartupError", "Subscription", "Table", "Task", "TaskCall", "TaskFailed", "TaskInfo", "TaskJob",
+    "TaskState", "TaskStatus", "TimedOut", "Topic", "TopicExists", "TopicInfo", "Transaction", "Tree", "TreeStatus",
+    "UnknownGroup", "UnknownJob", "UnknownPartition", "UnknownQueue", "UnknownSchedule", "UnknownTopic",
     "UnreadableBatch", "Worker", "WorkerInfo", "WrongJobState", "__version__", "current_job",
 ]  # fmt: skip
 
@@ -140,6 +141,7 @@ _MODULES = {
     "logmq.api.task_queue.middleware": "Middleware TaskCall",
     "logmq.api.task_queue.options": "PROVIDED",
     "logmq.api.task_queue.task": "AsyncTask Task",
+    "logmq.api.task_queue.trees": "AsyncTree Tree TreeStatus",
     "logmq.client.errors": (
         "CannotConnect ClientClosed ClientError ConnectionLost DecodeError OutcomeUnknown PartitionLost"
         " ProduceError ProtocolViolation SendError ServerError TimedOut"

@@ -198,6 +198,9 @@ JOB_PARENTS_WATCHED_MAX = 500_000
 JOB_PARENT_WAIT_MS = 10 * 60_000
 """How long a job waits for a parent that is in no queue, since that may still be in an outbox."""
 
+OPEN_TREES_MAX = 100_000
+"""Trees of a group that have unfinished members, at about 500 bytes each. Further roots wait at the gate."""
+
 DEAD_JOB_PARENTS_KEPT_MS = 14 * 24 * 3_600_000
 """How long a dead job keeps all results of its group from expiring, once those of its parents cannot be copied."""
 
@@ -251,6 +254,9 @@ and the workers that have refused one such job. Beyond that, jobs are only snooz
 JOB_RESULT_SIZE_MAX = MIB
 JOB_PROGRESS_SIZE_MAX = 4 * KIB
 """Bytes of JSON. A result passes through the queue's log, and progress is in memory while its job runs."""
+
+JSON_DEPTH_MAX = 500
+"""Levels of a result, progress, a bookmark, or a value that a response has as JSON. Python 3.11 parses nearly 1,000."""
 
 JOB_BOOKMARK_SIZE_MAX = 4 * KIB
 """Bytes of JSON. A bookmark is in memory, and in each snapshot of its queue, for as long as its job is kept."""
@@ -1250,6 +1256,12 @@ OUTBOX_ROWS_COUNTED_MAX = 100_000
 OUTBOX_ROWS_LISTED_MAX = 100
 OUTBOX_REASON_LENGTH_MAX = 300
 """The refused rows in a relay's report, and the characters of each reason. The broker keeps them in memory."""
+
+OUTBOX_QUESTIONS_MAX = 1000
+"""The trees for whose rows a relay looks with one query."""
+
+OUTBOX_TREES_REMEMBERED_MAX = 10_000
+"""Trees for which a process remembers that code outside their members has added members to an outbox."""
 
 OUTBOX_REPORT_INTERVAL_S = 5.0
 """How often a relay reports. Each time it counts the rows of its table."""

@@ -38,6 +38,7 @@ KEPT = {
         "integration/django/outbox_project/reports.py": "_REPORT_TIME_MAX_S",
         "integration/outbox/test_applications.py": "_REPORT_TIME_MAX_S",
         "integration/outbox/test_reports.py": "_REPORT_TIME_MAX_S",
+        "integration/outbox/test_trees.py": "_TREE_WAIT_S _FLUSH_S",
         "integration/python/conftest.py": "ATTEMPT_MIN_S",
         "integration/python/results/test_job_lookups.py": "LOOKUP_TIME_MAX_S _FALL_BACK_AFTER_S",
         "integration/python/tasks/test_daily_work.py": "_LISTING_TIME_S",

@@ -105,11 +105,11 @@ def test_each_step_of_a_job_begins_at_a_function_that_exists() -> None:
 
 
 def test_every_promise_has_its_tests() -> None:
-    """Each promise of docs/reference/guarantees.md names tests."""
-    sections = re.split(r"^## ", (ROOT / "docs/reference/guarantees.md").read_text(), flags=re.MULTILINE)
-    promises = [section for section in sections if re.match(r"G\d+\. ", section)]
+    """tests/README.md names tests for each promise of docs/reference/guarantees.md, and for no other."""
+    promises = re.findall(r"^## (G\d+)\. ", (ROOT / "docs/reference/guarantees.md").read_text(), re.MULTILINE)
+    tested = re.findall(r"^\| (G\d+) \| .*`tests/[\w/.]+`", (ROOT / "tests/README.md").read_text(), re.MULTILINE)
     assert len(promises) >= 7
-    assert all(re.search(r"`tests/[\w/.]+`", promise) for promise in promises)
+    assert tested == promises
 
 
 def test_the_changelog_and_the_chart_have_the_number_of_this_release() -> None:

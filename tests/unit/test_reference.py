@@ -83,3 +83,7 @@ def test_every_page_is_within_two_links_of_the_readme():
 
     first = linked_from(ROOT / "README.md")
     assert set(MANUAL) <= first.union(*map(linked_from, first))
+
+
+def test_the_manual_sends_no_user_to_the_design_decisions():
+    assert [page.name for page in MANUAL if "adr/" in page.read_text()] == []

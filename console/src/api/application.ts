@@ -1,6 +1,7 @@
 /** The calls that only the screen of an application makes. They are apart so that the first page does not load them. */
 
 import { call, query, segment } from "./client";
+import { follow } from "./events";
 import type { Outbox, RefusedRow } from "./outboxes";
 import type { JobAction } from "./queues";
 import { BY_ATTEMPTS, type FailureList, type JobFilter, type Scope, type TaskHistory } from "./tasks";
@@ -28,17 +29,31 @@ function bodyOf({ filter: { state, ...filter }, topic, states }: JobChange) {
   return { ...Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== "")), states, retrying: BY_ATTEMPTS[state]?.retrying };
 }
 
+type Changed = Schemas["ChangedJobs"];
+
 /** How many jobs `changeJobs` would change, the preview that limits it to those, and the matches in each of the `counted` states. */
-export async function countJobs(change: JobChange, counted: ListedState[], signal: AbortSignal): Promise<Schemas["ChangedJobs"]> {
+export async function countJobs(change: JobChange, counted: ListedState[], signal: AbortSignal, onProgress = (_: Changed) => {}): Promise<Changed> {
   const isEmpty = change.states.length === 0;
   const body = { ...bodyOf(change), states: isEmpty ? null : change.states, dry_run: true, also_count: counted };
-  const answer = await call<Schemas["ChangedJobs"]>(`/jobs/${change.action}`, { method: "POST", body, signal, isLong: true });
+  const answer = await follow(`/jobs/${change.action}`, body, signal, onProgress);
   return isEmpty ? { ...answer, count: 0 } : answer;
 }
 
 /** Returns the number of jobs that were changed. */
-export const changeJobs = async (change: JobChange, confirmed: { preview: string; out_of_order?: true }) =>
-  (await call<Schemas["ChangedJobs"]>(`/jobs/${change.action}`, { method: "POST", body: { ...bodyOf(change), ...confirmed }, isLong: true })).count;
+export const changeJobs = async (change: JobChange, confirmed: { preview: string; out_of_order?: true }, onProgress: (progress: Changed) => void) =>
+  (await follow(`/jobs/${change.action}`, { ...bodyOf(change), ...confirmed }, new AbortController().signal, onProgress)).count;
+
+export type Tree = Schemas["TreeAnswer"];
+
+const treePath = (group: string, root: string) => `/groups/${segment(group)}/trees/${segment(root)}`;
+
+export const getTree = (group: string, root: string, signal: AbortSignal) => call<Tree>(treePath(group, root), { signal });
+
+export const cancelTree = (group: string, root: string) => call<Tree>(`${treePath(group, root)}/cancel`, { method: "POST" });
+
+/** Returns the number of jobs that were retried. A call that is repeated with the same `key` acts only once. */
+export const retryTree = async (group: string, root: string, key: string) =>
+  (await call<Schemas["JobCount"]>(`${treePath(group, root)}/retry`, { method: "POST", headers: { "Idempotency-Key": key } })).count;
 
 const pathOf = ({ group, name }: Outbox) => `/groups/${segment(group)}/outboxes/${segment(name)}`;
 

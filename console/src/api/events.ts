@@ -1,7 +1,7 @@
 /** Server-Sent Events by fetch: unlike EventSource it shows the broker's words when it refuses, and can be cancelled. */
 
 import { EventParser, type ServerEvent } from "../logic/sse";
-import { open, type Request, Unreachable } from "./client";
+import { open, refusalOf, type Request, Unreachable } from "./client";
 
 /**
  * Calls `take` with the events that arrived together, and the id after which to continue; returns when the broker ends
@@ -28,4 +28,18 @@ export async function readEvents(
     if (request.signal.aborted) throw new DOMException("given up", "AbortError");
     throw error instanceof TypeError ? new Unreachable() : error;
   }
+}
+
+/** Makes a call that reports its progress, and returns its result. Throws as `readEvents` does. */
+export async function follow<T>(path: string, body: unknown, signal: AbortSignal, onProgress: (progress: T) => void): Promise<T> {
+  let end: T | null = null;
+  await readEvents(path, { method: "POST", body, signal }, (events) => {
+    for (const { event, data } of events) {
+      if (event === "problem") throw refusalOf(JSON.parse(data));
+      onProgress(JSON.parse(data));
+      if (event === "end") end = JSON.parse(data);
+    }
+  });
+  if (end === null) throw new Unreachable();
+  return end;
 }

@@ -505,6 +505,8 @@ export interface components {
             bookmark?: unknown;
             snoozes?: number;
             interruptions?: number;
+            tree?: string | null;
+            enqueued_by?: string | null;
         };
         JobRecord: {
             id: string;
@@ -522,6 +524,8 @@ export interface components {
             unique?: boolean;
             snoozes?: number;
             interruptions?: number;
+            tree?: string | null;
+            enqueued_by?: string | null;
         };
         KeyList: {
             keys: components["schemas"]["KeyLine"][];
@@ -723,6 +727,7 @@ export interface components {
             topic?: string | null;
             also_count?: ("delayed" | "failed" | "ready" | "running" | "waiting")[];
             key?: string | null;
+            tree?: string | null;
             fresh?: boolean;
             out_of_order?: boolean;
         };
@@ -732,6 +737,8 @@ export interface components {
             by_state?: {
                 [key: string]: number;
             } | null;
+            found?: number | null;
+            is_finding?: boolean;
         };
         TaskToCancel: {
             task?: string | null;
@@ -751,6 +758,22 @@ export interface components {
             topic?: string | null;
             also_count?: ("delayed" | "failed" | "ready" | "running" | "waiting")[];
             key?: string | null;
+            tree?: string | null;
+        };
+        TreeAnswer: {
+            root: string;
+            state: "cancelled" | "cancelling" | "done" | "failed" | "running";
+            total: number;
+            pending: number;
+            running: number;
+            done: number;
+            failed: number;
+            cancelled: number;
+            expired: number;
+            exact: boolean;
+            waits_for: string | null;
+            ended_ms: number | null;
+            topics: string[];
         };
         OutboxList: {
             outboxes: components["schemas"]["OutboxLine"][];
@@ -782,15 +805,25 @@ export interface components {
             cancelled?: string[];
             error?: string | null;
             unrelayed_topic?: string | null;
+            looks?: components["schemas"]["Look"][] | null;
         };
         ForeignRows: {
             group: string;
             topic: string;
         };
+        Look: {
+            ticket: number;
+            found: "none" | "refused" | "rows";
+        };
         RelayOrders: {
             cancel: components["schemas"]["RefusedRow"][];
             adopt: components["schemas"]["ForeignRows"][];
             known?: components["schemas"]["ForeignRows"][];
+            questions?: components["schemas"]["WantedLook"][];
+        };
+        WantedLook: {
+            root: string;
+            ticket: number;
         };
         RowsToCancel: {
             ids: string[];

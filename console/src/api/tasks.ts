@@ -33,9 +33,11 @@ export interface JobFilter extends Scope {
   argument: string;
   /** The hash of an exclusive key, or of a key of a limit. */
   key: string;
+  /** The uuid of the root of a tree. */
+  tree: string;
 }
 
-export const NO_FILTER = { task: "", state: "", search: "", since_ms: null, until_ms: null, release: "", failure: "", schedule: "", argument: "", key: "" };
+export const NO_FILTER = { task: "", state: "", search: "", since_ms: null, until_ms: null, release: "", failure: "", schedule: "", argument: "", key: "", tree: "" };
 
 /** The console offers these two like states. To the broker, they are a filter. */
 export const BY_ATTEMPTS: Record<string, { state: string; retrying: boolean } | undefined> = {

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from uuid import UUID
 
     from logmq.api.admin.tasks import ChangeArguments, FailureArguments, SearchArguments
+    from logmq.api.arguments.job_uuids import JobOrUuid
     from logmq.api.failure_reports import FailureGroup
     from logmq.api.job_reports import FoundJob, LimitOverride, QueueInfo, ScheduleInfo, TaskInfo, WorkerInfo
     from logmq.api.jobs.asynchronous import AsyncQueue, AsyncWorker
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
     from logmq.api.task_queue.middleware import Middleware
     from logmq.api.task_queue.options import TaskArguments
     from logmq.api.task_queue.task import AsyncTask
+    from logmq.api.task_queue.trees import AsyncTree
     from logmq.api.worker.options import WorkArguments
     from logmq.wire.job_state import CountedState, RetriedState
 
@@ -284,6 +286,25 @@ class AsyncLog:
         """
         return self.job(uuid)
 
+    def tree(self, root: JobOrUuid) -> AsyncTree:
+        """Return the tree of a job that was enqueued with `using(tree=True)`. This makes no request.
+
+            root = await discover.using(tree=True).enqueue(folder)
+            status = await mq.tree(root).wait()
+
+        `root` is that job or its uuid. Raises `UnknownJob` for a string that is not a uuid.
+        """
+        from logmq.api.task_queue import trees  # noqa: PLC0415 - most programs only send and read
+
+        return trees.AsyncTree(self, root)
+
+    def atree(self, root: JobOrUuid) -> AsyncTree:
+        """Return the tree of a root job or its uuid, with methods that are awaited. This makes no request.
+
+        On this client it equals `tree`. It exists so that async code can use a blocking or an asynchronous client.
+        """
+        return self.tree(root)
+
     @property
     def middleware(self) -> Sequence[Middleware]:
         """The `Middleware` around all tasks of this client, the outermost first. Assign a list to replace it."""
@@ -462,6 +483,7 @@ class AsyncLog:
         - `release` is that of the worker in which a job has ended, `failure` the `id` of one of `list_failures` or a
           list of such ids, and `schedule` the name of the schedule that has sent the job.
         - `key` is the hash of an exclusive key or of a limit's key, as `logmq task keys` shows it.
+        - `tree` is the root of a tree or its uuid, and finds the members of that tree.
         - `retrying=True` finds only the unfinished jobs whose last attempt has failed, and `False` only the others.
           With `True`, `release` and `failure` are those of that attempt.
         - `limit` is the most jobs to return; 100 by default. `queue` and `group` are as in `list_tasks`.
@@ -480,8 +502,8 @@ class AsyncLog:
     ) -> int:
         """Make the jobs of a task in these states ready, by default the `"failed"` ones. Returns their number.
 
-        The filters `words`, `argument`, `since`, `until`, `release`, `failure`, `schedule` and `key` are those of
-        `search_jobs`. With one of them, `task` can be left out. `dry_run=True` only counts the jobs.
+        The filters `words`, `argument`, `since`, `until`, `release`, `failure`, `schedule`, `key` and `tree` are those
+        of `search_jobs`. With one of them, `task` can be left out. `dry_run=True` only counts the jobs.
         Jobs resume at their bookmarks, unless `fresh` is true. A handler's event that later events of its key have
         overtaken raises `JobOvertaken`, unless `out_of_order` is true.
         """

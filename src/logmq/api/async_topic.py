@@ -178,11 +178,13 @@ class AsyncTopic(TopicHandle[T]):
                         await pending.add_all(items, None, key_of, call.headers, partition)
                     elif isinstance(items, AsyncIterable):
                         async for item in items:
-                            if pending.add((item,), None, key_of, call.headers, None, partition):
+                            _, must_wait = pending.add((item,), None, key_of, call.headers, None, partition)
+                            if must_wait:
                                 await pending.drain()
                     else:
                         for item in items:
-                            if pending.add((item,), None, key_of, call.headers, None, partition):
+                            _, must_wait = pending.add((item,), None, key_of, call.headers, None, partition)
+                            if must_wait:
                                 await pending.drain()
             return call.returning(pending.taken_count)
 
@@ -566,11 +568,13 @@ class AsyncBuffer(Generic[T]):
         if delay is not None or due is not None or dedup_id is not None or priority is not None:  # saves a call
             headers = with_job_headers(headers, delay, due, dedup_id, priority)
         if hooks.for_messages is None:
-            if self._pending.add((value,), key, None, headers, timestamp, partition):
+            _, must_wait = self._pending.add((value,), key, None, headers, timestamp, partition)
+            if must_wait:
                 await self._pending.drain()
             return
         with hooks.sending(hooks.SendCall(self._topic, headers, value, is_deferred=True)) as call:
-            if self._pending.add((value,), key, None, call.headers, timestamp, partition):
+            _, must_wait = self._pending.add((value,), key, None, call.headers, timestamp, partition)
+            if must_wait:
                 await self._pending.drain()
 
     async def flush(self) -> None:

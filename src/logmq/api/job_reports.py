@@ -106,6 +106,8 @@ class JobInfo(Generic[T_co]):
 
     `bookmark` is what the job has saved for its next run, as decoded JSON. `snoozes` and `interruptions` count the runs
     that used no attempt. Once the job has ended, they are in `ended`.
+
+    For a member of a tree, `tree` is the uuid of the root, and `enqueued_by` that of the member which has enqueued it.
     """
 
     id: str
@@ -128,6 +130,8 @@ class JobInfo(Generic[T_co]):
     snoozes: int = field(default=0, compare=False)
     interruptions: int = field(default=0, compare=False)
     in_queue: bool = False
+    tree: str | None = None
+    enqueued_by: str | None = None
 
     @property
     def has_ended(self) -> bool:

@@ -165,11 +165,14 @@ class Topic(TopicHandle[T]):
             with one_call(pending, runner.call_soon), Buffer(pending, runner, self):
                 if is_plain_sequence(items):
                     start = 0
-                    while start := pending.add_until_full(items, start, None, key_of, call.headers, partition):
-                        runner.call(pending.drain())
+                    while start < len(items):
+                        start, must_wait = pending.add_from(items, start, None, key_of, call.headers, partition)
+                        if must_wait:
+                            runner.call(pending.drain())
                 else:
                     for item in items:
-                        if pending.add((item,), None, key_of, call.headers, None, partition):
+                        _, must_wait = pending.add((item,), None, key_of, call.headers, None, partition)
+                        if must_wait:
                             runner.call(pending.drain())
             return call.returning(pending.taken_count)
 
@@ -570,11 +573,13 @@ class Buffer(Generic[T]):
         if delay is not None or due is not None or dedup_id is not None or priority is not None:  # saves a call
             headers = with_job_headers(headers, delay, due, dedup_id, priority)
         if hooks.for_messages is None:
-            if self._pending.add((value,), key, None, headers, timestamp, partition):
+            _, must_wait = self._pending.add((value,), key, None, headers, timestamp, partition)
+            if must_wait:
                 self._runner.call(self._pending.drain())
             return
         with hooks.sending(hooks.SendCall(self._topic, headers, value, is_deferred=True)) as call:
-            if self._pending.add((value,), key, None, call.headers, timestamp, partition):
+            _, must_wait = self._pending.add((value,), key, None, call.headers, timestamp, partition)
+            if must_wait:
                 self._runner.call(self._pending.drain())
 
     def flush(self) -> None:

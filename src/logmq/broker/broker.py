@@ -325,6 +325,7 @@ class BrokerCore(TopicLogs):
             users=self._users,
             drop_topic=self._drop_with_offsets,
             outbox_ages=lambda group: self.outboxes.ages_ms(group),  # noqa: PLW0108 - loaded on first use
+            look_for_trees=lambda group, questions: self.outboxes.look_for_trees(group, questions),  # noqa: PLW0108
         )
         return Queues(services, self._own_store)
 

@@ -17,12 +17,14 @@ from typing import Any
 from logmq.broker.groups.offsets import check_group_name
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
+from logmq.broker.tree_questions import TreeQuestions
 from logmq.errors import InvalidJobRequest, LogMQError
 from logmq.limits import OUTBOX_CANCEL_TIME_MAX_S, OUTBOXES_MAX, OUTBOXES_PER_GROUP_MAX, UNATTENDED_TIME_MAX_MS
 from logmq.model import TopicPartition
 from logmq.runtime.clock import Clock, monotonic
 from logmq.storage.engine import LogStore, Meta
-from logmq.wire.http.outboxes import NAME_PATTERN, OutboxLine, RefusedRow, RelayOrders, RelayReport
+from logmq.wire.http.outboxes import NAME_PATTERN, Finding, OutboxLine, RefusedRow, RelayOrders, RelayReport, WantedLook
+from logmq.wire.trees import ALL_OUTBOXES, TreeQuestion
 
 KIND = "outbox"
 
@@ -74,8 +76,11 @@ class _Outbox:
         oldest_age_ms = self._report.oldest_age_ms if self._report.backlog else 0
         return oldest_age_ms + round((now_s - self._attended_s) * 1000)
 
+    def unattended_ms(self, now_s: float) -> int:
+        return max(0, round((now_s - self._attended_s) * 1000))
+
     def line(self, group: str, name: str, now_s: float) -> OutboxLine:
-        unattended_ms = max(0, round((now_s - self._attended_s) * 1000))
+        unattended_ms = self.unattended_ms(now_s)
         lacks_relay = unattended_ms > UNATTENDED_TIME_MAX_MS
         is_failing = lacks_relay and (now_s - self._failed_s) * 1000 <= UNATTENDED_TIME_MAX_MS
         current = None if lacks_relay else self._report
@@ -113,6 +118,8 @@ class Outboxes:
         self._has_read_names = False
         """Whether `_names` is complete for the groups of this broker, which registers their outboxes itself."""
         self._reported: dict[tuple[str, str], _Outbox] = {}
+        self._questions: dict[str, TreeQuestions] = {}
+        """By group, for those that have any."""
         self._changing = asyncio.Lock()
         store.on_led(self._leadership_changed)
 
@@ -120,6 +127,11 @@ class Outboxes:
     async def report(self, group: str, name: str, report: RelayReport) -> RelayOrders:
         """Take in a relay's report. Raises: InvalidGroupName, InvalidJobRequest, DiskFull."""
         self.coordinators.of(group)
+        if report.looks is not None:
+            if (questions := self._questions.get(group)) is not None:
+                questions.note(name, report.looks)
+            return RelayOrders([], [], questions=self._wanted_looks(group, name))
+
         if (group, name) not in self._reported or name not in self._names.get(group, ()):
             await self._register(group, name)
         elif report.foreign:
@@ -130,7 +142,15 @@ class Outboxes:
         unattended = await self._lacking_relays({rows.group for rows in report.foreign}, name)
         adopted = [rows for rows in report.foreign if rows.group in unattended]
         known = [rows for rows in report.foreign if name in self._names.get(rows.group, ())]
-        return RelayOrders(cancelled, adopted, known)
+        wanted = self._wanted_looks(group, name) if report.error is None else []
+        return RelayOrders(cancelled, adopted, known, wanted)
+
+    def _wanted_looks(self, group: str, name: str) -> list[WantedLook]:
+        if (questions := self._questions.get(group)) is None:
+            return []
+        now_s = self._clock.monotonic()
+        questions.expire(now_s)
+        return questions.hand_out(name, now_s)
 
     async def _lacking_relays(self, groups: set[str], name: str) -> set[str]:
         """The groups that have no relay for this outbox. If a coordinator is away, a later report tells."""
@@ -164,12 +184,59 @@ class Outboxes:
 
         Raises: Unavailable, also if the names of the outboxes cannot be read.
         """
+        names = await self._registered(group)
+        now_s = self._clock.monotonic()
+        return [self._outbox(group, name).age_ms(now_s) for name in names]
+
+    @routed("outboxes.look_for_trees")
+    async def look_for_trees(self, group: str, questions: list[TreeQuestion]) -> list[str | None]:
+        """For each question, what its tree waits for, in words; None once its outboxes have shown none of its rows.
+
+        This does not wait for relays. The caller repeats a question, at least every few seconds, until it gets None.
+        Raises: Unavailable, also if the names of the outboxes cannot be read.
+        """
+        registered = await self._registered(group)
+        now_s = self._clock.monotonic()
+        known = self._questions.pop(group, None) or TreeQuestions()
+        known.expire(now_s)
+
+        answers: list[str | None] = []
+        awaited = set[str]()
+        for question in questions:
+            names = set(question.outboxes)
+            if ALL_OUTBOXES in names:
+                names = names.union(registered) - {ALL_OUTBOXES}
+            holding = known.ask(question, sorted(names), now_s)
+            answers.append(self._in_words(group, holding, now_s) if holding else None)
+            awaited.update(holding)
+        if known:
+            self._questions[group] = known
+
+        # An outbox that holds a tree open has to be known after a restart, and to operators, who may forget it.
+        for name in sorted(awaited.difference(registered)):
+            if self._has_room(group):
+                with suppress(LogMQError):
+                    await self._register(group, name)
+        return answers
+
+    def _in_words(self, group: str, holding: dict[str, Finding | None], now_s: float) -> str:
+        """Of the outboxes that hold a tree open, this names one that needs an operator, if there is any."""
+        for name, finding in holding.items():
+            if self._outbox(group, name).unattended_ms(now_s) > UNATTENDED_TIME_MAX_MS:
+                return f"the outbox {name}, which has no relay"
+            if finding == "refused":
+                return (
+                    f"a row that the broker has refused in the outbox {name}; `logmq task workers --outboxes` shows it"
+                )
+        name, finding = next(iter(holding.items()))
+        return f"rows in the outbox {name}" if finding else f"a relay to look at the outbox {name}"
+
+    async def _registered(self, group: str) -> list[str]:
         self.coordinators.of(group)
         if not self._has_read_names:
             async with self._changing:
                 await self._reload()
-        now_s = self._clock.monotonic()
-        return [self._outbox(group, name).age_ms(now_s) for name in self._names.get(group, ())]
+        return self._names.get(group, [])
 
     async def here(self) -> list[OutboxLine]:
         """The outboxes of the groups that this broker coordinates."""
@@ -197,11 +264,16 @@ class Outboxes:
 
     @routed("outboxes.forget")
     async def forget(self, group: str, name: str) -> None:
-        """Stop expecting a relay, until one reports again. Durability: when it returns."""
+        """Stop expecting a relay, until one reports again. The trees that wait for the outbox go on without it.
+
+        Durability: when it returns.
+        """
         self.coordinators.of(group)
         async with self._changing:
             await self._meta.change_entries(KIND, {_key(group, name): None})
             self._reported.pop((group, name), None)
+            if (questions := self._questions.get(group)) is not None:
+                questions.give_up(name)
             await self._reload()
 
     def _lines(self, group: str) -> list[OutboxLine]:
@@ -222,6 +294,7 @@ class Outboxes:
 
         self._has_read_names &= not moved
         self._names = {group: names for group, names in self._names.items() if stays(group)}
+        self._questions = {group: questions for group, questions in self._questions.items() if stays(group)}
         self._reported = {(group, name): one for (group, name), one in self._reported.items() if stays(group)}
 
     async def _register(self, group: str, name: str) -> None:
@@ -231,12 +304,16 @@ class Outboxes:
             names = self._names.get(group, [])
             if name in names:
                 return
-            if len(names) >= OUTBOXES_PER_GROUP_MAX or sum(map(len, self._names.values())) >= OUTBOXES_MAX:
+            if not self._has_room(group):
                 limits = f"{OUTBOXES_PER_GROUP_MAX} for an application, {OUTBOXES_MAX} in all"
                 raise InvalidJobRequest(f"outbox limit reached ({limits}); forget those that are no longer used")
 
             await self._meta.change_entries(KIND, {key: ""})
             self._names[group] = sorted([*names, name])
+
+    def _has_room(self, group: str) -> bool:
+        total_count = sum(map(len, self._names.values()))
+        return len(self._names.get(group, ())) < OUTBOXES_PER_GROUP_MAX and total_count < OUTBOXES_MAX
 
     async def _refresh(self) -> None:
         """While Meta does not answer, the names stay as they are known, so that metrics can still be scraped."""

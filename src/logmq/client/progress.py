@@ -1,4 +1,4 @@
-"""Follows long calls that report their progress as Server-Sent Events: copies and conversions of topics."""
+"""Follows long calls that report their progress as Server-Sent Events, such as copies of topics."""
 
 from __future__ import annotations
 
@@ -28,3 +28,11 @@ async def progress_reports(link: HttpLink, request: HttpRequest[A]) -> AsyncGene
             if name == "end":
                 return
     raise ProtocolViolation("the broker stopped reporting progress before it had finished")
+
+
+async def last_report(link: HttpLink, request: HttpRequest[A]) -> A:
+    """Send a request, and return its result. Each report restarts the link's timeout. Raises: as `progress_reports`."""
+    async with aclosing(progress_reports(link, request)) as reports:
+        async for report in reports:
+            last = report
+    return last

@@ -21,6 +21,7 @@ from django.utils.json import normalize_json
 from msgspec.structs import replace
 
 from logmq.api.job_reports import JobInfo
+from logmq.api.task_queue.membership import inherited_member
 from logmq.django import job_keys
 from logmq.django.declared import Declarations
 from logmq.django.limits import headers_of
@@ -108,6 +109,8 @@ class TaskBackend(BaseTaskBackend):
         except InvalidTask:
             call.waited_s = None  # a mistake in the call, for which no deployment is to blame
         headers = headers_of(task, call, self._options.task_limits)
+        if (member := inherited_member(self._store.group)) is not None:
+            headers.append(member.header())
         if self._outbox is None:
             self._store.enqueue(call, headers)
         else:

@@ -65,6 +65,11 @@ class TaskStore:
         )
 
     @property
+    def group(self) -> str:
+        """The group that works on the queues. Unlike `namespace`, this needs no client."""
+        return self._options.url.namespace
+
+    @property
     def job_keys(self) -> JobKeys:
         """The keys that link a task to its job without its uuid."""
         return JobKeys(self._results, self._options)

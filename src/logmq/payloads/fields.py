@@ -83,10 +83,10 @@ def key_of(record: BatchRecord, encoding: PayloadEncoding) -> Payload:
 
 def value_of(record: BatchRecord, encoding: PayloadEncoding) -> Payload:
     """The value of a record."""
-    if encoding.name == "auto" and any(
-        name.lower() == "content-type" and value in _MSGPACK_TYPES for name, value in record.headers
-    ):
-        return Payload(record.value, PayloadEncoding("msgpack"))
+    if encoding.name == "auto":
+        for name, value in record.headers:
+            if name.lower() == "content-type" and value in _MSGPACK_TYPES:
+                return Payload(record.value, PayloadEncoding("msgpack"))
     return _field(record.value, encoding, record, "__value_schema_id")
 
 

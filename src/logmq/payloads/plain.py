@@ -9,9 +9,12 @@ from typing import Any
 
 import msgspec
 
+from logmq.limits import DECODED_DEPTH_MAX
 from logmq.payloads.budget import VALUE_SIZE, DecodingBudget, UndecodablePayload, shown_number
+from logmq.values.json_depth import is_deeper_than
 
-_LONG_NUMBER = re.compile(rb"[0-9]{16}")
+_LONG_NUMBER = b"0" * 16
+_DIGITS_AS_ZEROS = bytes.maketrans(b"123456789", b"000000000")
 _NO_TEXT = re.compile(r"[\x00-\x08\x0e-\x1a\x1c-\x1f\x7f]")
 """Control characters that text does not have; 1B begins the colours of terminals."""
 _SMALL_CONTAINERS = bytes(range(0x80, 0xA0))
@@ -27,16 +30,16 @@ def binary(data: bytes) -> dict[str, bytes]:
 
 def json(data: bytes, budget: DecodingBudget) -> Any:
     """The JSON on one line, with numbers that JavaScript would round as strings. Raises: UndecodablePayload."""
+    if is_deeper_than(data, DECODED_DEPTH_MAX):
+        raise UndecodablePayload(f"it is JSON that is nested more than {DECODED_DEPTH_MAX} levels deep")
     try:
         data.decode()
-        if _LONG_NUMBER.search(data):
+        if _LONG_NUMBER in data.translate(_DIGITS_AS_ZEROS):
             return readable(parsed_json(data, budget), budget)
         budget.spend(len(data))
         return msgspec.Raw(msgspec.json.format(data, indent=-1))
     except (UnicodeDecodeError, msgspec.DecodeError) as error:
         raise UndecodablePayload(f"it is not JSON: {error}") from None
-    except RecursionError:
-        raise UndecodablePayload("it is JSON that is nested too deep") from None
 
 
 def parsed_json(data: bytes, budget: DecodingBudget) -> Any:

@@ -109,7 +109,7 @@ def _of_queues(broker: BrokerCore) -> Iterator[Usage]:
         return
     advice = "save smaller bookmarks, or cancel failed jobs, which keep theirs"
     for coordinator in broker.queues.coordinators.all().values():
-        for served in coordinator:
+        for served in coordinator.active():
             state = served.queue.state
             if size := sum([jobs.bookmarks.size for jobs in state.partitions.values()]):
                 whose = f"group {state.group} in topic {state.topic}"

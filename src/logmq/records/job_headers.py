@@ -24,6 +24,11 @@ logmq-job-debounce        a duration. The job is due after this time, and puts o
                           until then. The broker adds `logmq-job-due`, unless the record has a due time or a delay
 logmq-job-max-debounce    a duration. Later calls put the job off until at most this long after it was sent
 
+This header makes a job the member of a tree:
+
+logmq-job-tree       the uuid of the tree's root, which for the root is its own. A comma and the uuid of the job that
+                     has enqueued the member may follow
+
 If a caller does not know its task and sends no keys, a worker computes them. This header leaves some of them out:
 
 logmq-job-without    `unique`, `exclusive`, `limit`, `debounce` or `merging`, separated by commas. `merging` keeps
@@ -81,6 +86,7 @@ LIMIT_PLACES = "logmq-job-limit-places"
 LIMIT_RATE = "logmq-job-limit-rate"
 DEBOUNCE = "logmq-job-debounce"
 MAX_DEBOUNCE = "logmq-job-max-debounce"
+TREE = "logmq-job-tree"
 WITHOUT = "logmq-job-without"
 ARRIVED = "logmq-job-arrived"
 
@@ -112,6 +118,8 @@ _COUNT_VALUE = re.compile(rb"[0-9]{1,5}")
 _RATE_VALUE = re.compile(rb"[0-9]{1,20}(\.[0-9]{1,30})?([eE][+-]?[0-9]{1,3})?")
 _ARRIVAL_VALUE = re.compile(rb"([0-9]{1,15}),(-?[0-9]{1,19})")
 _UUID_SHAPE = b"00000000-0000-0000-0000-000000000000,"
+_STORED_ROOT = re.compile(rb"\x1c%s(?:\x48|\x92\x01)([0-9a-f-]{36})" % TREE.encode())
+"""The header in a record: the length of its name, its name, the length of one uuid or of two, and the first uuid."""
 _DIGITS_AS_ZEROS = bytes.maketrans(b"123456789abcdef", b"0" * 15)
 _HEADER_OVERHEAD_SIZE = 32
 """Enough for the lengths in a header, and for the rest of what a batch adds to a record."""
@@ -124,6 +132,17 @@ _DUE_MIN_MS = 10**11
 """March 1973. A smaller number is almost certainly in seconds."""
 _DUE_MAX_MS = 253_402_300_799_999
 """The end of the year 9999. A larger number is almost certainly in microseconds."""
+
+
+class TreeMember(NamedTuple):
+    """The value of the header `TREE`: the uuids of a tree's root, and of the job that has enqueued the member."""
+
+    root: str
+    enqueued_by: str | None = None
+
+    def header(self) -> tuple[str, bytes]:
+        """The header with this value."""
+        return TREE, ",".join(filter(None, self)).encode()
 
 
 class Conditions(NamedTuple):
@@ -147,6 +166,7 @@ class Conditions(NamedTuple):
     limit_key: bytes = b""
     limit_places: int | None = None
     limit_rate: float | None = None
+    tree: TreeMember | None = None
 
     @property
     def involve_other_jobs(self) -> bool:
@@ -216,6 +236,14 @@ def may_have_lines(body: bytes) -> bool:
 def may_have_delays(body: bytes) -> bool:
     """A quick test of uncompressed records: False if none of them has a due time or a delay, or is debounced."""
     return any(body.rfind(name.encode()) >= 0 for name in (DUE, DELAY, DEBOUNCE))
+
+
+def roots_in(body: bytes) -> list[bytes]:
+    """For each member of a tree among uncompressed records, the uuid of its root. No record is decoded.
+
+    A value that looks like a header counts, too.
+    """
+    return _STORED_ROOT.findall(body)
 
 
 def priorities_in(body: bytes, record_count: int) -> set[int]:
@@ -499,6 +527,13 @@ def _parse_uuids(name: str, value: bytes) -> bytes:
     return value
 
 
+def parse_member(name: str, value: bytes) -> TreeMember:
+    """Read the value of the header `TREE`. Raises: InvalidJobHeader."""
+    if value.translate(_DIGITS_AS_ZEROS) + b"," not in {_UUID_SHAPE, 2 * _UUID_SHAPE}:
+        raise InvalidJobHeader(name, value, "expected the uuid of a root job in lower case")
+    return TreeMember(*value.decode().split(","))
+
+
 def _is_duration(value: bytes) -> bool:
     return value[-1:].islower() and b":" not in value
 
@@ -564,6 +599,7 @@ RULES: dict[str, HeaderRule] = {
     ),
     DEBOUNCE: HeaderRule("debounce_ms", _parse_duration, needs=UNIQUE, is_computed=True),
     MAX_DEBOUNCE: HeaderRule("max_debounce_ms", _parse_duration, needs=DEBOUNCE, is_computed=True),
+    TREE: HeaderRule("tree", parse_member),
     WITHOUT: HeaderRule("without", _parse_without, is_copied=True),
 }
 """Every job header."""

@@ -75,6 +75,28 @@ def decode_body(header: BatchHeader, body: bytes) -> Iterator[BatchRecord]:
         yield record
 
 
+def decode_from(data: bytes, offset: int, size_max: int) -> Iterator[BatchRecord]:
+    """The records from this offset on, of the batch at the start of `data`. Raises: as `decode`.
+
+    The records before the offset are skipped, not decoded, unless compaction has left it unclear which those are.
+    """
+    header = header_at(data, 0)
+    body = decompress(header.compression, data[HEADER_SIZE : header.size], size_max)
+    skipped_count = max(0, min(header.record_count, _least_count_before(header, offset)))
+    position = record_positions(body, skipped_count)[-1]
+    known: KnownHeaders = {}
+    for _ in range(header.record_count - skipped_count):
+        record, position = decode_record(body, position, header, known)
+        if record.offset >= offset:
+            yield record
+
+
+def _least_count_before(header: BatchHeader, offset: int) -> int:
+    """How many records of a batch precede an offset, even if all that were removed had preceded it too."""
+    removed_count = header.last_offset_delta + 1 - header.record_count
+    return offset - header.base_offset - removed_count
+
+
 def record_at(data: bytes, offset: int, size_max: int) -> BatchRecord | None:
     """The record with this offset in the batch at the start of `data`, if it has one. Raises: as `decode`.
 
@@ -84,8 +106,7 @@ def record_at(data: bytes, offset: int, size_max: int) -> BatchRecord | None:
     body = decompress(header.compression, data[HEADER_SIZE : header.size], size_max)
     delta_sought = offset - header.base_offset
     position = 0
-    # A record is no further from the start than its offset says, and at most so much nearer as records were removed.
-    nearest = delta_sought - (header.last_offset_delta + 1 - header.record_count)
+    nearest = _least_count_before(header, offset)
     try:
         for number in range(min(header.record_count, delta_sought + 1)):
             size, start = varint_at(body, position)

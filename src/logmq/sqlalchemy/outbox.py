@@ -19,7 +19,7 @@ from logmq.api.session.handles import TopicHandle
 from logmq.api.task_queue.defined_task import DefinedTask, definition_of
 from logmq.api.task_queue.enqueueing import BoundTask, PendingCall, checked_calls, enqueueing, pending_call
 from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
-from logmq.api.task_queue.outboxes import ClientRelay, NewRow, SendArguments, event_row, job_row
+from logmq.api.task_queue.outboxes import ClientRelay, NewRow, SendArguments, event_row, job_row, note_members
 from logmq.api.task_queue.task import AsyncTask, Task
 from logmq.api.task_queue.task_client import TaskClient
 from logmq.api.worker.databases.engines import replace_pool_after_fork
@@ -194,6 +194,7 @@ class Outbox:
 
     def _insert(self, session: _Target, new_rows: list[NewRow]) -> None:
         self._siblings.use(self)
+        note_members(self._client.registry.group, self._reported_name, new_rows)
         rows: list[dict[str, object]] = [{"topic": row.topic, "message": row.message} for row in new_rows]
         if isinstance(session, sa.Connection):
             session.execute(self._table.insert(), rows)
@@ -210,8 +211,10 @@ class Outbox:
     def _owner(self) -> bytes:
         return encode_owner(self._client.registry.group)
 
-    def _default_name(self) -> str:
-        """It has neither the host nor the directory, which often change from one deployment to the next."""
+    def _reported_name(self) -> str:
+        """The default has neither the host nor the directory, which often change from one deployment to the next."""
+        if self._name is not None:
+            return self._name
         schemas = self._engine.get_execution_options().get("schema_translate_map") or {}
         schema = schemas.get(self._table.schema, self._table.schema)
         return outbox_name(PurePath(self._engine.url.database or "").name, schema, self._table.name)
@@ -220,7 +223,7 @@ class Outbox:
         return self._hidden.find(uuid) or find_message(self._table, self._engine, uuid)
 
     def _relay(self, log: WorkerClient) -> Relay:
-        name = self._name or self._default_name()
+        name = self._reported_name()
         table = OutboxTable(self._table, self._engine, self._client.registry.group, name, self._other_groups)
         return _TaskRelay(log, self._client.registry, table, self._poll_interval_s, self._hidden)
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
+import msgspec
 import sqlalchemy as sa
 
 from logmq.api.outbox.messages import OWNER
@@ -20,6 +21,7 @@ DIALECTS = frozenset({"mariadb", "mysql", "postgresql", "sqlite"})
 
 _OWNER_SIZE = 64
 _MARK = OWNER.encode() + bytes([0xC4, _OWNER_SIZE])
+HEADER_SIZE = len(msgspec.msgpack.encode((OWNER, bytes(_OWNER_SIZE))))
 
 
 def encode_owner(group: str) -> bytes:
@@ -53,6 +55,11 @@ def is_among(table: sa.Table, foreign: Sequence[ForeignRows]) -> sa.ColumnElemen
 def belongs_to(table: sa.Table, groups: Collection[str]) -> sa.ColumnElement[bool]:
     """Whether one of these applications has added a row."""
     return sa.or_(sa.false(), *[owner_in(table) == encode_owner(group) for group in sorted(groups)])
+
+
+def before_owner(table: sa.Table, size: int) -> sa.ColumnElement[bytes]:
+    """The `size` bytes that come before the header, in a row that has one."""
+    return _before_end(table, HEADER_SIZE + size, size)
 
 
 def _before_end(table: sa.Table, distance: int, size: int) -> sa.ColumnElement[bytes]:

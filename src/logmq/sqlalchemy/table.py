@@ -12,7 +12,15 @@ from weakref import WeakSet
 import sqlalchemy as sa
 
 from logmq.api.outbox.databases import mysql_delete_hint
-from logmq.api.outbox.messages import MESSAGE_HEAD_SIZE, Refused, Unrelayed, message_range, unrelayed_job, uuid_in
+from logmq.api.outbox.messages import (
+    MESSAGE_HEAD_SIZE,
+    Refused,
+    Unrelayed,
+    message_range,
+    root_mark,
+    unrelayed_job,
+    uuid_in,
+)
 from logmq.api.outbox.table import ForeignRow, PostponedRow, Row, Survey
 from logmq.limits import OUTBOX_ROWS_COUNTED_MAX, OUTBOX_ROWS_LISTED_MAX
 from logmq.sqlalchemy import owners
@@ -21,6 +29,7 @@ from logmq.wire.http.outboxes import ForeignRows
 
 _MESSAGE_SIZE_MAX = 2**32 - 1
 """Makes MySQL choose LONGBLOB. The limit that counts is the broker's."""
+_PAGE_COUNT_MAX = 200
 
 _defined: WeakSet[sa.Table] = WeakSet()
 
@@ -187,6 +196,31 @@ class OutboxTable:
         select = sa.select(head.label("head"), columns.topic).where(columns.retry_ms == 0, ~self._is_own)
         rows = self._connection.read(select.order_by(columns.id).limit(1), {})
         return ForeignRow(uuid_in(rows[0].head), rows[0].topic) if rows else None
+
+    def trees_among(self, roots: Sequence[str]) -> dict[str, bool]:
+        """Find out which of these trees have any row, and for each whether a row has been refused."""
+        marks = {root_mark(root): root for root in roots}
+        size = len(next(iter(marks)))
+        if not self._has_substr:
+            return self._trees_in_messages(marks, size)
+
+        mark = owners.before_owner(self._table, size)
+        rows = sa.select(mark.label("mark"), self._table.c.retry_ms).where(mark.in_(list(marks))).subquery()
+        select = sa.select(rows.c.mark, sa.func.max(rows.c.retry_ms)).group_by(rows.c.mark)
+        return {marks[bytes(found)]: retry_ms > 0 for found, retry_ms in self._connection.read(select, {})}
+
+    def _trees_in_messages(self, marks: dict[bytes, str], size: int) -> dict[str, bool]:
+        """Where SQL cannot take a part of a message, all messages are read."""
+        columns = self._table.c
+        select = sa.select(columns.id, columns.message, columns.retry_ms).order_by(columns.id).limit(_PAGE_COUNT_MAX)
+        found: dict[str, bool] = {}
+        page = self._connection.read(select, {})
+        while page:
+            for row in page:
+                if (root := marks.get(row.message[: -owners.HEADER_SIZE][-size:])) is not None:
+                    found[root] = found.get(root, False) or row.retry_ms > 0
+            page = self._connection.read(select.where(columns.id > page[-1].id), {})
+        return found
 
     def is_disconnect(self, error: Exception) -> bool:
         """Whether the error is that of a lost connection."""

@@ -9,6 +9,7 @@ from typing import Any, Literal, Self
 import msgspec
 
 from logmq.api.admin.queues import FoundParent
+from logmq.api.arguments.job_uuids import ROOT_RULE, JobOrUuid, uuid_of
 from logmq.api.arguments.values import header_bytes
 from logmq.api.job_reports import JobInfo
 from logmq.api.jobs.asynchronous import AsyncJob
@@ -25,6 +26,7 @@ from logmq.api.task_queue.messages import checked_headers
 from logmq.api.task_queue.options import DEFAULT_ATTEMPTS
 from logmq.api.worker import databases
 from logmq.limits import JOB_LOCK_MAX_MS
+from logmq.records.job_headers import TreeMember
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.values.arguments import check_count, checked
 from logmq.wire.http.tasks import DEFAULT_GROUP
@@ -49,6 +51,8 @@ class FakeJob:
     `is_stopping`, a save ends the `with` block, and the `decision` is `"release"`.
 
     `parents` has the results for `task.parents()`, by task. An exception stands for a parent that has failed.
+
+    `tree` is a root or its uuid. The job is then a member of that tree, and so is whatever the task enqueues.
     """
 
     def __init__(
@@ -61,6 +65,7 @@ class FakeJob:
         headers: Mapping[str, str] | None = None,
         parents: Mapping[Any, Iterable[object]] | None = None,
         bookmark: object = None,
+        tree: JobOrUuid | None = None,
     ) -> None:
         self.is_cancelled: bool = checked(is_cancelled, bool, "is_cancelled")
         self.is_stopping: bool = checked(is_stopping, bool, "is_stopping")
@@ -70,6 +75,8 @@ class FakeJob:
         attempt = check_count(attempt, "attempt", 1)
         max_attempts = check_count(max_attempts, "max_attempts", attempt)
         pairs = () if headers is None else tuple(header_bytes(checked_headers(headers)))
+        if tree is not None:
+            pairs += (TreeMember(uuid_of(tree, ROOT_RULE)).header(),)
         record: Record[bytes] = Record(queue_topic("default"), 0, 0, b"", None, pairs, SYSTEM_CLOCK.now_ms(), 1)
         self._attempt = Attempt(record.topic, 0, 0, JOB_LOCK_MAX_MS, attempt, max_attempts, False, record)
         self._attempt.bookmark = None if bookmark is None else bookmark_json(bookmark)

@@ -3,6 +3,7 @@
 arguments.py  checks the arguments of the Python API
 passwords.py  checks a new password
 text.py       turns bytes into text
+json_depth.py measures how deeply JSON is nested
 escaping.py   makes text harmless in a terminal or a log
 
 similar_names.py finds the name that was probably meant.

@@ -37,6 +37,7 @@ from logmq.records.records import BatchRecord, decode_body, values
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, JobIdentity, JobRecord, RecordOutcome, identity_of
 from logmq.wire.job_state import ENDED_STATES, HELD_AS, BrokenTask, FailingTask, FoundState, StalledTask
 from logmq.wire.job_state import JobState as JobState  # noqa: PLC0414 - exported from here too
+from logmq.wire.trees import member_in
 
 _WORKER_NAME_RULE = f"the name of a worker must have 1 to {WORKER_NAME_SIZE_MAX} printable characters"
 _COMPUTED_HEADERS_MAX = 10
@@ -194,6 +195,8 @@ class TakeRequest(Struct, frozen=True, array_like=True):
     """Set by the broker, for the takes of a stream."""
     batching: Annotated[dict[str, Batching], Meta(max_length=QUEUE_COUNT_MAX)] = {}
     """The topics whose jobs it wants in batches, each of which counts as one job."""
+    is_streamed: bool = False
+    """Set by the broker if its queues will tell the worker's stream of new jobs, so that a take may skip idle ones."""
 
     @property
     def names_unanswered(self) -> bool:
@@ -416,6 +419,8 @@ class Ack(Struct, frozen=True, array_like=True):
     """For REJECT: whether the jobs had no attempt left when they were handed out, so that this one does not count."""
     keys: ComputedKeys | None = None
     """For RETURN of a single job that has not started: the keys with which it has to pass the gate."""
+    outboxes: Sequence[str] = ()
+    """For the end of a run of a tree's member: the outboxes to which it has added members, or `ALL_OUTBOXES`."""
 
     @property
     def is_snooze(self) -> bool:
@@ -543,6 +548,13 @@ class JobReport(Struct, frozen=True, array_like=True):
         if self.record is None and self.ended is not None:
             return JobIdentity(self.ended.task, self.ended.uuid)
         return identity_of(self.record)
+
+    def place_in_tree(self) -> tuple[str | None, str | None]:
+        """For a member of a tree, the uuids of the root and of the job that has enqueued it."""
+        if self.record is None and self.ended is not None:
+            return self.ended.tree, self.ended.enqueued_by
+        member = member_in(self.record.headers) if self.record is not None and self.record.headers else None
+        return member or (None, None)
 
 
 class ParentReport(Struct, frozen=True, array_like=True):

@@ -20,6 +20,8 @@ docs/adr/0046-the-protocol-number.md has the reasons. What only the previous num
 
 from __future__ import annotations
 
+from logmq.limits import MIB
+
 PROTOCOL = 4
 PREVIOUS_PROTOCOL = PROTOCOL - 1
 
@@ -28,7 +30,10 @@ MISMATCH_CODE = "PROTOCOL_MISMATCH"
 KAFKA_CLIENT_ID = "logmq-python"
 """Only this client gets `METADATA_TAG`, because librdkafka before 2.1 cannot skip tagged fields."""
 METADATA_TAG = 10_000
-"""Its value is a varint."""
+"""Its value is two varints: the protocol number, and the size of the largest request that the broker takes."""
+PLAIN_REQUEST_SIZE_MAX = 4 * MIB
+"""The size of a Kafka request other than Produce. A Metadata request for 100,000 topics fits, and no request can keep
+the broker busy for long."""
 HTTP_PARAMETER = "logmq_protocol"
 
 

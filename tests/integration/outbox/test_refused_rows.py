@@ -94,12 +94,12 @@ def test_a_row_for_a_forbidden_topic_holds_up_no_other(engine, tmp_path, caplog)
 
 @pytest.mark.slow
 def test_a_row_that_is_too_large_for_any_request_holds_up_no_other(shop):
-    """The broker closes the connection, so the next try has to search the topic."""
+    """The row was never sent, so the next try need not search the topic."""
     insert(shop, TOPIC, job_with(shop, value=bytes(101 * 2**20)))
     shop.order(1)
     assert relay_batch(shop)
     with shop.engine.connect() as connection:
-        assert connection.execute(sa.text("SELECT id, try_count FROM logmq_outbox")).all() == [(1, 1)]
+        assert connection.execute(sa.text("SELECT id, try_count FROM logmq_outbox")).all() == [(1, 0)]
 
 
 @pytest.mark.parametrize("partition_count", [1, 3])

@@ -13,6 +13,7 @@ from tests.simulation.workload import make_append
 from tests.support.batches import with_producer
 from tests.support.clocks import LoopClock
 
+from logmq.limits import PRODUCER_GRACE_MS
 from logmq.model import Format
 from logmq.records.records import BatchRecord, encode
 from logmq.storage.cluster.formats import BROKERS, LANE_COUNT, LANES, TOPICS, WAL, lane_of
@@ -141,6 +142,7 @@ class Scenarios:
         assert await self._write(first)
 
     async def repeated_batch_with_an_old_timestamp(self, first: ClusterMember) -> None:
+        await asyncio.sleep(PRODUCER_GRACE_MS / 1000)  # until then, no producer is forgotten
         batch = with_producer(encode([BatchRecord(0, 0, None, b"once")]), 1, 0, 0)
         append = Append(BATCHED[0], batch, (0,), (0,), 1, 0, ProducerBatch(1, 0, 0, 1))
         for _ in range(2):

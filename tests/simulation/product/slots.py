@@ -64,7 +64,7 @@ def block_on(awaitable: Awaitable[T]) -> T:
     return getcurrent().parent.switch(awaitable)
 
 
-async def _run_blocking(function: Callable[[], object]) -> None:
+async def run_blocking(function: Callable[[], object]) -> None:
     thread = greenlet(function)
     thread.gr_context = getcurrent().gr_context
     awaited = thread.switch()
@@ -109,7 +109,7 @@ class SimulatedThreads(CoroutineSlots):
         await asyncio.sleep(0)  # each switch of threads lets other things happen first
         if not attempt.given_up_because:
             call = partial(result_of, self._handler)
-            await _run_blocking(partial(self._runner.run, attempt, self.handles[attempt.group], Job, call))
+            await run_blocking(partial(self._runner.run, attempt, self.handles[attempt.group], Job, call))
 
         await asyncio.sleep(0)
         del self._threads[attempt]
@@ -215,7 +215,7 @@ class SimulatedProcesses(Slots):
         current_slot.set(child)
         handle = self._owner.handles[attempt.group]
         kind = AsyncJob if rules.is_async else Job
-        await _run_blocking(partial(self._runner.run, attempt, handle, kind, partial(self._call, child)))
+        await run_blocking(partial(self._runner.run, attempt, handle, kind, partial(self._call, child)))
 
     def _call(self, child: Child, job: Any) -> None:
         try:

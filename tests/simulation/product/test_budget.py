@@ -167,6 +167,23 @@ async def test_a_job_from_enqueueing_to_its_result_stays_within_its_budget(simul
 
 
 @on_one_broker
+async def test_the_result_of_an_ended_job_takes_one_request_and_decodes_no_other_jobs(simulation: Simulation) -> None:
+    mq, echo = application(simulation)
+    jobs = await mq.enqueue_many(map(echo.bind, range(JOB_COUNT)))
+    await work_until(simulation, JOB_COUNT - 1, concurrency=50)
+    await asyncio.sleep(1)
+
+    async def results_by_uuid(numbers: range) -> None:
+        for number in numbers:
+            assert await mq.job(jobs[number].uuid).result() == number
+
+    await results_by_uuid(range(1))
+    per_job = await steps_per_job(results_by_uuid(range(JOB_COUNT)))
+    assert per_job["test: writes"] < 1.1
+    assert per_job["broker: calls"] < 800
+
+
+@on_one_broker
 async def test_live_jobs_need_no_takes_although_their_worker_is_often_busy(simulation: Simulation) -> None:
     _, echo = application(simulation)
 

@@ -34,16 +34,20 @@ class Row(NamedTuple):
     size: int
     idle: Mapping[str, int] = {}
     work: Mapping[str, int] = {}
+    work_in_cluster: Mapping[str, int] = {}
 
 
 TABLE = {
     # Retention and the search for hanging transactions visit each partition a few times a minute.
     "topics": Row(10, idle={BROKER: 150}),
     "partitions": Row(48, idle={BROKER: 120}),
+    # A queue that has had jobs lately looks at each partition once a second. In a cluster, it does so for each event.
+    "handled_partitions": Row(20, idle={BROKER: 300}, work_in_cluster={BROKER: 800}),
     "groups": Row(10),
-    # The broker looks after each queue once a second, whatever the number of workers. A worker that gets a free slot
-    # joins the line of each of its queues.
-    "queues": Row(3, idle={BROKER: 14_000}, work={BROKER: 1500}),
+    # A new queue is looked after once a second, until it rests.
+    "queues": Row(3, idle={BROKER: 1500}),
+    # Retention also visits their results topics.
+    "gated_queues": Row(3, idle={BROKER: 2500}),
     # Their heartbeats. These workers have ten queues each, which must not show.
     "workers": Row(1, idle={REQUESTS: 210, BROKER: 5500, CLIENT: 5500}),
     # Their long polls, and in a cluster their checks that the broker is alive. They too have ten queues each.
@@ -74,9 +78,13 @@ class Sizes(NamedTuple):
     """Unused ones, as are the groups, schedules, users and delayed jobs."""
     partitions: int = 1
     """Of the subscriber's topic."""
+    handled_partitions: int = 0
+    """In place of `partitions`, if the workers' handler takes the place of the subscriber."""
     groups: int = 0
     queues: int = 1
     """Each worker serves all of them."""
+    gated_queues: int = 0
+    """In place of `queues`, for a task that is unique and has a limit. Each of them has had a job."""
     workers: int = 1
     pollers: int = 0
     """Workers of another group that call `take` for the unused topics."""
@@ -101,17 +109,29 @@ class Deployment:
     def _application(self) -> tuple[logmq.AsyncClient, Any]:
         mq = self._simulation.client()
 
-        @mq.task(name="length", other_queues=[f"other{number}" for number in range(1, self._sizes.queues)])
+        conditions = (
+            {"unique": True, "limit": logmq.Limit("all", max_in_progress=1)} if self._sizes.gated_queues else {}
+        )
+
+        @mq.task(name="length", other_queues=self._other_queues(), **conditions)
         async def length(text: str) -> int:
             return len(text)
 
+        async def handle(event: bytes) -> None:
+            self._received.put_nowait(event)
+
+        if self._sizes.handled_partitions:
+            mq.topic("events").handler(group="handler")(handle)
         return mq, length
+
+    def _other_queues(self) -> list[str]:
+        return [f"other{number}" for number in range(1, self._sizes.gated_queues or self._sizes.queues)]
 
     async def start(self) -> None:
         """What the work uses is created first, so that it has the same leaders at both sizes."""
         await self._task.enqueue("")
         await self._simulation.work(self._mq, queues=["default"], timeout=1)
-        await self._mq.create_topic("events", 1)
+        await self._mq.create_topic("events", self._sizes.handled_partitions or 1)
         await self._commit_offset("subscriber")
         if self._sizes.partitions > 1:
             await self._mq.alter_topic("events", partitions=self._sizes.partitions)
@@ -119,10 +139,13 @@ class Deployment:
 
         followers = self._simulation.client().topic("events")
         loops = [self._read(followers.subscribe(key=f"key{number}")) for number in range(self._sizes.followers)]
-        loops.append(self._read(self._simulation.client().topic("events").subscribe("subscriber")))
+        if not self._sizes.handled_partitions:
+            loops.append(self._read(self._simulation.client().topic("events").subscribe("subscriber")))
         loops += [self._simulation.work(self._application()[0]) for _ in range(self._sizes.workers)]
         loops += [self._poll(f"poller{number}") for number in range(self._sizes.pollers)]
         self._running = [asyncio.create_task(one) for one in loops]
+        for queue in self._other_queues() if self._sizes.gated_queues else ():
+            await (await self._task.using(queue=queue).enqueue(queue)).result()
 
     async def _add_unused(self) -> None:
         sizes = self._sizes
@@ -226,7 +249,8 @@ def test_only_what_the_table_allows_grows(name: str, broker_count: int, tmp_path
     for phase in ("idle", "work"):
         pairs = {one: (small[phase].counts[one], large[phase].counts[one]) for one in (REQUESTS, BYTES, BROKER, CLIENT)}
         print(f"\n{name}, {phase}: {pairs}")
-        allowed = Counter({one: 9 * row.size * each for one, each in getattr(row, phase).items()})
+        cells = {**getattr(row, phase), **(row.work_in_cluster if phase == "work" and broker_count > 1 else {})}
+        allowed = Counter({one: 9 * row.size * each for one, each in cells.items()})
         if over := [one for one, (before, after) in pairs.items() if after > SAME * before + allowed[one]]:
             grown.append((phase, over))
             print("  most of all:", dict((large[phase].calls - small[phase].calls).most_common(16)))

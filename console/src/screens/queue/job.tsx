@@ -16,6 +16,7 @@ import { CopyButton } from "../../ui/copy";
 import { Dialog } from "../../ui/dialog";
 import { Facts, Notice, Problem, Waiting } from "../../ui/page";
 import { save } from "../../ui/save";
+import { tasksLink } from "../tasks/links";
 import { Contents } from "../topic/message";
 import { PayloadView } from "../topic/payload-view";
 import { actionsOf, Confirm } from "./job-actions";
@@ -103,6 +104,8 @@ function JobDetails({ queue, job }: { queue: QueueName; job: JobWithTexts }) {
     ["Reason", whyNotStarted && <WithJobLinks queue={queue} text={whyNotStarted} />],
     ...call,
     ["Id", isTaskQueue(queue) && job.task && job.id],
+    ["Enqueued by", job.enqueued_by && <JobLink queue={queue} id={job.enqueued_by} />],
+    ["Tree", job.tree && <a href={tasksLink("jobs", { group: queue.group, queue: "" }, { tree: job.tree })}>{job.tree === job.uuid ? "all that this job has started" : "all members"}</a>],
     ["Duplicate of", ended?.duplicate_of && <JobLink queue={queue} id={ended.duplicate_of} />],
     ["Attempts", ended?.attempts ? count(ended.attempts) : job.in_queue && count(job.attempts)],
     ["Runs", runsOf(ended ?? job)],

@@ -1,9 +1,11 @@
-/** The state of a job, or the outcome of an attempt. */
+/** The state of a job or a tree, or the outcome of an attempt. */
 
 import type { JobState } from "../../api/types";
 import { Badge, type Tone } from "../../ui/page";
 
-const TONES: Partial<Record<JobState, Tone>> = {
+type State = JobState | "cancelling";
+
+const TONES: Partial<Record<State, Tone>> = {
   delayed: "warn",
   waiting: "warn",
   running: "accent",
@@ -13,6 +15,6 @@ const TONES: Partial<Record<JobState, Tone>> = {
   expired: "warn",
 };
 
-export function StateBadge({ state }: { state: JobState }) {
+export function StateBadge({ state }: { state: State }) {
   return <Badge tone={TONES[state] ?? "plain"}>{state}</Badge>;
 }

@@ -72,9 +72,11 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
   const chosen = states.value;
   const change = { filter, topic, action, states: chosen };
   const kept = useSignal<(Schemas["ChangedJobs"] & { chosen: ListedState[] }) | null>(null);
+  const progress = useSignal<Schemas["ChangedJobs"] | null>(null);
+  const onProgress = (report: Schemas["ChangedJobs"]) => void (progress.value = report.found == null ? null : report);
   const { error, reload } = useResource(chosen.join(), async (signal) => {
     // A preview outlasts a restart and a login. A new one would cover jobs that nobody has seen.
-    if (kept.peek()?.chosen !== chosen) kept.value = { chosen, ...(await countJobs(change, possible, signal)) };
+    if (kept.peek()?.chosen !== chosen) kept.value = { chosen, ...(await countJobs(change, possible, signal, onProgress)) };
   });
   const counted = kept.value?.chosen === chosen && error.value === null ? kept.value : null;
   const shown = counted && plural(counted.count, "job");
@@ -84,8 +86,9 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
 
   const send = async () => {
     try {
-      return await outOfOrder.send((consent) => changeJobs(change, { preview: counted!.preview!, ...consent }));
+      return await outOfOrder.send((consent) => changeJobs(change, { preview: counted!.preview!, ...consent }, onProgress));
     } catch (failure) {
+      progress.value = null;
       // After a lost answer or a login the same preview is sent again, which spares the jobs that came later.
       if (isOutcomeUnknown(failure) || isPassing(failure)) throw failure;
       kept.value = null;
@@ -95,6 +98,7 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
     }
   };
   const submit = async (): Promise<Report | null> => {
+    progress.value = null;
     const sample = action === "retry" ? await sampleOfSearch(filter, chosen) : [];
     const changed = await send();
     if (changed === null) return null;
@@ -111,6 +115,8 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
   };
 
   const jobs = shown ?? "jobs";
+  const report = progress.value;
+  const found = report?.is_finding ? ` ${count(report.found ?? 0)} found so far` : "";
   const erasesLetters = action === "cancel" && (topic === undefined || isTaskQueue({ group: filter.group, topic }));
   return (
     <FormDialog
@@ -121,6 +127,7 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
       {...outOfOrder.question}
       disabled={!counted?.count || recounted.needsConsent}
       submit={submit}
+      progress={report && !report.is_finding ? { done: report.count, total: report.found ?? 0 } : null}
       done={(report) => report}
       ifUnknown="Some or all of these jobs may have been changed. You can send the request again, which covers only the jobs that were counted."
       onDone={onDone}
@@ -148,9 +155,10 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
         <div role="status" class="effects">
           {counted === null && (
             <p class="result">
-              <progress aria-label="Count" /> Counting…
+              <progress aria-label="Count" /> Counting…{found}
             </p>
           )}
+          {counted !== null && found && <p>Finding the jobs…{found}</p>}
           {counted?.count === 0 && <p>{chosen.length === 0 ? "Choose a state." : `The queues hold no ${listed(chosen, "or")} job that matches.`}</p>}
           {!!counted?.count && <p>{effectOf(action, chosen, matchesIn)}</p>}
           {!!counted?.count && erasesLetters && <p>{erasedLetters(chosen.includes("failed") ? matchesIn("failed") : 0)}</p>}
@@ -179,6 +187,7 @@ function factsOf(filter: JobFilter, failure: string, state: string): [string, st
     ["Schedule", filter.schedule],
     ["Argument", filter.argument],
     ["Key", filter.key],
+    ["Tree", filter.tree],
     ["Words", filter.search],
     ["From", time(filter.since_ms)],
     ["Until", time(filter.until_ms)],

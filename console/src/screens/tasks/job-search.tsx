@@ -23,11 +23,12 @@ import { StateBadge } from "../queue/state-badge";
 import { Marked } from "../topic/payload-view";
 import { applies, ChangeJobs, useMayChange } from "./change-jobs";
 import { keyOf, useFoundJobs } from "./found-jobs";
+import { TreeSection } from "./tree";
 
 const STATES = ["ready", "delayed", ...Object.keys(BY_ATTEMPTS), "waiting", "running", "done", "failed", "cancelled", "expired", "duplicate", "acknowledged", "retried"];
-const FIELDS = ["search", "argument", "task", "state", "since", "until", "release", "failure", "schedule", "key"] as const;
+const FIELDS = ["search", "argument", "task", "state", "since", "until", "release", "failure", "schedule", "key", "tree"] as const;
 /** Only links set these. */
-const LINKED_FIELDS = ["failure", "schedule", "key"] as const;
+const LINKED_FIELDS = ["failure", "schedule", "key", "tree"] as const;
 
 type Fields = Record<(typeof FIELDS)[number], string>;
 
@@ -66,6 +67,7 @@ export function JobSearch({ scope, query }: { scope: Scope; query: URLSearchPara
 
   return (
     <div class="job-search">
+      {fields.tree !== "" && <TreeSection key={fields.tree} group={scope.group} root={fields.tree} mayChange={mayChange} onChange={restart} />}
       <Filters scope={scope} fields={typed.value} onChange={change} />
       {!isValid && <Notice tone="warn">{sinceProblem ? `From: ${sinceProblem}` : `Until: ${untilProblem}`}</Notice>}
       {isValid && filter && <PeriodNote filter={filter} />}
@@ -149,13 +151,16 @@ function Filters({ scope, fields, onChange }: { scope: Scope; fields: Fields; on
       {input("since", "From", "From: 2h ago")}
       {input("until", "Until", "Until: 14:30")}
       {LINKED_FIELDS.filter((name) => fields[name] !== "").map((name) => (
-        <Button key={name} icon="close" label={`Remove the filter ${name}`} onClick={() => onChange({ [name]: "" })}>
-          {name} {fields[name]}
+        <Button key={name} icon="close" label={`Remove the filter ${filterText(name, fields)}`} onClick={() => onChange({ [name]: "" })}>
+          {filterText(name, fields)}
         </Button>
       ))}
     </div>
   );
 }
+
+/** The uuid of a tree is too long for a phone, and is shown above the filters. */
+const filterText = (name: keyof Fields, fields: Fields) => (name === "tree" ? name : `${name} ${fields[name]}`);
 
 /** The broker has an index of uuids, so this finds an old job long before the search gets there. */
 function OpenByUuid({ group, uuid, onOpen }: { group: string; uuid: string; onOpen: (place: string) => void }) {

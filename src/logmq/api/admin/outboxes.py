@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from datetime import timedelta
 
@@ -14,7 +14,7 @@ from logmq.api.arguments.values import group_name
 from logmq.api.outbox_info import OutboxInfo, RefusedRow
 from logmq.config.groups import is_task_queue
 from logmq.errors import LogMQError
-from logmq.records.job_headers import EXPIRES
+from logmq.records.job_headers import EXPIRES, TreeMember
 from logmq.values.arguments import checked
 from logmq.wire.http import outboxes as calls
 from logmq.wire.http.call import HttpRequest
@@ -74,11 +74,11 @@ async def cancel_rows(
     return count
 
 
-async def record_cancellations(admin: Admin, group: str, rows: Sequence[calls.RefusedRow]) -> None:
-    """Give deleted rows the records of cancelled jobs, for their handles and children, if their queues allow that."""
+async def record_cancellations(admin: Admin, group: str, rows: Mapping[calls.RefusedRow, TreeMember | None]) -> None:
+    """Give deleted rows the records of cancelled jobs, for their handles, children and trees, if queues allow that."""
     jobs = [row for row in rows if row.task is not None and is_task_queue(group, row.topic)]
     for topic in sorted({job.topic for job in jobs}):
-        stand_ins = [_stand_in(job, admin._now_ms()) for job in jobs if job.topic == topic]
+        stand_ins = [_stand_in(job, rows[job], admin._now_ms()) for job in jobs if job.topic == topic]
         with suppress(LogMQError):
             request = PRODUCE_RECORDS(NewRecords(records=stand_ins), topic=topic)
             stored = await admin.caller("record a cancellation").call_at_most_once(request)
@@ -86,11 +86,15 @@ async def record_cancellations(admin: Admin, group: str, rows: Sequence[calls.Re
             await QueueAdmin(admin, group, topic).change_jobs("cancel", ids)
 
 
-def _stand_in(row: calls.RefusedRow, now_ms: int) -> NewRecord:
+def _stand_in(row: calls.RefusedRow, member: TreeMember | None, now_ms: int) -> NewRecord:
     """The job without its arguments. It can never run, since it expires long before it is due."""
+    headers = {EXPIRES: str(now_ms + _STAND_IN_LIFETIME_MS)}
+    if member is not None:
+        name, value = member.header()
+        headers[name] = value.decode()
     return NewRecord(
         value=msgspec.Raw(msgspec.json.encode({"task": row.task, "id": row.id})),
-        headers={EXPIRES: str(now_ms + _STAND_IN_LIFETIME_MS)},
+        headers={**headers},
         delay_ms=_STAND_IN_DELAY_MS,
     )
 

@@ -489,6 +489,8 @@ class QueueAdmin:
             bookmark=job.bookmark,
             snoozes=job.snoozes,
             interruptions=job.interruptions,
+            tree=job.tree,
+            enqueued_by=job.enqueued_by,
         )
 
 
@@ -503,6 +505,7 @@ def checked_id(text: str) -> str:
 def job_info_of(topic: str, job: JobReport, *, decodes_result: bool) -> JobInfo[Any]:
     """A job that came in one of LogMQ's own requests. Unless it is decoded, its result is a `msgspec.Raw`."""
     task, uuid = job.identity()
+    tree, enqueued_by = job.place_in_tree()
     decode = msgspec.json.decode if decodes_result else msgspec.Raw
     return JobInfo(
         id=str(job.id),
@@ -525,6 +528,8 @@ def job_info_of(topic: str, job: JobReport, *, decodes_result: bool) -> JobInfo[
         bookmark=None if job.bookmark is None else msgspec.json.decode(job.bookmark),
         snoozes=job.snoozes,
         interruptions=job.interruptions,
+        tree=tree,
+        enqueued_by=enqueued_by,
     )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from math import inf
 from secrets import token_hex
 from typing import Any, TypeVar
@@ -9,6 +10,7 @@ from typing import Any, TypeVar
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.retry import ATTEMPT_MIN_S, Retry, is_in_doubt
 from logmq.client.errors import OutcomeUnknown, ServerError
+from logmq.client.progress import last_report
 from logmq.errors import LogMQError, UnknownGroup, UnknownQueue, UnknownTopic
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.queues import QueueAnswer
@@ -46,17 +48,34 @@ class RetryingCaller:
         self._retry.began_s -= self._spent_s
         return await self._retry.run(lambda timeout_s: self._attempt(request, timeout_s, key, hold_s))
 
+    async def poll(self, request_for: Callable[[float], HttpRequest[A]], hold_s: float) -> A:
+        """Send a long poll, which `request_for` makes for a time to wait.
+
+        After a failure, the request is repeated without a wait. The waits would otherwise use up the timeout.
+        """
+
+        async def attempt(timeout_s: float) -> A:
+            wait_s = hold_s if self._retry.error is None else 0
+            return await self._attempt(request_for(wait_s), timeout_s, hold_s=wait_s)
+
+        self._retry.restart()
+        return await self._retry.run(attempt)
+
     async def try_once(self, request: HttpRequest[A]) -> A:
         """Make one attempt at a request that changes nothing. Raises: TimedOut for a transient failure."""
         retry = Retry(self._action, self._cluster.timeout_s, lambda _: 0)
         return await retry.run(lambda timeout_s: self._attempt(request, timeout_s))
 
-    async def call_at_most_once(self, request: HttpRequest[A]) -> A:
-        """Send a request that a broker would carry out twice. Raises: OutcomeUnknown if the response is lost."""
+    async def call_at_most_once(self, request: HttpRequest[A], *, has_progress: bool = False) -> A:
+        """Send a request that a broker would carry out twice. Raises: OutcomeUnknown if the response is lost.
+
+        If the call `has_progress`, the timeout applies to each of its reports instead of the whole call.
+        """
 
         async def attempt(_: float) -> A:
+            timeout_s = max(ATTEMPT_MIN_S, self._retry.left_s)
             try:
-                return await self._attempt(request, max(ATTEMPT_MIN_S, self._retry.left_s), hold_s=inf)
+                return await self._attempt(request, timeout_s, hold_s=inf, has_progress=has_progress)
             except LogMQError as error:
                 if self.is_in_doubt:
                     raise OutcomeUnknown(f"the broker did not say if it could {self._action}: {error}") from error
@@ -93,9 +112,19 @@ class RetryingCaller:
 
         await retry.run(attempt)
 
-    async def _attempt(self, request: HttpRequest[A], timeout_s: float, key: str = "", hold_s: float = 0.0) -> A:
+    async def _attempt(
+        self,
+        request: HttpRequest[A],
+        timeout_s: float,
+        key: str = "",
+        hold_s: float = 0.0,
+        *,
+        has_progress: bool = False,
+    ) -> A:
         try:
             async with self._cluster.http(timeout_s) as link:
+                if has_progress:
+                    return await last_report(link, request)
                 return await link.call(request, idempotency_key=key, hold_s=hold_s)
         except LogMQError as error:
             self._retry.in_doubt |= request.method != "GET" and is_in_doubt(error)

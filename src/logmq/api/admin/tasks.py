@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from logmq.api.admin.queues import check_states, job_record_of, time_or_none
 from logmq.api.admin.topics import Admin
 from logmq.api.arguments import positions
+from logmq.api.arguments.job_uuids import ROOT_RULE, JobOrUuid, uuid_of
 from logmq.api.arguments.json_values import json_encoder
 from logmq.api.arguments.limits import checked_places, checked_rate
 from logmq.api.arguments.values import group_name
@@ -46,6 +47,7 @@ class JobFilters(TypedDict, total=False):
     failure: str | Sequence[str] | None
     schedule: str | None
     key: str | None
+    tree: JobOrUuid | None
     retrying: bool | None
     argument: tuple[str | int, object] | None
 
@@ -213,7 +215,7 @@ class TaskAdmin:
         else:
             action, request = "cancel", calls.CANCEL_TASK(body)
         what = f"{action} jobs" if body.task is None else f"{action} the jobs of task {body.task}"
-        changed = await self._admin.caller(what).call_at_most_once(request)
+        changed = await self._admin.caller(what).call_at_most_once(request, has_progress=True)
         return changed.count
 
     def _filters(self, given: JobFilters) -> dict[str, Any]:
@@ -225,6 +227,7 @@ class TaskAdmin:
         others = {
             "failure": _failure_ids(given.get("failure")),
             "retrying": retrying,
+            "tree": None if given.get("tree") is None else uuid_of(given["tree"], ROOT_RULE),
             "argument": _argument_text(given.get("argument")),
         }
         return times | names | others

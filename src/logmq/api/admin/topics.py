@@ -20,13 +20,11 @@ from logmq.api.record import GroupInfo, GroupPartitionInfo, PartitionInfo, Recor
 from logmq.api.sending.routing import Route
 from logmq.client.listings import listed_groups, listed_topics
 from logmq.client.records import boundaries_of, history_after, history_page, key_in_base64, newest_record
-from logmq.config.quantities import parse_size
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import TopicExists, UnknownGroup, UnknownTopic
 from logmq.model import Format, asks_for_compression, plain_compression_warning
 from logmq.values.arguments import check_count, check_settings, checked
 from logmq.wire.conditions import LastIs
-from logmq.wire.http.broker import LIST_SETTINGS
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.groups import DELETE_GROUP, DESCRIBE_GROUP, SET_OFFSETS, NewOffset, NewOffsets, OffsetAnswer
 from logmq.wire.http.queues import LIST_QUEUES_OF_GROUP, QueueAnswer
@@ -76,12 +74,6 @@ class Admin:
     async def call(self, action: str, request: HttpRequest[A]) -> A:
         """Send one request that is safe to repeat, and return its response."""
         return await self.caller(action).call(request)
-
-    async def request_limit(self) -> int:
-        """The size of the largest Kafka request that the broker takes. Raises: NotAuthorized."""
-        answer = await self.call("look up the broker's settings", LIST_SETTINGS())
-        values = {setting.name: setting.value for setting in answer.settings}
-        return parse_size(values["kafka_request_size_max_bytes"])
 
     async def get(self, topic: str, key: bytes, spent_s: float = 0.0) -> Record[Any] | None:
         """The newest message of a key, with bytes as its value; None if there is none or it is a tombstone."""

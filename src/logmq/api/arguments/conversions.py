@@ -1,17 +1,12 @@
-"""How the values of a topic's type become bytes and back, in steps that can each take many values."""
+"""How the values of a topic's type become bytes and back."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import Any
 
-
-class Refusal(NamedTuple):
-    """Why one of several values cannot be sent. The values before it can."""
-
-    position: int
-    error: Exception
+TOO_DEEP = "the value is nested too deeply for JSON, or contains itself"
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,12 +19,15 @@ class Conversions:
     """Returns what to write for a value. Raises: TypeError."""
     write: Callable[[Any], bytes]
     read: Callable[[bytes], Any]
-    first_loss: Callable[[list[Any], list[bytes]], Refusal | None] | None = None
-    """Takes values and their bytes, and finds the first that readers would not get whole. None if none can be."""
+    refuse_loss: Callable[[Any, bytes, Callable[[bytes], Any]], None] | None = None
+    """Takes a value, its bytes and `read`, and raises unless readers get the whole value. None if they always do."""
 
     def encode(self, value: Any) -> bytes:
         """Take one value through all steps. Raises: TypeError, ValueError."""
-        data = self.write(self.accept(value))
-        if self.first_loss is not None and (refusal := self.first_loss([value], [data])) is not None:
-            raise refusal.error
+        try:
+            data = self.write(self.accept(value))
+            if self.refuse_loss is not None:
+                self.refuse_loss(value, data, self.read)
+        except RecursionError:
+            raise TypeError(TOO_DEEP) from None
         return data

@@ -8,10 +8,12 @@ from __future__ import annotations
 import reprlib
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Set
-from datetime import datetime, timedelta
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
 from enum import Enum
 from math import isfinite
 from typing import Any, NamedTuple
+from uuid import UUID
 
 import msgspec
 
@@ -20,7 +22,10 @@ from logmq.values.arguments import native
 
 _UNSEEN = object()
 """Stands for a field that is stored under another name, or in an array. It can only be judged by itself."""
+_MAPPINGS = (dict, Mapping)  # the first test is much faster
 _COLLECTIONS = (list, tuple, set, frozenset, deque)
+_WHOLE_AS_TEXT = frozenset({UUID, Decimal, bytes, date, datetime, time, timedelta})
+"""The text of these classes has all of their information, while that of their subclasses may lack some."""
 
 _short = reprlib.Repr()
 _short.maxstring = _short.maxother = 80
@@ -43,13 +48,13 @@ class Loss(NamedTuple):
 
 def find_loss(sent: Any, decoded: Any, as_json: Callable[[object], Any]) -> Loss | None:
     """The first part of `sent` that `decoded` lacks. `as_json` turns an object into the dicts and lists of its JSON."""
-    if is_equal(sent, decoded):
+    if (type(sent) in _WHOLE_AS_TEXT and type(decoded) is str) or is_equal(sent, decoded):
         return None
     if isinstance(sent, Enum) and not isinstance(decoded, Enum):
         return find_loss(sent.value, decoded, as_json)
 
     step = "[{!r}]"
-    if isinstance(sent, Mapping):
+    if isinstance(sent, _MAPPINGS):
         pairs = _paired_entries(sent, decoded, as_json)
     elif isinstance(sent, _COLLECTIONS) or (type(sent).__name__ == "ndarray" and sent.ndim):
         pairs = _paired_items(sent, decoded)
@@ -109,7 +114,7 @@ def _paired_entries(sent: Mapping[Any, Any], decoded: Any, as_json: Callable[[ob
     if (fields := fields_of(decoded)) is not None:  # a dict was given for an object, whose JSON may have other names
         stored = as_json(decoded)
         decoded = {**stored, **fields} if isinstance(stored, dict) else fields
-    if not isinstance(decoded, Mapping):
+    if not isinstance(decoded, _MAPPINGS):
         return None
     if sent.keys() <= decoded.keys():
         return [(key, part, decoded[key]) for key, part in sent.items()]

@@ -16,7 +16,7 @@ from typing import Any, Union, get_args, get_origin
 import msgspec
 from msgspec import inspect
 
-from logmq.api.arguments.conversions import Conversions, Refusal
+from logmq.api.arguments.conversions import Conversions
 from logmq.api.arguments.json_losses import Loss, fields_of, find_loss, is_secret
 from logmq.api.arguments.plans import PlanCache, generic_origin
 from logmq.values.arguments import checked, native
@@ -47,24 +47,7 @@ def json_conversions(kind: Any, name: str) -> Conversions:
     """The conversions for a type, which refuse what would lose information. Raises: TypeError."""
     decode = json_decoder(kind, name)
     checks = ValueChecks(kind, name)
-
-    def first_loss(values: list[Any], encoded: list[bytes]) -> Refusal | None:
-        """Decode all values. Most read back equal, which a single comparison shows for all of them."""
-        decoded = []
-        try:
-            for data in encoded:
-                decoded.append(decode(data))
-        except Exception as error:  # validators of the user's types may raise anything
-            return checks.first_difference(values, decoded) or Refusal(len(decoded), checks.unreadable(error))
-
-        try:
-            if values == decoded and not checks.members:
-                return None
-        except Exception:  # a comparison may raise too, and the closer look finds out for which value
-            pass
-        return checks.first_difference(values, decoded)
-
-    return Conversions(checks.required, checks.accepted, _encode, decode, first_loss)
+    return Conversions(checks.required, checks.accepted, _encode, decode, checks.refuse_loss)
 
 
 class ValueChecks:
@@ -85,23 +68,14 @@ class ValueChecks:
         try:
             decoded = decode(encoded)
         except _INVALID as error:
-            raise self.unreadable(error) from None
-        self._refuse_difference(value, decoded)
+            raise TypeError(f"the value is not a valid {self._name}: {error}") from None
 
-    def unreadable(self, error: Exception) -> Exception:
-        """The error for a value whose decoding has raised `error`."""
-        return TypeError(f"the value is not a valid {self._name}: {error}") if isinstance(error, _INVALID) else error
+        try:
+            if value == decoded and not self.members:  # as most are, which saves them the calls of a closer look
+                return
+        except ValueError:  # NumPy compares arrays element by element
+            pass
 
-    def first_difference(self, values: list[Any], decoded: list[Any]) -> Refusal | None:
-        """Take a closer look at each value that was decoded, and find the first that has lost information."""
-        for position, read_back in enumerate(decoded):
-            try:
-                self._refuse_difference(values[position], read_back)
-            except Exception as error:
-                return Refusal(position, error)
-        return None
-
-    def _refuse_difference(self, value: object, decoded: object) -> None:
         loss = find_loss(value, decoded, as_json)
         if type(value) in self.members and type(value) is not type(decoded) and fields_of(value) is not None:
             loss = Loss("", value, decoded)  # in a union, the class is information too

@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from logmq.api.arguments.conversions import Conversions
+from logmq.api.arguments.conversions import TOO_DEEP, Conversions
 from logmq.api.kafka.batches import NULL, VARINTS
 from logmq.api.record import Record, UndecodableMessage
 from logmq.client.errors import DecodeError
@@ -122,12 +122,10 @@ class ValueCodec:
 
         conversions = self._conversions
         exact_type = conversions.exact_type
-        write = conversions.write
+        write, read, refuse_loss = conversions.write, conversions.read, conversions.refuse_loss
         messages: list[Outgoing] = []
-        given: list[Any] = []
-        written: list[bytes] = []
         size = 0
-        failure = None
+        failure: Exception | None = None
         try:
             for value in values:
                 raw_key = key if key_of is None else key_of(value)
@@ -140,9 +138,9 @@ class ValueCodec:
                     data, value_size = b"", NULL
                 else:
                     data = write(value if type(value) is exact_type else conversions.accept(value))
+                    if refuse_loss is not None:
+                        refuse_loss(value, data, read)
                     value_size = VARINTS[len(data)]
-                    given.append(value)
-                    written.append(data)
 
                 if raw_key is None:
                     body = b"".join((NULL, value_size, data, encoded_headers))
@@ -157,11 +155,7 @@ class ValueCodec:
                 if (size := size + len(body) + _OVERHEAD_SIZE) > size_max:
                     break
         except Exception as error:
-            failure = error
-
-        if (first_loss := conversions.first_loss) is not None and (refusal := first_loss(given, written)) is not None:
-            positions = [position for position, value in enumerate(values) if value is not None]
-            return messages[: positions[refusal.position]], size, refusal.error
+            failure = TypeError(TOO_DEEP) if isinstance(error, RecursionError) else error
         return messages, size, failure
 
     def encode(self, value: Any) -> bytes:

@@ -22,4 +22,5 @@ progress.py        reports progress
 cancellations.py   learns which jobs were cancelled
 worker_state.py    what a worker knows about its jobs, without I/O
 attempt.py         one attempt at a job, and its states
+shared_outboxes.py the outboxes that a member's own threads may have written to
 """

@@ -23,15 +23,18 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from logmq.api.jobs.batch_reports import BatchReports
+from logmq.api.jobs.shared_outboxes import shared_outboxes, shared_outboxes_of
 from logmq.api.record import Record
 from logmq.errors import LogMQError, MessageTooLarge
 from logmq.limits import JOB_ATTEMPTS_MAX, JOB_RESULT_SIZE_MAX
+from logmq.records.job_headers import TreeMember
 from logmq.runtime.clock import monotonic
 from logmq.runtime.sources import RANDOM
 from logmq.wire.failure_causes import summary_of
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, identity_in
 from logmq.wire.jobs import Ack, Outcome
 from logmq.wire.retries import RESUMABLE_HINT, RetryPolicy, forgiven_by_progress, retry_after
+from logmq.wire.trees import ALL_OUTBOXES, member_in
 
 _LOCK_MIN_S = 1.0
 """A shorter lock counts as this long. Otherwise it could be over by the time that each confirmation arrives."""
@@ -124,6 +127,10 @@ class Attempt(Struct, eq=False):
     """Whether the job had started, and is given back because its worker is stopping."""
     stop_at_bookmark: BaseException | None = None
     """What a save has raised to end the run. If the program swallows it and returns, the job is still unfinished."""
+    passed_on: TreeMember | None = None
+    """What `membership` has returned."""
+    outboxes: tuple[str, ...] = ()
+    """Those to which the run has added members of its tree."""
 
     # The lock; see locks.py. The times are monotonic.
     locked_until_s: float = inf
@@ -294,6 +301,24 @@ class Attempt(Struct, eq=False):
         if self.policy is not None and not self.policy.retries_time_limit and not self.never_fails:
             self.is_hopeless = True
 
+    # -- trees -------------------------------------------------------------------------------------------------------
+
+    def membership(self) -> TreeMember | None:
+        """What the jobs that this run enqueues are members of; None if its job is in no tree, or for a batch."""
+        if self.passed_on is None and not self.others and (own := member_in(self.record.raw_headers)) is not None:
+            self.passed_on = TreeMember(own.root, identity_in(self.record.value, self.record.raw_headers).uuid)
+        return self.passed_on
+
+    def note_outbox(self, name: str) -> None:
+        """Note that the run is about to add members of its tree to an outbox, which its outcome has to say."""
+        if name not in self.outboxes:
+            self.outboxes += (name,)
+
+    def note_unknown_writes(self) -> None:
+        """Note that the run will not report its end, so that it may have added members to any outbox."""
+        if member_in(self.record.raw_headers) is not None:
+            self.note_outbox(ALL_OUTBOXES)
+
     # -- the outcome -------------------------------------------------------------------------------------------------
 
     def set_awaited(self, is_awaited: bool) -> None:
@@ -360,6 +385,8 @@ class Attempt(Struct, eq=False):
         ack = Ack(self.topic, self.partition, offsets, outcome, self.token, delay_ms, reason, None, result)
         if self.last_save is not None and outcome in {Outcome.SAVE, Outcome.DONE}:
             ack = replace(ack, builds_on=self.last_save.sequence)
+        if (self.outboxes or shared_outboxes) and outcome is not Outcome.SAVE:
+            ack = replace(ack, outboxes=tuple(sorted(shared_outboxes_of(self.record).union(self.outboxes))))
         return replace(ack, is_interrupted=True) if self.is_interrupted else ack
 
     def _fails_if_interrupted(self) -> bool:
@@ -374,6 +401,7 @@ class Attempt(Struct, eq=False):
 
     def give_up(self, outcome: Outcome, delay_ms: int | None, reason: str, because: str) -> Attempt:
         """Set the outcome of a job that the program is still working on, unless it has one, and note why."""
+        self.note_unknown_writes()
         ack = self.ack_for(outcome, delay_ms, reason)
         if self.ack is None:
             self.given_up_because = because  # first, so that whoever finds this outcome also finds why

@@ -41,14 +41,17 @@ from logmq.limits import (
     JOB_LOCK_MIN_MS,
     JOB_PROGRESS_SIZE_MAX,
     JOBS_TAKEN_MAX,
+    JSON_DEPTH_MAX,
 )
 from logmq.records import frames
 from logmq.values.arguments import check_count, checked
+from logmq.values.json_depth import is_deeper_than
 from logmq.wire.failure_causes import summary_of
 from logmq.wire.job_records import identity_in
 from logmq.wire.jobs import Ack, Outcome, WorkerProfile, check_release, check_worker
 from logmq.wire.masking import masked_repr
 from logmq.wire.retries import RESUMABLE_HINT
+from logmq.wire.trees import member_in
 
 T_co = TypeVar("T_co", covariant=True)
 B = TypeVar("B")
@@ -118,16 +121,15 @@ def _json_of(value: object, what: str, size_max: int) -> bytes:
 
     Raises: TypeError, MessageTooLarge.
     """
-    try:
-        encoded = bytes(value) if isinstance(value, msgspec.Raw) else _json_codec().encode(value)
-        if isinstance(value, msgspec.Raw) and len(encoded) <= size_max:
-            msgspec.json.decode(encoded)
-    except RecursionError:
-        raise TypeError(f"{what} is nested too deeply for JSON, or contains itself") from None
+    encoded = bytes(value) if isinstance(value, msgspec.Raw) else _json_codec().encode(value)
     if len(encoded) > size_max:
         raise ServerError(
             "MESSAGE_TOO_LARGE", str(MessageTooLarge(len(encoded), size_max, what + " can have at most {}"))
         )
+    if is_deeper_than(encoded, JSON_DEPTH_MAX):
+        raise TypeError(f"{what} is nested too deeply: its JSON can have at most {JSON_DEPTH_MAX} levels")
+    if isinstance(value, msgspec.Raw):
+        msgspec.json.decode(encoded)
     return encoded
 
 
@@ -312,6 +314,15 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         """The uuid of a task's job. It is `None` for other jobs, such as plain messages."""
         record = self._attempt.record
         return identity_in(record.value, record.raw_headers).uuid
+
+    @property
+    def tree(self) -> str | None:
+        """The uuid of the root of the job's tree; `None` for a job in no tree.
+
+        A thread that a task starts has no current job. Its jobs join the tree with `task.using(tree=root_uuid)`.
+        """
+        member = member_in(self._attempt.record.raw_headers)
+        return None if member is None else member.root
 
     @property
     def is_cancelled(self) -> bool:

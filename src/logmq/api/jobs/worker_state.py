@@ -18,6 +18,7 @@ from math import ceil, inf
 from typing import Any, NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from logmq.api.jobs.attempt import CONCLUDED, RUNNING, SUBMITTED, WAITING, Attempt, note_locked
 from logmq.api.jobs.batch_reports import BatchReports
@@ -277,7 +278,8 @@ class WorkerState:
             self.backpressure = error
             attempt.send_count -= 1
         elif isinstance(error, UNSTORABLE) and attempt.ack.json is not None:
-            attempt.ack = attempt.ack_for(Outcome.RETRY, None, f"the result cannot be stored: {error}")
+            failure = attempt.ack_for(Outcome.RETRY, None, f"the result cannot be stored: {error}")
+            attempt.ack = replace(failure, outboxes=attempt.ack.outboxes)  # a child process may have named them
             attempt.result_error = error
         else:
             self.conclude(attempt, error)

@@ -6,7 +6,6 @@ Every message passes through here, so both directions avoid a Python call per re
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from operator import add
 from typing import Any, NamedTuple
 
 from logmq.api.record import Record
@@ -72,11 +71,13 @@ def encode_batch(
         pieces = [VARINTS[len(_FIRST_HEAD) + len(bodies[0])], _FIRST_HEAD, bodies[0]]
     else:
         after_size = {time_ms: b"\x00" + VARINTS[time_ms - first_ms] for time_ms in set(times_ms)}  # attributes, time
-        heads = list(map(add, map(after_size.__getitem__, times_ms), map(VARINTS.__getitem__, range(count))))
-        pieces = [b""] * (3 * count)
-        pieces[0::3] = map(VARINTS.__getitem__, map(add, map(len, heads), map(len, bodies)))
-        pieces[1::3] = heads
-        pieces[2::3] = bodies
+        records = [
+            after_size[time_ms] + VARINTS[delta] + body
+            for time_ms, delta, body in zip(times_ms, range(count), bodies, strict=True)
+        ]
+        pieces = [b""] * (2 * count)
+        pieces[0::2] = map(VARINTS.__getitem__, map(len, records))
+        pieces[1::2] = records
     return batch_of(
         body=b"".join(pieces),
         base_offset=0,

@@ -85,6 +85,8 @@ class ClusterClient:
         self.watchdog = BrokerWatchdog(self._waits_in_vain)
         self.links = Links(self.watchdog, disconnect_after_s=full_attempt_s(timeout_s))
         """For requests that the broker answers without waiting for new messages. All calls share these."""
+        self.request_limit = 0
+        """The size of the largest request, as the broker that was asked last has told it. Known before any write."""
         self._inquiries = Links(self.watchdog)
         """For asking about silent brokers, which must not wait behind other requests."""
         self._failed_inquiry_s: dict[Address, float] = {}
@@ -202,11 +204,15 @@ class ClusterClient:
             began_s = monotonic()
             try:
                 link = await self.links.to(address, timeout_s)
-                return address, await link.ask(api, request, timeout_s)
+                answer = await link.ask(api, request, timeout_s)
             except (ConnectionLost, ProtocolViolation) as error:
                 if (link is None or not link.has_answered) and monotonic() < began_s + SUSPICION_S:
                     await self._explain_silence(address, error)
                 raise
+
+        if api is METADATA:
+            self.request_limit = link.request_limit
+        return address, answer
 
     async def _explain_silence(self, address: Address, failure: LogMQError) -> None:
         """Raise the reason why a broker ends connections at once. Kafka's protocol cannot tell it, but HTTP can."""

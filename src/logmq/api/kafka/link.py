@@ -41,6 +41,8 @@ CLIENT_ID = KAFKA_CLIENT_ID
 _HEAD = struct.Struct(">ihhih")
 RESPONSE_HEAD = struct.Struct(">ii")
 SIZE_SIZE = 4
+REQUEST_HEAD_SIZE = _HEAD.size - SIZE_SIZE + len(CLIENT_ID)
+"""What counts towards the size of a request besides its body."""
 SASL_HANDSHAKE = (17, 1, b"\x00\x05PLAIN")
 """Key, version and body of the one request that has no flexible version."""
 _API_VERSIONS = (18, 0, b"")
@@ -113,6 +115,8 @@ class KafkaLink(asyncio.Protocol):
         self.is_open = True
         self.has_answered = False
         """Whether the broker has answered any request, if only by refusing the connection."""
+        self.request_limit = 0
+        """The broker closes the connection at a larger request. 0 until it has answered a Metadata request."""
         self.deliveries: Receiver | None = None
         """Gets what a stream of jobs sends unasked, and hears of the end of the connection."""
         watchdog.add_sibling(self)
@@ -153,18 +157,20 @@ class KafkaLink(asyncio.Protocol):
         try:
             answer = api.response.read(response_reader(data))
             if api is METADATA:
-                self._check_protocol(data)
+                self._read_metadata_tag(data)
         except MalformedMessage:
             raise self.wrong_protocol() from None
         return answer
 
-    def _check_protocol(self, metadata: bytes) -> None:
-        """Compare this client's protocol number with that in a Metadata response, which precedes all writes."""
+    def _read_metadata_tag(self, metadata: bytes) -> None:
+        """Check the protocol number and note the request limit in a Metadata response, which precedes all writes."""
         field = KafkaReader(metadata, 0, items_max=len(metadata)).tagged(METADATA_TAG)
         if field is None:
             raise older_broker(self.address)
-        if reason := mismatch_of(PROTOCOL, KafkaReader(field, 0, items_max=0).uvarint()):
+        reader = KafkaReader(field, 0, items_max=0)
+        if reason := mismatch_of(PROTOCOL, reader.uvarint()):
             raise ServerError(MISMATCH_CODE, reason)
+        self.request_limit = reader.uvarint()
 
     async def log_in(self, login: Login, timeout_s: float) -> None:
         """Log in with SASL PLAIN. Raises: AuthenticationFailed, and as `ask`."""

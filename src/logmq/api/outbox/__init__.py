@@ -9,6 +9,7 @@ broker. Each of the following groups imports only from those below it.
     liveness.py    ends a statement whose connection has died silently
 
     table.py       what a relay needs of a table, and the rows that it gets
+    looks.py       tells the broker whether the table has rows for a tree
     messages.py    how a job or an event is encoded in its row
     databases.py   what keeps the relay and the application from waiting for each other, in each database
     testing.py     the jobs of a test that never commits

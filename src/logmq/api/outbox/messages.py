@@ -16,14 +16,18 @@ from logmq.records.job_headers import (
     DEDUP_ID,
     OUTBOX_ID,
     Headers,
+    TreeMember,
     check_names,
     has_delay_or_expiry,
     with_remaining_durations,
 )
 from logmq.wire.job_records import as_uuid
+from logmq.wire.trees import member_in
 
 OWNER = "logmq-outbox-owner"
 """A last header, which names the row's application if the table has no column for that. It is not sent."""
+ROOT = "logmq-outbox-root"
+"""The uuid of the root, in a member of a tree. Only `OWNER` follows this header, so SQL can find it. It is not sent."""
 ENQUEUED = "logmq-outbox-time"
 """When a row with a delay or an expiry was made, in milliseconds since the epoch. This header is not sent either."""
 _UUID_POSITION = 6
@@ -74,17 +78,34 @@ def encode_message(
         pairs.append((DEDUP_ID, id.encode()))
     if has_delay_or_expiry(pairs):
         pairs.append((ENQUEUED, b"%d" % topic._codec.now_ms()))
+    if (member := member_in(pairs)) is not None:
+        pairs.append((ROOT, member.root.encode()))
     if owner is not None:
         pairs.append((OWNER, owner))
     return msgspec.msgpack.encode(kind(id, value, key, pairs))
 
 
 def decode_message(data: bytes) -> Message | Event:
-    """What is in the column `message`, without its owner."""
+    """What is in the column `message`, without the headers `OWNER` and `ROOT`."""
     message = _decode(data)
-    if message.headers and message.headers[-1][0] == OWNER:
+    while message.headers and message.headers[-1][0] in {OWNER, ROOT}:
         message.headers.pop()
     return message
+
+
+def root_mark(root: str) -> bytes:
+    """The header `ROOT` as it is stored in the rows of a tree. It has the same size for every tree."""
+    return msgspec.msgpack.encode((ROOT, root.encode()))
+
+
+def member_of_row(data: bytes) -> TreeMember | None:
+    """The tree of the message in the column `message`, if it is in one and can be decoded."""
+    if ROOT.encode() not in data:
+        return None
+    try:
+        return member_in(_decode(data).headers)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return None
 
 
 def headers_to_send(message: Message | Event, now_ms: int) -> Headers:

@@ -30,12 +30,11 @@ import msgspec
 
 from logmq.api.outbox.databases import is_conflict
 from logmq.api.outbox.liveness import Statement, StatementWatch
-from logmq.api.outbox.messages import Event, Message, decode_message, headers_to_send
+from logmq.api.outbox.messages import Event, Message, decode_message, headers_to_send, member_of_row
 from logmq.api.outbox.reports import Reporter
 from logmq.api.outbox.table import Row, Table
 from logmq.api.record import Record
-from logmq.api.sending.partition_queue import REQUEST_OVERHEAD_SIZE
-from logmq.api.sending.sender import RequestTooLarge, Sender
+from logmq.api.sending.sender import Sender
 from logmq.api.topic import Buffer, Topic
 from logmq.client.errors import ClientClosed, SendError, ServerError, TimedOut
 from logmq.diagnostics.log_relay import logger
@@ -79,8 +78,6 @@ _CONFLICT_RETRIES = 2
 _CONFLICT_PAUSE_S = 0.01
 _MESSAGE_REFUSALS = frozenset({"MESSAGE_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP"})
 """The broker's other refusals apply to all messages of a topic."""
-_HEADER_OVERHEAD_SIZE = 10
-"""The most that the lengths of a header's name and value take."""
 _ERROR_PAUSE_S = 1.0
 _WAIT_S = 5.0
 """How long a worker waits for its relay when it starts and when it stops."""
@@ -221,7 +218,6 @@ class Relay(ABC):
         self._table = table
         self._poll_interval_s = poll_interval_s
         self._now_ms = client._time_source()
-        self._has_asked_for_limit = False
         self._senders: dict[tuple[SessionThread, str], Sender] = {}
         """The sender for each topic, which got its fencing tokens before the current claim was made or renewed."""
         self._last_claim: _Claim | None = None
@@ -313,10 +309,15 @@ class Relay(ABC):
 
     def _run(self, polls: bool) -> None:
         last_error: Exception | None = None
+        looks = self._reporter.looks
         while not self._stop.is_set():
             flushes_wanted = self._flushes_wanted
             try:
                 pause_s = 0 if self.relay_batch() else self._pause_s()
+                if pause_s and flushes_wanted > self._flushes_done:
+                    looks.flush()
+                else:
+                    looks.exchange_if_due()
             except Exception as error:
                 if type(error) is not type(last_error):
                     _log.error("cannot relay the outbox; trying again every second: %s", error, exc_info=True)
@@ -329,6 +330,8 @@ class Relay(ABC):
                     last_error = None
 
             if self._reporter.report_if_due(self._now_ms(), last_error, is_idle=pause_s > 0):
+                pause_s = 0
+            if last_error is None and looks.is_look_due:
                 pause_s = 0
             if polls or pause_s:
                 self._has_tried.set()
@@ -371,7 +374,7 @@ class Relay(ABC):
         await watch.follow(statement, is_running)
 
     def _execute(self, statement: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-        is_read = statement in (self._table.oldest, self._table.rows, self._table.survey)
+        is_read = statement in (self._table.oldest, self._table.rows, self._table.survey, self._table.trees_among)
         self._statement = Statement(monotonic(), 0 if is_read else _ROW_LOCK_S)
         try:
             for _ in range(_CONFLICT_RETRIES):
@@ -416,6 +419,8 @@ class Relay(ABC):
         return self._execute(self._table.oldest, now_ms, OUTBOX_BATCH_COUNT_MAX)
 
     def _relay_claimed(self, claimed: list[Row], claim: _Claim) -> None:
+        if any(member_of_row(row.message) for row in claimed):
+            self._reporter.looks.note_members()
         by_topic = defaultdict[str, list[Row]](list)
         for row in claimed:
             try:
@@ -441,7 +446,6 @@ class Relay(ABC):
 
         try:
             claim.during(partial(self.prepare, topic, rows[0].message))
-            claim.during(partial(self._learn_request_limit, rows))
             refusals = self._deliver(topic, rows, claim)
             sent = [row for row in rows if row.id not in refusals]
             claim.during(partial(self.on_sent, topic, sent))
@@ -483,13 +487,6 @@ class Relay(ABC):
             del self._senders[next(iter(self._senders))]
         return sender
 
-    def _learn_request_limit(self, rows: list[Row]) -> None:
-        """Ask for the broker's request limit at first and after a failure, since exceeding it looks like an outage."""
-        if not self._has_asked_for_limit or any(row.try_count > 1 for row in rows):
-            runner = self._client._runner()
-            runner.call(runner.session.look_up_request_limit())
-            self._has_asked_for_limit = True
-
     def stored_jobs(self, topic: str, rows: Sequence[Row]) -> dict[int, Record[bytes]]:
         """The first message of each of these rows that has one in the topic, by the row's id."""
         found: dict[int, Record[bytes]] = {}
@@ -525,7 +522,7 @@ class Relay(ABC):
         while True:
             ids = [row.id for row in _unsent(rows, stored, refusals) if row.id not in sent]
             try:
-                _send_within_limit(self._topic(topic), [messages[id] for id in ids], _time(timestamp_ms), sender)
+                _send_buffered(self._topic(topic), [messages[id] for id in ids], _time(timestamp_ms), sender)
             except SendError as error:
                 sent.update(ids[number] for number in error.stored)
                 number, refusal = _refusal_in(error)
@@ -573,7 +570,7 @@ def send_all(
     unsent = list(enumerate(messages))
     while unsent:
         try:
-            _send_within_limit(topic, [message for _, message in unsent], time)
+            _send_buffered(topic, [message for _, message in unsent], time)
         except SendError as error:
             number, refusal = _refusal_in(error)
             refusals[unsent[number][0]] = refusal
@@ -594,38 +591,24 @@ def _refusal_in(error: SendError) -> tuple[int, BaseException]:
     return number, cause
 
 
-def _send_within_limit(
+def _send_buffered(
     topic: Topic[bytes], messages: Sequence[Message | Event], time: datetime | None, sender: Sender | None = None
 ) -> None:
-    """Send no more at once than fits in a request, so that a larger message goes alone. Raises: SendError."""
+    """Send messages, and wait until all are durable. Raises: SendError."""
     runner = topic._runner()
     if sender is None:
         buffer = topic.buffered()
     else:
         buffer = Buffer(runner.session.buffer_of(sender, topic._codec, runner.call_soon), runner, topic)
 
-    request_limit = runner.session.request_limit
     now_ms = topic._codec.now_ms()  # only once, or a job could become due before an earlier job with the same delay
-    buffered_size = 0
     with buffer:
         for message in messages:
-            size = _request_size(message)
-            if buffered_size + size > request_limit:
-                buffer.flush()
-                buffered_size = 0
             headers = headers_to_send(message, now_ms)
             buffer.send(message.value, key=message.key, headers=headers, timestamp=time)
-            buffered_size += size
-
-
-def _request_size(message: Message | Event) -> int:
-    header_sizes = [len(name.encode()) + len(value or b"") + _HEADER_OVERHEAD_SIZE for name, value in message.headers]
-    return len(message.value or b"") + len(message.key or b"") + sum(header_sizes) + REQUEST_OVERHEAD_SIZE
 
 
 def _is_caused_by_one_message(error: BaseException) -> bool:
-    if isinstance(error, RequestTooLarge):
-        return True
     return isinstance(error, ServerError) and error.code in _MESSAGE_REFUSALS
 
 

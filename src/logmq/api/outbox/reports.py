@@ -5,16 +5,20 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
 from logmq.api.admin.outboxes import record_cancellations
-from logmq.api.outbox.table import ForeignRow, PostponedRow, Survey, Table
+from logmq.api.outbox.looks import TreeLooks
+from logmq.api.outbox.messages import member_of_row
+from logmq.api.outbox.table import ForeignRow, PostponedRow, Row, Survey, Table
 from logmq.client.errors import CannotConnect, ClientClosed, TimedOut
 from logmq.config.groups import is_task_queue
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError, NotAuthorized
 from logmq.limits import OUTBOX_REASON_LENGTH_MAX, OUTBOX_REPORT_INTERVAL_S, OUTBOX_ROWS_LISTED_MAX
+from logmq.records.job_headers import TreeMember
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.wire.http.outboxes import (
     REPORT_OUTBOX,
@@ -23,6 +27,7 @@ from logmq.wire.http.outboxes import (
     RelayOrders,
     RelayReport,
 )
+from logmq.wire.http.trees import DESCRIBE_TREE, TreeQuery
 
 if TYPE_CHECKING:
     from logmq.api.session.runner import SessionThread
@@ -31,6 +36,9 @@ _log = logger("logmq.outbox")
 
 _REPORT_TIME_MAX_S = 3.0
 """Rows wait meanwhile."""
+_TREE_POLL_MS = 20
+_TREE_WAIT_S = 2.0
+"""How long a flush waits for the end of a tree, which something else may still hold open."""
 _UNAUTHORIZED_INTERVAL_S = 60.0
 """Each try leaves a line in the broker's audit log."""
 _FOREIGN_WAIT_MAX_MS = 60_000
@@ -63,6 +71,7 @@ class Reporter:
         self._declined: list[ForeignRows] | None = []
         self._unrelayed_topic: str | None = None
         self._was_answered = True
+        self.looks = TreeLooks(partial(execute, table.trees_among), self._send, self._await_end)
 
     def note_refusal(self, row_id: int, task: str | None, reason: str) -> None:
         """Remember why a row stays in the table, which has no column for that."""
@@ -108,6 +117,7 @@ class Reporter:
         self._interval_s = OUTBOX_REPORT_INTERVAL_S
         self._was_answered = True
         self._cancelled = []
+        self.looks.take(orders.questions)
         self._has_news = survey.backlog_count > 0 and (not is_idle or bool(self._table.undecided))
         self._cancel(orders.cancel, survey.refused)
         adopted = [rows for rows in orders.adopt if rows in orders.known or rows.group in self._table.other_groups]
@@ -147,6 +157,21 @@ class Reporter:
 
         return runner.call(send())
 
+    def _await_end(self, root: str) -> None:
+        """Wait until a tree has ended, or has unfinished members again, which may be waiting for this worker."""
+        runner = self._runner()
+        caller = runner.session.admin.caller
+
+        async def wait() -> None:
+            request = DESCRIBE_TREE(TreeQuery(_TREE_POLL_MS), group=self._group, root=root)
+            async with asyncio.timeout(_TREE_WAIT_S):
+                while True:
+                    tree = await caller("wait for a tree").try_once(request)
+                    if tree.has_ended or tree.pending or tree.running:
+                        return
+
+        runner.call(wait())
+
     def _note_rejection(self, error: LogMQError) -> None:
         if isinstance(error, NotAuthorized):
             self._interval_s = _UNAUTHORIZED_INTERVAL_S
@@ -164,12 +189,16 @@ class Reporter:
 
     def _cancel(self, wanted: list[RefusedRow], refused: list[PostponedRow]) -> None:
         resting = {(_id_of(row), row.topic): row for row in refused if not row.is_being_tried}
+        deleted: dict[RefusedRow, TreeMember | None] = {}
         for one in wanted:
-            row = resting.get((one.id, one.topic))
-            if row is not None and self._execute(self._table.delete, [row.id], row.claimed_until_ms):
+            if (row := resting.get((one.id, one.topic))) is None:
+                continue
+            stored: list[Row] = self._execute(self._table.rows, [row.id], row.claimed_until_ms)
+            if stored and self._execute(self._table.delete, [row.id], row.claimed_until_ms):
                 self._cancelled.append(one.id)
+                deleted[one] = member_of_row(stored[0].message)
 
-        if deleted := [one for one in wanted if one.id in self._cancelled]:
+        if deleted:
             self._reported_ms = 0  # a client is waiting for the confirmation
             runner = self._runner()
             runner.call(record_cancellations(runner.session.admin, self._group, deleted))

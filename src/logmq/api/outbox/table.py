@@ -89,6 +89,9 @@ class Table(Protocol):
     def survey(self) -> Survey:
         """Count the rows. This takes several queries."""
 
+    def trees_among(self, roots: Sequence[str]) -> dict[str, bool]:
+        """Find out which of these trees have any row in the table, and for each whether a row has been refused."""
+
     @property
     def undecided(self) -> Sequence[ForeignRows]:
         """The rows of other applications at which the last poll has stopped: they are neither adopted nor declined."""

@@ -79,11 +79,10 @@ class SendBuffer:
         headers: Any,
         timestamp: Any,
         partition: Any,
-    ) -> int:
+    ) -> tuple[int, bool]:
         """Take the first of these values, as many as fit. The arguments are those of `ValueCodec.chunk`.
 
-        Returns 0 if the caller can go on with further values. Otherwise the caller must first wait for `drain`, and the
-        result is the number of values that were taken.
+        Returns the number of values that were taken, and whether the caller must wait for `drain` before it goes on.
         Raises: SendError; the error of a wrong value, after the values before that value have been taken.
         """
         if self.error is not None:
@@ -109,9 +108,9 @@ class SendBuffer:
             self._chunk_left -= size
         if error is not None:
             raise error
-        return len(messages) if len(messages) < len(values) or self._chunk_left < 0 or self._sender.is_closing else 0
+        return len(messages), self._chunk_left < 0 or self._sender.is_closing
 
-    def add_until_full(
+    def add_from(
         self,
         values: Sequence[Any],
         start: int,
@@ -119,24 +118,23 @@ class SendBuffer:
         key_of: Callable[[Any], Any] | None,
         headers: Any,
         partition: Any,
-    ) -> int:
-        """Take the values from the index `start` on, a chunk at a time. Raises: as `add`.
+    ) -> tuple[int, bool]:
+        """Take a chunk of the values from the index `start` on. Raises: as `add`.
 
-        Returns 0 once all are taken, and otherwise the index at which to go on after `drain`.
+        Returns the index of the next value, and whether the caller must wait for `drain` before it goes on.
         """
-        while chunk := values[start : start + _CHUNK_COUNT_MAX]:
-            if taken_count := self.add(chunk, key, key_of, headers, None, partition):
-                return start + taken_count
-            start += len(chunk)
-        return 0
+        count, must_wait = self.add(values[start : start + _CHUNK_COUNT_MAX], key, key_of, headers, None, partition)
+        return start + count, must_wait
 
     async def add_all(
         self, values: Sequence[Any], key: Any, key_of: Callable[[Any], Any] | None, headers: Any, partition: Any
     ) -> None:
         """On the event loop, take all these values, and wait whenever too many are unanswered. Raises: as `add`."""
         start = 0
-        while start := self.add_until_full(values, start, key, key_of, headers, partition):
-            await self.drain()
+        while start < len(values):
+            start, must_wait = self.add_from(values, start, key, key_of, headers, partition)
+            if must_wait:
+                await self.drain()
 
     async def drain(self) -> None:
         """Send what was added, and wait while too much is unanswered. Raises: SendError."""

@@ -9,7 +9,6 @@ They have connections of their own, since the broker may take a while to judge t
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 
 from logmq.api.arguments.conditions import DatedReceipt
 from logmq.api.arguments.values import Outgoing
@@ -21,6 +20,7 @@ from logmq.api.kafka.requests import INIT_PRODUCER_ID, check
 from logmq.api.kafka.retry import Retry, full_attempt_s, is_in_doubt, is_transient
 from logmq.api.record import Receipt
 from logmq.api.sending.routing import Route
+from logmq.api.sending.sender import REQUEST_LIMIT_RULE
 from logmq.client.errors import ClientClosed, OutcomeUnknown, ServerError, TimedOut, refusal_of
 from logmq.errors import Conflict, LogMQError, MessageTooLarge
 from logmq.limits import CONDITIONAL_APPENDS_MAX
@@ -34,6 +34,7 @@ from logmq.wire.conditions import (
     Stored,
 )
 from logmq.wire.failures import error_of
+from logmq.wire.protocol import PLAIN_REQUEST_SIZE_MAX
 
 _CONCURRENCY_MAX = 8 * CONDITIONAL_APPENDS_MAX
 """As many as a broker carries out for one connection. Each needs a producer id, which partitions remember for a day."""
@@ -43,11 +44,10 @@ _EPOCH_MAX = 0x7FFE
 class ConditionalSender:
     """The conditional sends of a session. Not thread-safe."""
 
-    def __init__(self, cluster: ClusterClient, opening: Tasks, request_limit: Callable[[int], Awaitable[int]]) -> None:
-        """Sends wait for the feeds that are `opening`. `request_limit` tells the limit for a request of some size."""
+    def __init__(self, cluster: ClusterClient, opening: Tasks) -> None:
+        """Sends wait for the feeds that are `opening`."""
         self._cluster = cluster
         self._opening = opening
-        self._request_limit = request_limit
         self._loop = asyncio.get_running_loop()
         self._links = Links(cluster.watchdog, disconnect_after_s=full_attempt_s(cluster.timeout_s))
         self._routes: dict[str, tuple[Route, asyncio.Lock]] = {}
@@ -150,10 +150,7 @@ class ConditionalSender:
         batch = encode_batch([message.body for message in messages], times_ms, producer, 0, transactional=False)
         has_chosen_times = any(message.has_chosen_time for message in messages)
         append = ConditionalAppend(route.topic, messages[0].partition, condition, batch, has_chosen_times)
-        size = size_of(append)
-        if size > (limit := await self._request_limit(size)):
-            rule = "the broker takes requests of at most {} (kafka_request_size_max_bytes)"
-            raise ServerError("MESSAGE_TOO_LARGE", str(MessageTooLarge(size, limit, rule)))
+        self._check_size(size_of(append))
 
         link = await self._links.to(leader, retry.attempt_in_time_s)
         try:
@@ -161,6 +158,15 @@ class ConditionalSender:
         except LogMQError as error:
             retry.in_doubt |= is_in_doubt(error)
             raise
+
+    def _check_size(self, size: int) -> None:
+        """Refuse a request at which the broker would close the connection. Raises: MessageTooLarge."""
+        limit, rule = min(
+            (self._cluster.request_limit, REQUEST_LIMIT_RULE),
+            (PLAIN_REQUEST_SIZE_MAX, "messages with a condition can have at most {} together"),
+        )
+        if size > limit:
+            raise ServerError("MESSAGE_TOO_LARGE", str(MessageTooLarge(size, limit, rule)))
 
 
 def _stored(outcome: AppendOutcome) -> Stored:

@@ -33,6 +33,8 @@ from logmq.wire.kafka_reader import MalformedMessage
 _TAKE_OVER_S = 0.25
 """How long messages wait for a direct attempt, whose thread may be stuck in a signal handler, before it is repeated."""
 _POLL_S = 0.005
+_REQUEST_OVERHEAD_SIZE = 512
+"""More than a request adds to the key, value and headers of one message, with the longest name of a topic."""
 _HANDOVER_MAX_S = 1.0
 
 
@@ -62,6 +64,8 @@ class DirectSender(Sender):
         if attempt.message.key is not None:  # first, since a version that is too old is only refused
             attempt.layout_version = route.layout_version
         if self._placer.unplaced or self._busy or (partition := route.partition_of(attempt.message)) is None:
+            return None
+        if len(attempt.message.body) + _REQUEST_OVERHEAD_SIZE > self._cluster.request_limit:
             return None
         twin = self._cluster.links.open(route.leader(partition))
         return self.links.attempt(twin, partial(self._send_on, attempt, partition))

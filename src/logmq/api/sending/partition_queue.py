@@ -20,11 +20,7 @@ from logmq.runtime.liveness import Wait
 from logmq.runtime.threads import shared_property
 
 _BATCH_COUNT_MAX = 8_000
-REQUEST_OVERHEAD_SIZE = 512
-"""More than a request adds to the key, value and headers of one message, with the longest name of a topic."""
 OWNER = attrgetter("owner")
-_BODY = attrgetter("body")
-_TIME = attrgetter("timestamp_ms")
 _HAS_CHOSEN_TIME = attrgetter("has_chosen_time")
 _IS_FOLLOW_UP = attrgetter("is_follow_up")
 
@@ -113,10 +109,6 @@ class PartitionQueue:
         has_failed = self.retry is not None and self.retry.error is not None
         return any(map(_IS_FOLLOW_UP, self.batch)) or (has_failed and any(map(_IS_FOLLOW_UP, self.unsent)))
 
-    def exceeds(self, request_limit: int) -> bool:
-        """Whether the batch is a single message that may not fit in a request of this size."""
-        return len(self.batch) == 1 and len(self._encoded) + REQUEST_OVERHEAD_SIZE > request_limit
-
     def seal(self, producer: ClientProducer, size_max: int, *, transactional: bool) -> bytes:
         """The batch to send: the last one again, or the next from the queue."""
         if not self.batch:
@@ -126,7 +118,7 @@ class PartitionQueue:
             elif numbering.producer != producer:
                 numbering.restart(producer)
 
-            bodies = list(map(_BODY, self.unsent[: self.count_max]))
+            bodies = [one.body for one in self.unsent[: self.count_max]]
             count = 1
             if len(bodies) > 1:
                 total_sizes = list(accumulate(map(len, bodies)))
@@ -135,7 +127,7 @@ class PartitionQueue:
             del self.unsent[:count]
 
             # The bytes are kept, so that the broker recognises a repeated batch.
-            times = list(map(_TIME, self.batch))
+            times = [one.timestamp_ms for one in self.batch]
             self._encoded = encode_batch(
                 bodies[:count], times, producer, numbering.sequence, transactional=transactional
             )

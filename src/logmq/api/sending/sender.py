@@ -22,7 +22,7 @@ from typing import Any
 from logmq.api.arguments.values import Outgoing
 from logmq.api.kafka.batches import ClientProducer, compress_batch
 from logmq.api.kafka.cluster import ClusterClient
-from logmq.api.kafka.link import KafkaLink
+from logmq.api.kafka.link import REQUEST_HEAD_SIZE, KafkaLink
 from logmq.api.kafka.produce import PRODUCE_KEY, PRODUCE_VERSION, ProduceResult, produce_request, produce_results
 from logmq.api.kafka.requests import INIT_PRODUCER_ID, Code, check, refusal
 from logmq.api.kafka.retry import ATTEMPT_MIN_S, Retry, full_attempt_s, is_in_doubt, is_transient
@@ -39,8 +39,8 @@ from logmq.api.sending.partition_queue import (
 from logmq.api.sending.placing import Placer
 from logmq.api.sending.routing import Route
 from logmq.client.address import Address
-from logmq.client.errors import ClientClosed, ConnectionLost, OutcomeUnknown
-from logmq.errors import LogMQError, UnknownPartition
+from logmq.client.errors import ClientClosed, OutcomeUnknown
+from logmq.errors import LogMQError, MessageTooLarge, UnknownPartition
 from logmq.limits import KIB, MIB
 from logmq.records.batches import Compression
 from logmq.runtime.background import Tasks
@@ -55,16 +55,12 @@ _BATCH_SIZE_MAX = 768 * KIB
 _INLINE_SIZE_MAX = 64 * KIB
 """Batches with more bytes than this are compressed in later turns of the event loop."""
 _REQUEST_SIZE_MAX = 8 * MIB
-_DEFAULT_REQUEST_LIMIT = 100 * MIB
+REQUEST_LIMIT_RULE = "the broker takes requests of at most {} (kafka_request_size_max_bytes)"
 _TIMER_MIN_S = 0.02
 """Deadlines are checked no more often than this, since a check looks at every waiting message."""
 _CAUSED_BY_A_MESSAGE = frozenset({Code.MESSAGE_TOO_LARGE, Code.INVALID_RECORD, Code.INVALID_TIMESTAMP})
 _STALL_S = 0.1
 """A timer that is later than this shows that the event loop was blocked."""
-
-
-class RequestTooLarge(OutcomeUnknown):
-    """The connection was lost during a request that exceeds the broker's limit, as far as the client knows it."""
 
 
 class _Request:
@@ -140,8 +136,6 @@ class Sender:
         """The next `_flush` sends the batches of these queues."""
         self._is_flush_due = False
         self._attempt_s = full_attempt_s(cluster.timeout_s)
-        self.request_limit = _DEFAULT_REQUEST_LIMIT
-        """The broker closes the connection at a larger request, without an answer."""
         self.is_closing = False
         """Whether the client has begun to close, and so does not wait for messages that are buffered from now on."""
         self._is_closed = False
@@ -373,6 +367,9 @@ class Sender:
                     queue.sent_s = now_s
                     request.sent[queue.route.topic, queue.partition] = queue
             body = self._encode_request(batches)
+            if (size := REQUEST_HEAD_SIZE + len(body)) > self._cluster.request_limit:
+                self._post_less(link, producer, queues, size)
+                return
             partition = next(iter(request.sent), None)
             wait = link.post(PRODUCE_KEY, PRODUCE_VERSION, body, self._attempt_s, partition, request)
         except Exception as error:
@@ -383,6 +380,23 @@ class Sender:
             queue.wait = wait
             if queue.retry is not None and queue.retry.in_doubt:  # a proxy may have been passing the last attempt on
                 wait.timeout_s = self._attempt_s + wait.size // PROXY_BYTES_PER_S
+
+    def _post_less(self, link: KafkaLink, producer: ClientProducer, queues: list[PartitionQueue], size: int) -> None:
+        """Deal with sealed batches whose request has a size at which the broker would close the connection.
+
+        They are divided among several requests. A batch that is too large by itself is treated as refused.
+        """
+        for queue in queues:
+            queue.sent_s = None
+        if middle := len(queues) // 2:
+            self._post(link, producer, queues[:middle])
+            self._post(link, producer, queues[middle:])
+            return
+
+        (queue,) = queues
+        reason = str(MessageTooLarge(size, self._cluster.request_limit, REQUEST_LIMIT_RULE))
+        result = ProduceResult(queue.route.topic, queue.partition, Code.MESSAGE_TOO_LARGE, reason, -1, None, False)
+        self._answered(queues, {queue: result})
 
     def _encode_request(self, batches: dict[PartitionQueue, bytes]) -> bytes:
         """The Produce request for these sealed batches. Most have a single batch, and are prepared in advance."""
@@ -510,17 +524,9 @@ class Sender:
 
         If the error is final, this fails the messages and returns None.
         """
-        retry = _retry_of(queue)
-        if isinstance(error, ConnectionLost) and queue.exceeds(self.request_limit):
-            self._retire(queue)
-            queue.retry = None
-            size = len(queue.batch[0].body)
-            reason = f"a message of {size} bytes probably exceeds the broker's kafka_request_size_max_bytes"
-            report_failed(queue.take(), RequestTooLarge(f"{error}; {reason}"))
-        elif isinstance(error, LogMQError) and is_transient(error):
-            return retry.failed(error)
-        else:
-            self._give_up(queue, error)
+        if isinstance(error, LogMQError) and is_transient(error):
+            return _retry_of(queue).failed(error)
+        self._give_up(queue, error)
         return None
 
     def _give_up(self, queue: PartitionQueue, error: Exception) -> None:

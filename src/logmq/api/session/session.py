@@ -29,7 +29,7 @@ from logmq.api.sending.transactions import TransactionRunner
 from logmq.api.waiting import abandonable, watch_for_ctrl_c
 from logmq.client.address import Address
 from logmq.client.errors import ClientClosed, PartitionLost
-from logmq.errors import LogMQError, RequestError
+from logmq.errors import LogMQError
 from logmq.records.batches import Compression
 from logmq.runtime.background import Tasks
 from logmq.runtime.threads import shared_property
@@ -121,12 +121,7 @@ class ClientSession:
         """Sends the messages that have a condition."""
         from logmq.api.sending.conditional import ConditionalSender  # noqa: PLC0415 - most programs have none
 
-        async def request_limit(size: int) -> int:
-            if size > self.request_limit:
-                await self.look_up_request_limit()
-            return self.request_limit
-
-        return ConditionalSender(self._cluster, self._opening, request_limit)
+        return ConditionalSender(self._cluster, self._opening)
 
     @shared_property
     def fenced_senders(self) -> FencedSenders:
@@ -168,16 +163,6 @@ class ClientSession:
         """Stop sending the messages whose owners no longer want them."""
         self._sender.drop_withdrawn()
 
-    @property
-    def request_limit(self) -> int:
-        """The size of the largest request that the broker takes; the default until it has been looked up."""
-        return self._sender.request_limit
-
-    async def look_up_request_limit(self) -> None:
-        """Update `request_limit`, if this user may see the broker's settings."""
-        with suppress(RequestError):
-            self._sender.request_limit = await self.admin.request_limit()
-
     def has_set_up(self, topic: str) -> bool:
         """Whether this client has given a topic its settings, as for tasks. For any thread."""
         return "admin" in vars(self) and self.admin.restorer.keeps(topic)
@@ -212,7 +197,6 @@ class ClientSession:
         self, sender: Sender, codec: ValueCodec, call_soon: Callable[[Callable[[], None]], object]
     ) -> SendBuffer:
         """A new buffer for one of the `fenced_senders`. Closing the session does not wait for its messages."""
-        sender.request_limit = self.request_limit
         return SendBuffer(codec, sender, set(), call_soon)
 
     def feed(self, plan: ReadPlan, group: str | None = None, *, auto_commit: bool = True) -> RecordFeed:

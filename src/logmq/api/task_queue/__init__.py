@@ -24,12 +24,14 @@ deployments.py   * how a task waits for a worker with other code
 
 Enqueueing them, and following their jobs:
 
+trees.py           `Tree` and `AsyncTree`: a root and all the jobs that it has started
 task.py            `Task` and `AsyncTask`, which enqueue calls
 scheduled_calls.py the schedules that a program makes at run time
 enqueueing.py      makes messages of calls, within the middleware; `enqueue_many`
 outboxes.py        the rows of an outbox for jobs and events, and their relay
 parents.py         the jobs that the running job has waited for
 jobs.py            `TaskJob` and `AsyncTaskJob`: state, progress, result and cancelling
+membership.py    * which tree a new job joins
 merging.py         follows a unique job to the one that does its work
 current.py         the running task; current_job.py has `current_job`
 

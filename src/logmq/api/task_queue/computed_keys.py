@@ -59,7 +59,9 @@ def computed_keys(attempt: Attempt, options: ConditionOptions, call: TaskCall, s
             return None
         raise
 
-    left_out = _MERGING_HEADERS if is_old or "merging" in without else ()
+    member = attempt.membership()
+    is_root = member is not None and member.root == member.enqueued_by
+    left_out = _MERGING_HEADERS if is_old or is_root or "merging" in without else ()
     headers = [header for header in headers if job_headers.RULES[header[0]].is_computed and header[0] not in left_out]
     if not headers:
         return None

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, TypeAlias, cast
-from uuid import UUID
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias, cast
 
+from logmq.api.arguments.job_uuids import JobOrUuid, uuid_of
 from logmq.api.arguments.limits import checked_places, checked_rate
 from logmq.api.arguments.values import Duration, duration_ms, milliseconds
 from logmq.api.task_queue.keys import Key, key_of
@@ -19,7 +19,6 @@ from logmq.api.task_queue.signature import TaskSignature
 from logmq.limits import JOB_DELAY_MAX_MS, JOB_PARENTS_MAX
 from logmq.records import job_headers
 from logmq.values.arguments import check_several, checked
-from logmq.wire.job_records import as_uuid
 
 if TYPE_CHECKING:
     from logmq.api.task_queue.messages import Call
@@ -30,15 +29,10 @@ _TRACE_HEADERS = frozenset({"traceparent", "tracestate", "baggage"})
 _NO_SHORT_LIMIT = "cannot have a max_per_key above 1, since equal calls would run at once; use limit=logmq.Limit(...)"
 
 
-class _HasUuid(Protocol):
-    @property
-    def uuid(self) -> str: ...
-
-
 KeyRule: TypeAlias = "bool | str | Callable[[TaskCall], object]"
 """True for all arguments, a constant key, or a function that returns the key of a call."""
 LimitRule: TypeAlias = Limit | Literal[False]
-Parent: TypeAlias = _HasUuid | str | UUID
+Parent: TypeAlias = JobOrUuid
 
 _Headers: TypeAlias = list[tuple[str, bytes | None]]
 
@@ -186,23 +180,12 @@ NO_CONDITIONS = ConditionOptions()
 
 def _uuids_of(after: Parent | Iterable[Parent]) -> bytes:
     is_one = isinstance(after, str | bytes) or not isinstance(after, Iterable)
-    uuids = list(map(_uuid_of, [after] if is_one else after))  # type: ignore[arg-type]
+    parents: Any = [after] if is_one else after
+    uuids = [uuid_of(parent, "after takes enqueued jobs or their uuids") for parent in parents]
     if len(uuids) > JOB_PARENTS_MAX:
         remedy = "let a job for each part of them run first, and this one after those"
         raise ValueError(f"a job can run after at most {JOB_PARENTS_MAX} others, not {len(uuids)}; {remedy}")
     return ",".join(uuids).encode()
-
-
-def _uuid_of(parent: Any) -> str:
-    if isinstance(parent, str | UUID):
-        text = str(parent)
-    elif hasattr(type(parent), "uuid"):
-        text = parent.uuid
-    else:
-        raise TypeError(f"after takes enqueued jobs or their uuids, not {type(parent).__name__}")
-    if (uuid := as_uuid(text)) is None:
-        raise ValueError(f"after takes enqueued jobs or their uuids, not {text!r}")
-    return uuid
 
 
 def _expiry_of(expires: Duration | datetime) -> bytes:
@@ -291,7 +274,10 @@ def _key_of(rule: KeyRule | None, call: TaskCall, stored: Call | None) -> Key | 
     elif stored is None or signature.is_remote:  # only its worker knows the types of a remote task
         key = call.arguments
     else:
-        key = signature.key_input(call._args, call._kwargs, stored)
+        try:
+            key = signature.key_input(call._args, call._kwargs, stored)
+        except RecursionError:
+            raise TypeError(f"cannot make a key for task {call.task}: an argument is nested too deeply") from None
     try:
         return key_of(key)
     except (TypeError, RecursionError) as error:

@@ -8,6 +8,7 @@ from datetime import datetime
 from functools import update_wrapper
 from typing import TYPE_CHECKING, Generic, NoReturn, ParamSpec, Self, TypeVar, cast
 
+from logmq.api.arguments.job_uuids import JobOrUuid, uuid_of
 from logmq.api.arguments.values import Duration, bytes_of
 from logmq.api.task_queue.applications import queue_topic
 from logmq.api.task_queue.celery_habits import TASK_METHODS, explaining_options, no_such_attribute
@@ -73,6 +74,7 @@ class DefinedTask(Generic[P, R_co]):
         debounce: Duration | None = None,
         max_debounce: Duration | None = None,
         expires: Duration | datetime | None = None,
+        tree: bool | JobOrUuid | None = None,
     ) -> Self:
         """Return a copy of the task that enqueues its jobs with these options.
 
@@ -86,6 +88,10 @@ class DefinedTask(Generic[P, R_co]):
           `expires` replace the decorator's options. Here `expires` can also be a time. With `debounce=0`, a debounced
           task runs at once.
         - `limit` replaces the task's limit, for example to give a job other numbers. With False, the job has none.
+        - `tree=True` makes each job the root of a tree, which `mq.tree(job)` follows. Whatever a running member
+          enqueues in its application is a member too, unless that has `tree=False`. Other code adds a member by giving
+          the root or its uuid. A root cannot be unique or debounced, have a `dedup_id`, or be enqueued by a member.
+          A member is merged only with members of its tree, and its `dedup_id` lasts as long as the tree.
         - The other options are those of `Topic.send`.
 
         Raises `TypeError` or `ValueError` for a wrong option.
@@ -95,7 +101,9 @@ class DefinedTask(Generic[P, R_co]):
         topic = None if queue is None else queue_topic(queue, definition.client.registry.group)
         if headers is not None:
             headers = {**(definition.sending.own_headers or {}), **checked_headers(headers)}
-        given = Sending(delay, due, dedup_id, priority, raw_key, topic, headers)
+        if tree is not None and not isinstance(tree, bool):
+            tree = uuid_of(tree, "tree takes True, False, or the root of a tree or its uuid")
+        given = Sending(delay, due, dedup_id, priority, raw_key, topic, headers, tree)
         definition.sending = definition.sending.changed(given)
         definition.conditions = definition.conditions.changed(
             after=after,
@@ -115,6 +123,8 @@ class DefinedTask(Generic[P, R_co]):
             raise ValueError(
                 "debounce sets the job's due time, so it cannot have delay or due; debounce=0 turns it off"
             )
+        if definition.sending.tree is True:
+            _check_root(definition)
         return cast(Self, definition.task)
 
     def __repr__(self) -> str:
@@ -123,6 +133,16 @@ class DefinedTask(Generic[P, R_co]):
     def __reduce__(self) -> str:
         """A worker process that is not forked imports the task, as it would a function."""
         return self._definition.function.__qualname__
+
+
+def _check_root(task: TaskDefinition) -> None:
+    """A root that turned out to be a duplicate would leave its tree without a member. Raises: ValueError."""
+    if task.conditions.debounce_ms:
+        raise ValueError("the root of a tree cannot be debounced; add debounce=0 and unique=False to tree=True")
+    if task.conditions.unique:
+        raise ValueError("the root of a tree cannot be unique; add unique=False to tree=True")
+    if task.sending.dedup_id is not None:
+        raise ValueError("the root of a tree cannot have a dedup_id")
 
 
 def definition_of(task: object) -> TaskDefinition:

@@ -39,6 +39,8 @@ class Sending(NamedTuple):
     topic: str | None = None
     own_headers: Mapping[str, str] | None = None
     """The application's. Middleware may change them, so enqueueing.py adds them to a message."""
+    tree: bool | str | None = None
+    """True for a root, False for a job in no tree, or the uuid of a root. With None, the running job decides."""
 
     def changed(self, given: Sending) -> Sending:
         """Return a copy of these options in which each option that `given` sets is replaced.

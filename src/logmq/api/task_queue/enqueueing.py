@@ -17,8 +17,9 @@ from logmq.api.arguments.values import Outgoing, header_bytes
 from logmq.api.sending.buffer import SendBuffer
 from logmq.api.session.handles import TopicHandle, one_call
 from logmq.api.task_queue.conditions import NO_CONDITIONS
-from logmq.api.task_queue.current import must_be_awaited
+from logmq.api.task_queue.current import foreign_job, must_be_awaited, task_context
 from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
+from logmq.api.task_queue.membership import add_tree_headers, inherited_member
 from logmq.api.task_queue.messages import Call, TaskMessage, checked_headers
 from logmq.api.task_queue.middleware import TaskCall, ignored_change
 from logmq.api.task_queue.task_client import PublicClient, TaskClient
@@ -107,8 +108,13 @@ def enqueueing(
     middleware surrounds the block.
     """
     messages: list[TaskMessage] = []
+    is_in_job = task_context.get(None) is not None or foreign_job.get(None) is not None
+    inherited = inherited_member(client.registry.group) if is_in_job and not for_schedule else None
     for task, run in groupby(calls, _TASK):
-        messages += task.messages(list(map(_ENCODED, run)), for_schedule=for_schedule)
+        made = task.messages(list(map(_ENCODED, run)), for_schedule=for_schedule)
+        if inherited is not None or task.sending.tree:
+            add_tree_headers(task, made, inherited)
+        messages += made
     if calls and client.registry.middleware:
         return _within_middleware(client, calls, messages)
 

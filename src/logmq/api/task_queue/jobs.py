@@ -36,10 +36,11 @@ from logmq.wire.job_lookups import JobLookup
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, as_uuid, identity_in
 from logmq.wire.job_state import TaskState
 from logmq.wire.jobs import JobId, JobReport
+from logmq.wire.trees import member_in
 
 if TYPE_CHECKING:
     from logmq.api.admin.topics import Admin
-    from logmq.api.outbox.messages import Refused, Unrelayed
+    from logmq.api.outbox.messages import Unrelayed
     from logmq.api.task_queue.clients import WorkerClient
     from logmq.api.task_queue.defined_task import DefinedTask
     from logmq.api.task_queue.definition import TaskDefinition
@@ -60,16 +61,19 @@ _RELAY_WAIT_S = 10.0
 _SUBTASK_WAIT_S = 1.0
 """A task that waits longer for a result is warned. Reading that of a job that has ended takes less."""
 _RUN_SLOTS = ("_bookmark", "_runs", "_snoozes")
+_TREE_SLOTS = ("_tree", "_enqueued_by")
 
 
 class _RecordSlot:
     """A dataclass has slots only for its fields."""
 
-    __slots__ = ("_bookmark", "_ended", "_runs", "_snoozes", "_wait_reason")
+    __slots__ = ("_bookmark", "_ended", "_enqueued_by", "_runs", "_snoozes", "_tree", "_wait_reason")
     _wait_reason: str | None
     _bookmark: Any
     _runs: int | None
     _snoozes: int | None
+    _tree: str | None
+    _enqueued_by: str | None
 
 
 @dataclass(frozen=True, slots=True, init=False)
@@ -153,21 +157,37 @@ class TaskStatus(_RecordSlot, Generic[R_co]):
         """How many of its `runs` have ended with a snooze."""
         return getattr(self, "_snoozes", None) or 0
 
+    @property
+    def tree(self) -> str | None:
+        """The uuid of the root of the job's tree, if it is in one. Like `ended`, it is no field of the dataclass."""
+        return getattr(self, "_tree", None)
+
+    @property
+    def enqueued_by(self) -> str | None:
+        """For a member of a tree, the uuid of the member that has enqueued it; otherwise `None`."""
+        return getattr(self, "_enqueued_by", None)
+
+    def _in_tree(self, tree: str | None, enqueued_by: str | None) -> Self:
+        for name, value in zip(_TREE_SLOTS, (tree, enqueued_by), strict=True):
+            object.__setattr__(self, name, value)
+        return self
+
     def _with_runs(self, bookmark: Any, runs: int, snoozes: int) -> Self:
         for name, value in zip(_RUN_SLOTS, (bookmark, runs, snoozes), strict=True):
             object.__setattr__(self, name, value)
         return self
 
     def __replace__(self, /, **changes: Any) -> Self:
-        """Lets `copy.replace` keep `ended`, the bookmark and the runs."""
+        """Lets `copy.replace` keep `ended`, the bookmark, the runs and the tree."""
         changes.setdefault("ended", self.ended)
-        return replace(self, **changes)._with_runs(self.bookmark, self.runs, self.snoozes)
+        changed = replace(self, **changes)._in_tree(self.tree, self.enqueued_by)
+        return changed._with_runs(self.bookmark, self.runs, self.snoozes)
 
 
 def _later_names(status: TaskStatus[Any]) -> list[str]:
     """What a pickle has after the positional arguments."""
     of_subclass = [field.name for field in fields(status) if field.name not in TaskStatus.__match_args__]
-    return [*of_subclass, "_wait_reason", *_RUN_SLOTS]
+    return [*of_subclass, "_wait_reason", *_RUN_SLOTS, *_TREE_SLOTS]
 
 
 def _arguments_of(status: TaskStatus[Any]) -> list[Any]:
@@ -177,7 +197,7 @@ def _arguments_of(status: TaskStatus[Any]) -> list[Any]:
 def _restore(status: TaskStatus[Any], arguments: list[Any]) -> None:
     count = len(TaskStatus.__match_args__)
     TaskStatus.__init__(status, *arguments[:count])
-    for name, value in zip(_later_names(status), arguments[count:], strict=True):
+    for name, value in zip(_later_names(status), arguments[count:], strict=False):  # an older pickle has fewer
         object.__setattr__(status, name, value)
 
 
@@ -424,7 +444,8 @@ class _JobOfTask(Generic[R_co]):
         job: JobInfo[bytes] = JobInfo(
             self.uuid, "delayed" if is_delayed else "ready", 0, None, None, None, None, uuid=uuid, task=task
         )
-        return replace(job, in_queue=True, wait_reason="it is still in the outbox")
+        tree, enqueued_by = member_in(message.headers) or (None, None)
+        return replace(job, in_queue=True, wait_reason="it is still in the outbox", tree=tree, enqueued_by=enqueued_by)
 
     async def _find_in_queue(
         self, admin: Admin, wait_s: float, *, cancels_refused: bool = False
@@ -441,7 +462,7 @@ class _JobOfTask(Generic[R_co]):
             found = await self._locate(admin)
             if isinstance(found, JobInfo):
                 return found
-            if cancels_refused and found.refused is not None and await self._cancel_row(admin, found.refused):
+            if cancels_refused and found.refused is not None and await self._cancel_row(admin, found):
                 return None
 
             waited_s = monotonic() - began_s
@@ -454,14 +475,17 @@ class _JobOfTask(Generic[R_co]):
             await asyncio.sleep(min(pause_s, wait_s - waited_s))
             pause_s = min(2 * pause_s, _RELAY_POLL_MAX_S)
 
-    async def _cancel_row(self, admin: Admin, row: Refused) -> bool:
+    async def _cancel_row(self, admin: Admin, found: Unrelayed) -> bool:
         """Delete an outbox row that the broker has refused, and record the job as cancelled.
 
         Returns False if the row could not be deleted.
         """
+        row = found.refused
+        assert row is not None
         if not await asyncio.to_thread(row.delete):
             return False
-        await record_cancellations(admin, group_of(row.topic), [RefusedRow(self.uuid, row.topic, self._task.name)])
+        deleted = RefusedRow(self.uuid, row.topic, self._task.name)
+        await record_cancellations(admin, group_of(row.topic), {deleted: member_in(found.message.headers)})
         return True
 
     async def _at_place(self, admin: Admin, id: str) -> JobInfo[bytes]:
@@ -511,7 +535,7 @@ class _JobOfTask(Generic[R_co]):
             finding = self._find_in_queue(admin, inf if wait_s is None else wait_s)
             found = await in_time(f"find job {self.id}", (wait_s or inf) + OVERTIME_S, finding)
             assert found is not None
-            job = await self._queue(admin).wait(found.id, rest_s())
+            job = found if found.has_ended else await self._queue(admin).wait(found.id, rest_s())
         self._check(job)
         original = await self._merged_into(admin, job)
         return job if original is None else await self._handle_of(original)._wait(admin, rest_s(), uuids)
@@ -525,11 +549,15 @@ class _JobOfTask(Generic[R_co]):
 
     async def _cancel(self, admin: Admin) -> bool:
         """Cancel the job, after waiting for it to leave an outbox. Returns False if the job has already ended."""
+        job = await self._leave_outbox(admin)
+        return job is None or await self._cancel_work(admin, job)
+
+    async def _leave_outbox(self, admin: Admin) -> JobInfo[bytes] | None:
+        """Wait until the job is in its queue, and describe it. A refused row is cancelled, and the result is None."""
         client = self._definition.client
         if client.registry.outbox is not None and django.is_testing():
             await asyncio.to_thread(client.registry.relay_for_test, cast("WorkerClient", client.public))
-        job = await self._find_in_queue(admin, _RELAY_WAIT_S, cancels_refused=True)
-        return job is None or await self._cancel_work(admin, job)
+        return await self._find_in_queue(admin, _RELAY_WAIT_S, cancels_refused=True)
 
     async def _cancel_work(self, admin: Admin, job: JobInfo[bytes]) -> bool:
         """Cancel a job that was found in its queue; for a duplicate, its original. Returns False if that has ended."""
@@ -609,6 +637,7 @@ class _JobOfTask(Generic[R_co]):
             job.waits_for,
             wait_reason=job.wait_reason,
         )
+        status._in_tree(job.tree, job.enqueued_by)
         return status._with_runs(job.bookmark, job.runs, (job.ended or job).snoozes)
 
     def _decoded(self, result: Raw) -> R_co:

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict, Unpack
 
 from logmq.api.arguments.values import Duration, bytes_of, with_job_headers
-from logmq.api.outbox.messages import Event, decode_message, encode_message
+from logmq.api.outbox.messages import Event, decode_message, encode_message, member_of_row
 from logmq.api.outbox.relay import Relay
 from logmq.api.outbox.table import Table
 from logmq.api.session.handles import Headers, Key, TopicHandle
+from logmq.api.task_queue.membership import note_outbox
 from logmq.runtime.clock import SYSTEM_CLOCK
-from logmq.wire.job_records import new_uuid
+from logmq.wire.job_records import as_uuid, new_uuid
 
 if TYPE_CHECKING:
     from logmq.api.task_queue.clients import WorkerClient
@@ -69,6 +71,13 @@ def event_row(
     encoded = None if value is None else topic._codec.encode(value)
     uuid = new_uuid(SYSTEM_CLOCK.now_ms())
     return NewRow(uuid, topic.name, encode_message(uuid, topic, encoded, key, headers, Event, owner=owner))
+
+
+def note_members(group: str, outbox_name: Callable[[], str], rows: Sequence[NewRow]) -> None:
+    """Call this before rows are inserted, so that the trees of the members among them wait for the outbox."""
+    members = [(member_of_row(row.message), row.uuid) for row in rows]
+    if roots := {member.root for member, uuid in members if member is not None and member.root != as_uuid(uuid)}:
+        note_outbox(group, outbox_name(), roots)
 
 
 class ClientRelay(Relay):

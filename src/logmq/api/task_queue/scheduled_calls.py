@@ -105,6 +105,7 @@ def _check_repeatable(call: PendingCall) -> None:
         "due": sending.due,
         "dedup_id": sending.dedup_id,
         "after": conditions.after,
+        "tree": sending.tree,
         "debounce": conditions.debounce_ms,
         "a time as expires": conditions.expires is not None and conditions.expires.isdigit(),
     }

@@ -12,7 +12,7 @@ from logmq.limits import DECOMPRESSED_SIZE_MAX, READ_SIZE
 from logmq.model import TopicMetadata
 from logmq.records import batches, frames
 from logmq.records.compression import is_small
-from logmq.records.records import BatchRecord, decode
+from logmq.records.records import BatchRecord, decode_from
 from logmq.storage.engine import Chunk
 
 NO_TIME = -1
@@ -74,9 +74,7 @@ def _batches(chunk: Chunk, offset: int) -> Iterator[BatchRecord]:
         if header.next_offset <= offset:
             continue
         try:
-            for record in decode(chunk.data[position : position + header.size], DECOMPRESSED_SIZE_MAX):
-                if record.offset >= offset:
-                    yield record
+            yield from decode_from(chunk.data[position : position + header.size], offset, DECOMPRESSED_SIZE_MAX)
         except LogMQError as error:
             raise UnreadableBatch(header.base_offset, header.next_offset, str(error)) from error
 

@@ -16,6 +16,7 @@ Each package imports only from those below it, and lists its modules in its own 
     tools/          reports, lists, searches, retries and cancels jobs
     gate/           holds back jobs that wait for other jobs: parents, unique keys and exclusive keys
     lookup/         finds a job, and says what has become of it
+    trees/          counts all the jobs that a root job has started, and decides when they have ended
     serving/        a queue with all the parts below; from ready jobs to a worker's response
     records/        moves results and records to their topic, and indexes it
     letters/        moves failed jobs to their dead-letter topic

@@ -18,7 +18,7 @@ from logmq.errors import InvalidSchedule, MessageTooLarge
 from logmq.limits import SCHEDULE_MESSAGE_SIZE_MAX
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records.batches import LOG_APPEND_TIME, NO_PRODUCER, header_at
-from logmq.records.job_headers import DEDUP_ID, accept_headers, with_due_time, with_expiry_time
+from logmq.records.job_headers import DEDUP_ID, TREE, accept_headers, with_due_time, with_expiry_time
 from logmq.records.records import batch_of, encode_fields
 from logmq.runtime.sources import random_bytes
 from logmq.storage.engine import Append, ProducerBatch
@@ -41,6 +41,8 @@ def check_message(message: Content, now_ms: int) -> None:
         if name == DEDUP_ID:
             reason = f"with the header {name}, queues would drop later ticks as duplicates"
             raise InvalidSchedule(f"{reason}; leave it out, since each tick is sent once", "headers")
+        if name == TREE:
+            raise InvalidSchedule(f"a tree that gets ticks would never end; leave out the header {name}", "headers")
     accept_headers(message.headers, now_ms)
 
 

@@ -11,7 +11,16 @@ from msgspec.structs import replace
 from logmq.api.admin.tasks import found_jobs, fully_counted
 from logmq.cli.app import CommandGroup
 from logmq.cli.exits import ExitCode
-from logmq.cli.jobs import task_changes, task_failures, task_job, task_keys, task_limit, task_outboxes, task_starting
+from logmq.cli.jobs import (
+    task_changes,
+    task_failures,
+    task_job,
+    task_keys,
+    task_limit,
+    task_outboxes,
+    task_starting,
+    task_tree,
+)
 from logmq.cli.jobs.group_queues import counted_jobs, first_line, one_line, state_choice
 from logmq.cli.jobs.task_applications import name_others, name_others_with_workers, suggest_or_name_others
 from logmq.cli.jobs.task_selection import (
@@ -310,5 +319,5 @@ def _job_row(job: calls.FoundJob) -> list[Cell]:
 
 for command in (task_job.job, task_job.wait, task_changes.retry, task_changes.cancel, task_keys.keys, task_limit.limit):
     task.add_command(command)
-for command in (task_starting.enqueue, task_starting.run, task_starting.rerun):
+for command in (task_starting.enqueue, task_starting.run, task_starting.rerun, task_tree.tree):
     task.add_command(command)

@@ -71,9 +71,9 @@ _ERROR_SIZE = 200
 _TRACEBACK = "\nTraceback (most recent call last):"
 
 # The exit codes with which `wait` tells what became of a job. They differ from those for the command's own failures.
-_FAILED_CODE = 4
-_CANCELLED_CODE = 5
-_UNFINISHED_CODE = 124  # as for timeout(1)
+FAILED_CODE = 4
+CANCELLED_CODE = 5
+UNFINISHED_CODE = 124  # as for timeout(1)
 
 group_argument = argument("name", type=NameOf("group"), metavar="GROUP", help="The group's name.")
 fresh_option = click.option(
@@ -231,6 +231,9 @@ def print_job(found: JobAnswer, *, is_for_a_person: bool = True) -> None:
     last_attempt = found.history[-1] if found.history else found.ended
     if is_for_a_person and last_attempt is not None and last_attempt.release:
         click.echo(f"\nrelease: {one_line(last_attempt.release, 250)}")
+    if is_for_a_person and found.tree is not None:
+        enqueuer = "" if found.enqueued_by is None else f"\nenqueued by: {found.enqueued_by}"
+        click.echo(visible_text(f"\ntree: {found.tree}{enqueuer}"))
     _print_progress(found, with_runs=is_for_a_person)
     if found.outcome == "done":
         click.echo(visible_text(f"\nresult: {_json_text(found.result)}"))
@@ -329,12 +332,12 @@ def print_end(
     """Print what `wait_for_end` has returned, except as JSON. Raises: SystemExit if the job has no result."""
     if answer is None:
         click.echo(f"job {id} has not ended within {timeout_s:g} s: no worker has asked for it", err=True)
-        raise SystemExit(_UNFINISHED_CODE)
+        raise SystemExit(UNFINISHED_CODE)
 
     found = decode_answer(answer, JobAnswer)
     if found.outcome == "done" and (problem := problem_of_result(bytes(answer))) is not None:
         click.echo(visible_text(f"job {found.id} is done, but {problem}"), err=True)
-        raise SystemExit(_FAILED_CODE)
+        raise SystemExit(FAILED_CODE)
     if found.outcome == "done" and output is not OutputFormat.JSON:
         _print_result(found.result)
     if found.outcome != "done":
@@ -346,20 +349,20 @@ def print_end(
 def _ending_of(job: JobAnswer, timeout_s: float) -> tuple[int, str]:
     """The exit code for a job without a result, and what to say about it."""
     if job.state == "failed" and job.in_queue:
-        return _FAILED_CODE, f"has failed: {job.error or 'its error is not known'}"
+        return FAILED_CODE, f"has failed: {job.error or 'its error is not known'}"
     if job.ended is not None and job.ended.outcome == "failed":  # in a group without dead letters, or of Celery
         if job.ended.started_ms is not None and has_header(job, CELERY_HEADER):  # the same code as before its report
             return ExitCode.OK, f"was acknowledged, and its task has failed: {job.ended.error}"
-        return _FAILED_CODE, f"has failed: {job.ended.error}"
+        return FAILED_CODE, f"has failed: {job.ended.error}"
     if job.state == "cancelled" and job.in_queue:
-        return _UNFINISHED_CODE, f"has not ended within {timeout_s:g} s: it was cancelled, but is still running"
+        return UNFINISHED_CODE, f"has not ended within {timeout_s:g} s: it was cancelled, but is still running"
     if job.in_queue:
         news = f"it is {job.state}" if job.waits_for is None else f"it waits for {job.waits_for}"
-        return _UNFINISHED_CODE, f"has not ended within {timeout_s:g} s: {job.wait_reason or news}"
+        return UNFINISHED_CODE, f"has not ended within {timeout_s:g} s: {job.wait_reason or news}"
     if job.ended is not None and job.ended.outcome == "expired":
-        return _CANCELLED_CODE, f"has expired: {job.ended.error}"
+        return CANCELLED_CODE, f"has expired: {job.ended.error}"
     if job.outcome == "cancelled":
-        return _CANCELLED_CODE, "was cancelled"
+        return CANCELLED_CODE, "was cancelled"
     if job.ended is not None and job.ended.duplicate_of is not None:
         return ExitCode.OK, f"has no result: it was a duplicate of job {job.ended.duplicate_of}"
     if job.ended is not None and job.ended.outcome == "acknowledged":

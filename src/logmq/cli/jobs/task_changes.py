@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Sequence
+from contextlib import aclosing
 from typing import Any, NamedTuple, TypeAlias
 
 import click
@@ -27,7 +28,10 @@ from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import F, Position, argument, ask_to_delete, confirm_or_exit, stacked, yes_option
 from logmq.cli.options.typed_names import NameOf
 from logmq.cli.output.details import local_time
+from logmq.cli.output.terminal import ProgressLine
 from logmq.client.address import Address
+from logmq.client.http_link import HttpLink
+from logmq.client.progress import progress_reports
 from logmq.remote.calls import call
 from logmq.values.escaping import visible_line
 from logmq.wire.http import tasks as calls
@@ -203,9 +207,28 @@ def _described(change: _Change) -> str:
 
 
 def _send(server: Address, change: _Change) -> calls.ChangedJobs:
-    return call(
-        server, calls.RETRY_TASK(change) if isinstance(change, calls.TaskToRetry) else calls.CANCEL_TASK(change)
-    )
+    return call(server, lambda link: _follow(link, change))
+
+
+async def _follow(link: HttpLink, change: _Change) -> calls.ChangedJobs:
+    """Send a change, and show on a terminal how many jobs have been found, and then how many have been changed."""
+    is_retry = isinstance(change, calls.TaskToRetry)
+    request = calls.RETRY_TASK(change) if is_retry else calls.CANCEL_TASK(change)
+    async with aclosing(progress_reports(link, request)) as reports:
+        report = await anext(reports)
+        with ProgressLine("finding", None, unit="jobs") as line:
+            shown_count = 0
+            while report.is_finding:
+                line.advance((report.found or 0) - shown_count)
+                shown_count = report.found or 0
+                report = await anext(reports)
+
+        with ProgressLine("retrying" if is_retry else "cancelling", report.found, unit="jobs") as line:
+            line.advance(report.count)
+            async for following in reports:
+                line.advance(following.count - report.count)
+                report = following
+    return report
 
 
 def _change_one(server: Address, change: _Change, job: str) -> _Changed:

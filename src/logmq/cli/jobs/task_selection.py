@@ -50,6 +50,7 @@ filter_options = stacked(
     single_option("--schedule", metavar="NAME", help="Only the jobs that this schedule has sent."),
     single_option("--argument", metavar="NAME=VALUE", help=_ARGUMENT_HELP),
     single_option("--key", metavar="HASH", help="Only the jobs with this key of `logmq task keys`."),
+    single_option("--tree", metavar="UUID", help="Only the members of the tree with this root."),
 )
 """The filters that searches and changes share, apart from the times."""
 report_options = stacked(application_option, queue_option, server_option, format_option)

@@ -132,7 +132,7 @@ def _set_result(job: AsyncJob[Any], json: msgspec.Raw) -> None:
     """Make a command's output the result of its job. Raises: _UnusableOutput."""
     try:
         job.set_result(json)
-    except (TypeError, RecursionError, MessageTooLarge) as error:
+    except (TypeError, MessageTooLarge) as error:
         raise _UnusableOutput(f"its output cannot be a result: {error}") from None
 
 

@@ -9,7 +9,7 @@ from logmq.api.outbox.messages import decode_message, encode_message
 from logmq.api.outbox.relay import Relay
 from logmq.api.outbox.table import Row, Table, outbox_name
 from logmq.api.task_queue.applications import group_of
-from logmq.api.task_queue.outboxes import NewRow
+from logmq.api.task_queue.outboxes import NewRow, note_members
 from logmq.django.messages import Call, decode, encode
 from logmq.django.outbox.table import OutboxRows
 from logmq.django.store import TaskStore
@@ -24,12 +24,14 @@ class BackendOutbox:
         self._name = outbox_name(database, backend_alias)
         self._store = store
 
-    def add(self, call: Call, limit_headers: Sequence[tuple[str, bytes | None]] = ()) -> None:
+    def add(self, call: Call, job_headers: Sequence[tuple[str, bytes | None]] = ()) -> None:
         """Insert a call, in the current transaction if there is one. This does not contact the broker."""
         assert call.queue_name is not None
         topic = self._store.namespace.topic("queue", call.queue_name)
-        headers = with_job_headers(limit_headers or None, None, call.run_after, None, call.priority)
-        self._rows.add([NewRow(call.id, topic.name, encode_message(call.id, topic, encode(call), None, headers))])
+        headers = with_job_headers(job_headers or None, None, call.run_after, None, call.priority)
+        rows = [NewRow(call.id, topic.name, encode_message(call.id, topic, encode(call), None, headers))]
+        note_members(self._store.group, lambda: self._name, rows)
+        self._rows.add(rows)
 
     def find(self, id: str) -> Call | None:
         """The call with this id, if it is still in the table."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Unpack
 from uuid import UUID
 
@@ -13,7 +13,7 @@ from django.core.exceptions import ImproperlyConfigured
 from logmq.api.outbox.messages import Unrelayed
 from logmq.api.outbox.relay import Relay
 from logmq.api.outbox.table import outbox_name
-from logmq.api.task_queue.outboxes import ClientRelay, NewRow, SendArguments, event_row, job_row
+from logmq.api.task_queue.outboxes import ClientRelay, NewRow, SendArguments, event_row, job_row, note_members
 from logmq.api.task_queue.task_client import TaskClient
 from logmq.django.outbox.table import OutboxRows
 
@@ -58,6 +58,7 @@ class ClientOutbox:
         self._insert([event_row(self._client, topic, value, **options)])
 
     def _insert(self, rows: list[NewRow]) -> None:
+        note_members(self._client.registry.group, partial(outbox_name, self._database), rows)
         self._rows.add([row._replace(uuid=UUID(row.uuid).hex) for row in rows])
 
     def _find(self, uuid: str) -> Unrelayed | None:

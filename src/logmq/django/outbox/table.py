@@ -11,11 +11,11 @@ from typing import Any
 from django.apps import apps
 from django.conf import settings
 from django.db import Error, connections, reset_queries, transaction
-from django.db.models import BigIntegerField, F, Q
-from django.db.models.functions import Coalesce
+from django.db.models import BigIntegerField, BinaryField, F, Max, Q
+from django.db.models.functions import Coalesce, Length, Substr
 
 from logmq.api.outbox.databases import mysql_delete_hint
-from logmq.api.outbox.messages import Refused, Unrelayed, unrelayed_job
+from logmq.api.outbox.messages import Refused, Unrelayed, root_mark, unrelayed_job
 from logmq.api.outbox.table import ForeignRow, PostponedRow, Row, Survey, Table
 from logmq.api.task_queue.applications import group_of, queue_prefix
 from logmq.api.task_queue.outboxes import NewRow
@@ -191,6 +191,14 @@ class _RelayTable:
             passed = foreign.first() if self._is_visible else None
         oldest_foreign = None if passed is None else ForeignRow(as_uuid(passed.result_id), passed.topic)
         return Survey(backlog_count, as_uuid(oldest), refused_count, listed, oldest_foreign)
+
+    def trees_among(self, roots: Sequence[str]) -> dict[str, bool]:
+        marks = {root_mark(root): root for root in roots}
+        size = len(next(iter(marks)))
+        end = Substr("message", Length("message") - (size - 1), size, output_field=BinaryField())
+        rows = self._rows.annotate(mark=end).filter(mark__in=list(marks)).values_list("mark")
+        with self._connection.reading():
+            return {marks[bytes(mark)]: retry_ms > 0 for mark, retry_ms in rows.annotate(Max("retry_ms"))}
 
     def adopt(self, foreign: Sequence[ForeignRows], declined: Sequence[ForeignRows] | None) -> None:
         """Move the `foreign` rows of other projects too, and pass the `declined` rows, or with None all others."""

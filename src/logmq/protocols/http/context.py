@@ -16,6 +16,7 @@ from logmq.broker.reporting.counts import GapCache, RecordCounter
 from logmq.config import Config
 from logmq.limits import HTTP_SEARCHES_MAX
 from logmq.protocols.http.access.logins import Logins
+from logmq.runtime.background import Tasks
 from logmq.runtime.clock import Clock
 from logmq.security.security import Security
 
@@ -41,6 +42,8 @@ class HttpContext:
     """Limits concurrent searches."""
     copies: set[asyncio.Task[None]] = field(default_factory=set)
     """Copies of topics that are going on."""
+    job_changes: Tasks = field(default_factory=Tasks)
+    """Retries and cancellations of many jobs that report their progress."""
     _gaps: GapCache = field(default_factory=GapCache, init=False)
     _decoder: Decoder | None = field(default=None, init=False)
 

@@ -32,6 +32,7 @@ from logmq.protocols.http.handlers import (
     tasks,
     topics,
     transactions,
+    trees,
     users,
     webhooks,
     workers,
@@ -54,6 +55,7 @@ from logmq.wire.http import schedules as schedule_calls
 from logmq.wire.http import tasks as task_calls
 from logmq.wire.http import topics as topic_calls
 from logmq.wire.http import transactions as transaction_calls
+from logmq.wire.http import trees as tree_calls
 from logmq.wire.http import workers as worker_calls
 from logmq.wire.http.call import Call
 
@@ -61,6 +63,7 @@ ANY_TYPE = "*/*"
 DURABLE_STREAM = "/streams/{topic}"
 _DURABLE_STREAM_OF_TOOLS = "/v1/stream/{topic}"
 """The path of streams, and the one at which the protocol's own tools look for them."""
+_TREE_TOPICS = "also read topic for each queue that has members"
 _WORK = needs("read group", "read topic")
 
 API_ROUTES: Sequence[ApiRoute] = (
@@ -224,10 +227,16 @@ API_ROUTES: Sequence[ApiRoute] = (
         quota="fetch"),
     ApiRoute(task_calls.RETRY_TASK, tasks.retry_task, "Run the failed or delayed jobs that match now", "Tasks",
         rights=needs(remark="read group; changes only the queues with read topic"), action="jobs.retry",
-        problems=(403, 404)),
+        audited_by_handler=True, answer_types=("application/json", EVENTS), problems=(403, 404)),
     ApiRoute(task_calls.CANCEL_TASK, tasks.cancel_task, "Cancel the jobs that match", "Tasks",
         rights=needs(remark="read group; changes only the queues with read topic"), action="jobs.cancel",
-        problems=(403, 404)),
+        audited_by_handler=True, answer_types=("application/json", EVENTS), problems=(403, 404)),
+    ApiRoute(tree_calls.DESCRIBE_TREE, trees.describe_tree, "Get the state of a tree of jobs", "Tasks",
+        rights=needs("describe group", remark=_TREE_TOPICS), problems=(403, 404)),
+    ApiRoute(tree_calls.CANCEL_TREE, trees.cancel_tree, "Cancel a tree of jobs", "Tasks",
+        rights=needs("read group", remark=_TREE_TOPICS), action="tree.cancel", body_types=(), problems=(403, 404)),
+    ApiRoute(tree_calls.RETRY_TREE, trees.retry_tree, "Retry the failed members of a tree", "Tasks",
+        rights=needs("read group", remark=_TREE_TOPICS), action="tree.retry", body_types=(), problems=(403, 404, 409)),
     ApiRoute(outbox_calls.LIST_OUTBOXES, outboxes.list_outboxes, "List outboxes with their backlogs", "Tasks",
         rights=needs(remark="lists only those with describe group, and refused rows with read topic"), problems=(403,)),
     ApiRoute(outbox_calls.REPORT_OUTBOX, outboxes.report_outbox, "Report the state of an outbox", "Tasks",

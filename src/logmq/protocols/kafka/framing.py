@@ -23,6 +23,7 @@ from logmq.limits import KAFKA_TAGGED_FIELDS_MAX, KIB, MIB, TRANSIT_SMALL_SIZE
 from logmq.protocols.kafka.api import API_VERSIONS, APIS, OWN_APIS, PRODUCE
 from logmq.wire.kafka_reader import KafkaReader, MalformedMessage
 from logmq.wire.kafka_writer import uvarint
+from logmq.wire.protocol import PLAIN_REQUEST_SIZE_MAX
 
 _SIZE = struct.Struct(">i")
 _PREFIX = struct.Struct(">ih")
@@ -30,9 +31,6 @@ _HEADER = struct.Struct(">hhih")
 _HEADER_SIZE = _SIZE.size + _HEADER.size
 _RESPONSE = struct.Struct(">ii")
 
-PLAIN_REQUEST_SIZE_MAX = 4 * MIB
-"""Requests other than Produce contain names and numbers. A Metadata request for 100,000 topics fits, and no request can
-keep the broker busy for long."""
 
 _SMALL_CHUNK_SIZE = 4 * KIB
 """Smaller chunks are gathered, so that a request that arrives byte by byte is not stored as one object per byte."""

@@ -237,7 +237,14 @@ class JobStream(Demand):
         self._is_prefetching = prefetch is not None
         if not (self.credit or prefetch):
             return []
-        request = replace(self.request, count_max=self.credit, id=self.request_id, wait_ms=0, prefetch=prefetch)
+        request = replace(
+            self.request,
+            count_max=self.credit,
+            id=self.request_id,
+            wait_ms=0,
+            prefetch=prefetch,
+            is_streamed=self.is_registered,
+        )
         taken = await self._take(request)
         self._tries_to_reserve |= bool(taken)
         if credit_used([one for one in taken if not one.is_prefetched]) <= self.credit and context.outlet.is_open():

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal, TypeAlias
 
 from msgspec import Meta, Struct
 
-from logmq.limits import OUTBOX_REASON_LENGTH_MAX, OUTBOX_ROWS_LISTED_MAX
+from logmq.limits import OUTBOX_QUESTIONS_MAX, OUTBOX_REASON_LENGTH_MAX, OUTBOX_ROWS_LISTED_MAX
 from logmq.wire.http.call import Call, Query
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX
 
@@ -42,11 +42,28 @@ class ForeignRows(Struct, frozen=True):
     topic: _Name
 
 
+class WantedLook(Struct, frozen=True):
+    """The broker's question whether an outbox has rows for members of the tree with this `root`."""
+
+    root: str
+    ticket: int
+
+
+Finding: TypeAlias = Literal["none", "rows", "refused"]
+
+
+class Look(Struct, frozen=True):
+    """What a relay has `found` in its table after it got the question with this `ticket`."""
+
+    ticket: _Count
+    found: Finding
+
+
 class RelayReport(Struct, frozen=True, omit_defaults=True):
     """What a relay sees in its table, or the `error` that keeps it from working.
 
     `cancelled` has the ids of the rows that it has deleted since its last report. For `unrelayed_topic`, see
-    `OutboxLine`.
+    `OutboxLine`. A report with `looks`, even with none, only answers the broker's questions and asks for more.
     """
 
     backlog: _Count = 0
@@ -57,17 +74,20 @@ class RelayReport(Struct, frozen=True, omit_defaults=True):
     cancelled: Annotated[list[_Id], _FEW] = []
     error: _Reason | None = None
     unrelayed_topic: _Name | None = None
+    looks: Annotated[list[Look], Meta(max_length=OUTBOX_QUESTIONS_MAX)] | None = None
 
 
 class RelayOrders(Struct, frozen=True, omit_defaults=True):
     """The refused rows that a relay should delete, and the foreign ones that it may move along with its own.
 
     `known` has those of `adopt` whose application has reported this outbox before, and so uses this broker.
+    Trees cannot end until the `questions` are answered.
     """
 
     cancel: list[RefusedRow]
     adopt: list[ForeignRows]
     known: list[ForeignRows] = []
+    questions: list[WantedLook] = []
 
 
 class OutboxLine(Struct, frozen=True):

@@ -200,6 +200,8 @@ class JobAnswer(Struct, frozen=True, omit_defaults=True):
 
     `bookmark` is what the job has saved for its next run. `snoozes` and `interruptions` count the runs that used no
     attempt. Once the job has ended, they are in `ended`.
+
+    For a member of a tree, `tree` is the uuid of the root, and `enqueued_by` that of the member which has enqueued it.
     """
 
     id: str
@@ -226,6 +228,8 @@ class JobAnswer(Struct, frozen=True, omit_defaults=True):
     bookmark: Any = None
     snoozes: int = 0
     interruptions: int = 0
+    tree: str | None = None
+    enqueued_by: str | None = None
 
     @property
     def has_ended(self) -> bool:

@@ -50,6 +50,13 @@ _Schedule = Annotated[str, Meta(min_length=1, max_length=249, description="only 
 _Key = Annotated[
     str, Meta(pattern="^[0-9a-f]{16}$", description="only the jobs with the exclusive key or limit's key of this hash")
 ]
+_Tree = Annotated[
+    str,
+    Meta(
+        pattern="^[0-9a-fA-F]{8}(-?[0-9a-fA-F]{4}){3}-?[0-9a-fA-F]{12}$",
+        description="only the members of the tree whose root has this uuid",
+    ),
+]
 _Argument = Annotated[
     str,
     Meta(
@@ -206,6 +213,7 @@ class JobSearchQuery(ApplicationQuery, frozen=True):
     argument: _Argument | None = None
     retrying: _Retrying | None = None
     key: _Key | None = None
+    tree: _Tree | None = None
 
 
 class FoundJob(Struct, frozen=True):
@@ -332,10 +340,11 @@ class JobChange(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
         list[CountedState], Meta(description="further states whose matches a dry run counts, for `by_state`")
     ] = []
     key: _Key | None = None
+    tree: _Tree | None = None
 
     def filters(self) -> dict[str, str | int]:
         """The filters that are set, by name, other than the queues and the states."""
-        names = "task", "release", "failure", "schedule", "argument", "key", "since_ms", "until_ms", "retrying"
+        names = "task", "release", "failure", "schedule", "argument", "key", "tree", "since_ms", "until_ms", "retrying"
         filters = {name: getattr(self, name) for name in names} | {"search": self.search.strip()}
         return {name: value for name, value in filters.items() if value not in {None, ""}}
 
@@ -374,11 +383,16 @@ class ChangedJobs(Struct, frozen=True, omit_defaults=True):
     """The number of jobs that were changed. For a dry run, the number that would be, and the `preview`.
 
     A dry run with `also_count` has `by_state`: the number of matches in each state that has any.
+
+    With `Accept: text/event-stream`, events named `progress` come first. They have the jobs `found` so far, and
+    `is_finding` until the first job is changed. The last event is `end` with the result, or `problem`.
     """
 
     count: int
     preview: str | None = None
     by_state: dict[str, int] | None = None
+    found: int | None = None
+    is_finding: bool = False
 
 
 def queue_name(group: str, topic: str) -> str:

@@ -128,13 +128,6 @@ def test_refusals_until_the_deadline_are_not_in_doubt(faulty: Broker) -> None:
     faulty.fill(False)
 
 
-def test_a_message_beyond_the_request_limit_is_not_retried(broker: logmq.Broker, name: str) -> None:
-    with logmq.Client(broker.address, timeout=3600) as log:
-        with pytest.raises(logmq.OutcomeUnknown, match="kafka_request_size_max_bytes"):
-            log.topic(name).send(bytes(101 * 1024 * 1024))
-        assert log.topic(name).send(b"small") == (0, 0)
-
-
 def test_a_buffer_stops_taking_messages_while_the_broker_does_not_answer(faulty: Broker) -> None:
     """Its memory is bounded, also for an endless iterable."""
     faulty.topic("orders").send(b"first")

@@ -8,7 +8,7 @@ import signal
 import socket
 import struct
 import subprocess
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -245,14 +245,20 @@ def test_a_change_that_the_broker_would_make_twice_is_not_repeated(
 ) -> None:
     topic = broker.topic(name, str)
     topic.schedule("nightly", "sales", cron="0 3 * * *")
-    ask = HttpLink.ask
+    ask, events = HttpLink.ask, HttpLink.events
 
     async def lose_the_response(link: HttpLink, *arguments: Any, **options: Any) -> bytes:
         await ask(link, *arguments, **options)
         raise ConnectionLost("it is lost")
 
+    async def lose_the_last_report(link: HttpLink, request: Any) -> AsyncIterator[tuple[str, bytes]]:
+        for report in [one async for one in events(link, request)][:-1]:
+            yield report
+        raise ConnectionLost("it is lost")
+
     with monkeypatch.context() as patch:
         patch.setattr(HttpLink, "ask", lose_the_response)
+        patch.setattr(HttpLink, "events", lose_the_last_report)
         for change in [lambda: topic.run_schedule("nightly"), lambda: broker.cancel_jobs("mail")]:
             with pytest.raises(logmq.OutcomeUnknown, match="did not say if it could"):
                 change()

@@ -14,6 +14,7 @@ model.py         the rules that a history has to follow; facts.py has what they 
 scenarios.py     programs that are written out, for the next two
 planted_bugs.py  the bugs that the model has to find
 known_faults.py  the violations that the product still has
+trees/           the same for trees of jobs
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ from tests.simulation.product.simulation import Simulation, simulate
 from logmq.config import Config, SyncMode
 from logmq.wire.job_state import missing_task
 
-_CONFIG = Config(
+CONFIG = Config(
     retention_check_interval_ms=1000,
     checkpoint_interval_ms=5000,
     consumer_session_timeout_ms=6000,
@@ -99,7 +100,7 @@ def run_program(seed: int, program: Program, limits: TinyLimits | None = None, *
     with (
         TemporaryDirectory() as directory,
         limits.in_force(),
-        _noting_tracebacks(history),
+        noting_tracebacks(history),
         checking_snapshots(history),
         handouts.being_noted(),
     ):
@@ -109,7 +110,7 @@ def run_program(seed: int, program: Program, limits: TinyLimits | None = None, *
                 random,
                 Path(directory),
                 broker_count=settings.broker_count,
-                config=structs.replace(_CONFIG, websocket_tunnel=in_tunnels, sync=_sync_mode(settings.sync_interval_s)),
+                config=structs.replace(CONFIG, websocket_tunnel=in_tunnels, sync=sync_mode(settings.sync_interval_s)),
                 skew_s=settings.skew_s,
             )
         except Exception:
@@ -118,7 +119,7 @@ def run_program(seed: int, program: Program, limits: TinyLimits | None = None, *
     return Outcome(seed, program, history, list(model.violations(history)))
 
 
-def _sync_mode(interval_s: float) -> SyncMode:
+def sync_mode(interval_s: float) -> SyncMode:
     if interval_s == inf:
         return SyncMode("never")
     return SyncMode.every(round(1000 * interval_s)) if interval_s else SyncMode("always")
@@ -156,7 +157,7 @@ class _Run:
 
         for phase in self._program.phases:
             await asyncio.gather(
-                web.start(_follow(phase.application, self._enqueue)),
+                web.start(follow(phase.application, self._enqueue)),
                 self._operator.party.start(self._disturb(phase.operator, self._operator.do)),
                 self._work_despite_faults(phase),
             )
@@ -176,7 +177,7 @@ class _Run:
     async def _disturb(self, steps: Sequence[Step], do: Callable[[Step], Awaitable[None]]) -> None:
         """With `prefetch="auto"`, each step aims at the short time in which a worker holds jobs in advance."""
         if not self._program.settings.auto_prefetch:
-            await _follow(steps, do)
+            await follow(steps, do)
             return
         for step in steps:
             await self._handouts.wait_for_prefetch(step.pause_s + 5)
@@ -211,7 +212,7 @@ class _Run:
         while len(self._application.workers) < settings.worker_count:
             serves_all = random.random() < 0.7
             self._application.start_worker(settings.queues if serves_all else (random.choice(settings.queues),))
-        await _follow(phase.deployments, self._application.deploy)
+        await follow(phase.deployments, self._application.deploy)
 
     async def _skip(self, seconds: float, stop: str = "") -> None:
         """Let days pass. With `stop`, the brokers are off meanwhile, and often stop before their next periodic work."""
@@ -283,7 +284,7 @@ class _Run:
             await asyncio.sleep(3)
 
 
-async def _follow(steps: Sequence[Step], do: Callable[[Step], Awaitable[None]]) -> None:
+async def follow(steps: Sequence[Step], do: Callable[[Step], Awaitable[None]]) -> None:
     for step in steps:
         await asyncio.sleep(step.pause_s)
         await do(step)
@@ -302,7 +303,7 @@ class _Tracebacks(logging.Handler):
 
 
 @contextmanager
-def _noting_tracebacks(history: History) -> Iterator[None]:
+def noting_tracebacks(history: History) -> Iterator[None]:
     """A traceback in a broker's log is an error, as is a job whose task a worker lacks. Other lines are dropped."""
     logger, handler = logging.getLogger("logmq"), _Tracebacks(history)
     logger.addHandler(handler)

@@ -241,7 +241,7 @@ def a_snoozing_job_frees_its_place(patch: Patch) -> None:
     enqueue(0, calls(exclusive="x2", script=("raise",)) + calls(10, exclusive="x2", duration_s=1)),
 )
 def a_retry_joins_the_end_of_its_line(patch: Patch) -> None:
-    patch.setattr(limits, "_rank", lambda *_: 0)
+    patch.setattr(limits, "_rank", lambda *_: limits._USUAL_RANK)
 
 
 @planted(

@@ -78,11 +78,11 @@ class Scenario:
             has_slow_storage="slow storage" in self.features,
             **self.settings,
         )
-        return run_program(seed, Program(list(self.features), settings, [phase]), _Limits(self.patches))
+        return run_program(seed, Program(list(self.features), settings, [phase]), ChosenLimits(self.patches))
 
 
 @dataclass
-class _Limits:
+class ChosenLimits:
     """Takes the place of `TinyLimits`."""
 
     values: Mapping[str, object]

@@ -14,6 +14,7 @@ from unittest.mock import patch
 from msgspec.structs import asdict
 from tests.simulation.product.jobs.history import History
 
+from logmq.broker.queues.state.dedup_ids import DedupIds
 from logmq.broker.queues.state.facts import FACTS
 from logmq.broker.queues.state.job_list import JobList
 from logmq.broker.queues.state.partition_state import PartitionState
@@ -29,6 +30,8 @@ def checking_snapshots(history: History) -> AbstractContextManager[object]:
     def checked_snapshot_of(state: QueueState) -> Iterator[Any]:
         """The queue goes on changing between the rows."""
         expected = _contents(state)
+        if missed := [one for one, jobs in state.partitions.items() if jobs.is_occupied and one not in state.occupied]:
+            history.snapshot_errors.append(f"partitions {missed} have jobs, but do not count as occupied")
         queues: dict[int, QueueState] = {}
         for row in snapshot_of(state):
             state_log._replay(queues, state_log.decode_row(state_log._encode(row)))
@@ -36,7 +39,7 @@ def checking_snapshots(history: History) -> AbstractContextManager[object]:
 
         loaded = _contents(queues[state.number])
         if "dedup_ids" in expected:  # those that have expired meanwhile may be missing
-            kept = _dedup_ids(state).items() | loaded.setdefault("dedup_ids", {}).items()
+            kept = _dedup_ids(state.dedup_ids).items() | loaded.setdefault("dedup_ids", {}).items()
             expected["dedup_ids"] = {id: entry for id, entry in expected["dedup_ids"].items() if (id, entry) in kept}
         for name in expected | loaded:
             if loaded.get(name) != expected.get(name) and not history.is_closed:
@@ -49,6 +52,7 @@ def _contents(state: QueueState) -> dict[str, object]:
     """A copy of every field that is not empty, so that a new field is compared unless it is left out here."""
     fields = vars(state).copy()
     del fields["has_priorities"], fields["has_turns"]  # since the queue was loaded
+    fields["occupied"] = {index for index, jobs in state.occupied.items() if jobs.is_occupied}  # it may have more
     for index, jobs in fields.pop("partitions").items():
         fields |= {f"{name} of partition {index}": value for name, value in _fields_of(jobs).items() if value}
 
@@ -56,12 +60,14 @@ def _contents(state: QueueState) -> dict[str, object]:
     fields["errors"] = {id: state.errors[id] for id in unfinished}
     fields["crashes"] = state.crashes.intersection(unfinished)
     fields["blocks"] = {log: list(blocks) for log, blocks in state.blocks.items() if blocks}
-    fields["dedup_ids"] = _dedup_ids(state)
+    fields["dedup_ids"] = _dedup_ids(state.dedup_ids)
+    fields["trees"] = list(map(copy, state.trees.by_number.values()))
+    fields["ids of trees"] = {root: _dedup_ids(ids) for root, ids in state.trees.dedup_ids.items()}
     return {name: copy(value) for name, value in fields.items() if value}
 
 
-def _dedup_ids(state: QueueState) -> dict[bytes, int]:
-    return {id: entry for piece in state.dedup_ids.copies() for id, entry in piece.items()}
+def _dedup_ids(ids: DedupIds) -> dict[bytes, int]:
+    return {id: entry for shard in ids.shards.values() for id, entry in shard.times_ms.items()}
 
 
 def _fields_of(jobs: PartitionState) -> dict[str, object]:

@@ -215,6 +215,13 @@ class ClusterRig(Rig):
                 await server.broker.led.maintain()
 
 
+def record_calls(monkeypatch: pytest.MonkeyPatch, owner: Any, name: str) -> list[tuple[Any, ...]]:
+    """The arguments of each call from now on."""
+    calls, original = [], getattr(owner, name)
+    monkeypatch.setattr(owner, name, lambda *arguments: calls.append(arguments) or original(*arguments))
+    return calls
+
+
 def _on(*kinds: Any) -> Callable[[Callable[..., Awaitable[None]]], Callable[..., None]]:
     def decorate(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
         def run(kind: type[SingleRig | ClusterRig], tmp_path: Path, **arguments: Any) -> None:

@@ -4,14 +4,16 @@ import asyncio
 from contextlib import asynccontextmanager
 
 import pytest
-from tests.unit.broker.queues.rig import GROUP, TOPIC, on_both_engines, on_one_broker
+from tests.unit.broker.queues.rig import GROUP, TOPIC, on_both_engines, on_one_broker, record_calls
 from tests.unit.broker.queues.test_gate import OTHER, call, numbers, prepare, run_all, uuid
 
 from logmq.broker.producing.contents import Content
+from logmq.broker.queues.lookup.by_uuid import UuidLookup
 from logmq.broker.queues.operations import search
-from logmq.broker.queues.tools import changing
+from logmq.broker.queues.tools import changing, prefilter, search_logs
 from logmq.broker.queues.tools.selection import JobSelection
-from logmq.wire.jobs import JobState, Outcome
+from logmq.errors import UnknownJob
+from logmq.wire.jobs import JobId, JobState, Outcome
 
 both_ways = pytest.mark.parametrize("is_by_task", [False, True])
 
@@ -140,3 +142,57 @@ async def test_a_job_that_fails_again_at_once_is_retried_only_once(rig):
     assert await rig.broker.queues.retry(GROUP, TOPIC, None) == 400
     await rejecting
     assert await rig.counts() == (399, 0, 0, 1)
+
+
+@on_both_engines
+async def test_many_uuids_take_one_lookup(rig, monkeypatch):
+    await prepare(rig)
+    await rig.send(*map(call, range(50)))
+    lookups = record_calls(monkeypatch, UuidLookup, "locate")
+    wanted = [*range(49, 0, -1), 7]
+    found = await rig.broker.queues.locate_all(GROUP, TOPIC, list(map(uuid, wanted)))
+    assert (found, len(lookups)) == ([JobId(0, number) for number in wanted], 1)
+    with pytest.raises(UnknownJob, match=uuid(50)):
+        await rig.broker.queues.locate_all(GROUP, TOPIC, [uuid(1), uuid(50)])
+
+
+@on_one_broker
+async def test_a_change_neither_describes_its_matches_nor_scans_for_what_is_common(rig, monkeypatch):
+    monkeypatch.setattr(search, "JOBS_PER_STEP", 500)
+    await prepare(rig)
+    await rig.send(*[b'{"task": "step", "kwargs": {"tenant": 7}}'] * 1000)
+    described = record_calls(monkeypatch, search_logs, "arguments_of")
+    scanned = record_calls(monkeypatch, prefilter.Prefilter, "candidates")
+    wanted = JobSelection(None, ["ready"], argument="tenant=7")
+    assert await rig.broker.queues.search.change(GROUP, [TOPIC], wanted, is_retry=False) == 1000
+    assert (described, scanned) == ([], [])
+
+
+@on_both_engines
+async def test_cancelling_after_a_dry_run_reads_no_job_again(rig, monkeypatch):
+    await rig.create()
+    await rig.broker.queues.open(GROUP, TOPIC)
+    await rig.send(*map(call, range(9)))
+    wanted = JobSelection(None, ["ready"])
+    seen = await rig.broker.queues.search.preview(GROUP, [TOPIC], wanted, ["failed"])
+    await rig.send(call(9))
+    await rig.take()
+
+    searched = record_calls(monkeypatch, search_logs.SearchedLog, "search_block")
+    assert await rig.broker.queues.search.change(GROUP, [TOPIC], wanted, seen.preview, is_retry=False) == 8
+    assert (searched, await rig.counts()) == ([], (1, 0, 1, 0))
+
+
+@on_both_engines
+async def test_the_matches_of_a_dry_run_do_not_stand_for_the_jobs_of_a_new_topic(rig):
+    await prepare(rig)
+    await rig.send(*map(call, range(3)))
+    wanted = JobSelection("step", ["ready"])
+    seen = await rig.broker.queues.search.preview(GROUP, [TOPIC], wanted)
+
+    await rig.broker.drop_topic(TOPIC)
+    await asyncio.sleep(2)
+    await rig.create()
+    await rig.broker.queues.open(GROUP, TOPIC)
+    await rig.send(*[b'{"task": "other"}'] * 3)
+    assert await rig.broker.queues.search.change(GROUP, [TOPIC], wanted, seen.preview, is_retry=False) == 0

@@ -10,7 +10,7 @@ from logmq.broker.queues.state.facts import FACTS, Lifetime
 from logmq.broker.queues.state.job_list import pack_run
 from logmq.broker.queues.state.runs import Bookmark
 from logmq.broker.queues.state.state import QueueState
-from logmq.broker.queues.state.values import Destination, Failure
+from logmq.broker.queues.state.values import Destination, Failure, TreePart
 from logmq.broker.queues.storing.snapshots import snapshot_of
 from logmq.broker.queues.storing.state_log import _replay, decode_row
 from logmq.wire.jobs import JobId
@@ -27,6 +27,7 @@ def queue_with_a_job() -> QueueState:
     state = QueueState(changes.Created(7, "group", "topic", 1, 1))
     state.summary.handler = "handler"
     state.apply(changes.MessagesRead(7, 0, 5, delayed=JOB))
+    state.apply(changes.TreesSet(7, [TreePart("root", number=5, unfinished=1)]))
     return state
 
 
@@ -65,14 +66,15 @@ def test_facts_follow_a_job_that_fails_and_is_sent_back() -> None:
     state = queue_with_a_job()
     give_facts(state, LIVING)
     state.apply(FAILED)
-    assert facts_of(state).keys() == {"priorities", "conditional", "deadlines", "batch_limits", *BY_OFFSET}
+    assert facts_of(state).keys() == {"priorities", "conditional", "deadlines", "batch_limits", "members", *BY_OFFSET}
 
     give_facts(state, {Lifetime.WHILE_DEAD})
     state.apply(BURIED)
-    assert facts_of(state).keys() == {"dead_priorities", "dead_conditional", "dead_kinds", *BY_OFFSET}
+    of_dead = {"dead_priorities", "dead_conditional", "dead_kinds", "dead_members", "last_steps"}
+    assert facts_of(state).keys() == {*of_dead, *BY_OFFSET}
 
     state.apply(REVIVED)
-    assert facts_of(state).keys() == {"priorities", "conditional", *BY_OFFSET}
+    assert facts_of(state).keys() == {"priorities", "conditional", "members", *BY_OFFSET}
 
 
 @pytest.mark.parametrize("end", [changes.Finished(7, 0, [4]), changes.Purged(7, 0, 5), changes.Sought(7, 0, 0, 2)])

@@ -8,7 +8,7 @@ from operator import attrgetter
 from typing import Any
 
 import pytest
-from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines, on_one_broker
+from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines, on_one_broker, record_calls
 from tests.unit.broker.queues.test_gate import OTHER, call, numbers, prepare, run_all, uuid, uuids, waits_for
 
 from logmq.broker.producing.contents import Content
@@ -22,16 +22,10 @@ from logmq.broker.queues.intake import intake, lookahead
 from logmq.broker.queues.storing import state_log
 from logmq.broker.queues.tools import changing
 from logmq.broker.queues.tools.selection import JobSelection
+from logmq.limits import JOB_PARENT_WAIT_MS
 from logmq.model import TopicPartition
+from logmq.wire.http.outboxes import RelayReport
 from logmq.wire.jobs import JobId, JobState, Outcome
-
-
-def record_calls(monkeypatch: pytest.MonkeyPatch, owner: Any, name: str) -> list[tuple[Any, ...]]:
-    """The arguments of each call from now on."""
-    calls, original = [], getattr(owner, name)
-    monkeypatch.setattr(owner, name, lambda *arguments: calls.append(arguments) or original(*arguments))
-    return calls
-
 
 # -- the order behind an exclusive key ---------------------------------------------------------------------------------
 
@@ -348,6 +342,21 @@ async def test_a_tool_sees_that_a_missing_parent_has_arrived(rig: Rig) -> None:
     assert await waits_for(rig, 0) == f"its parent {uuid(1)}, which is in no queue yet"
     await rig.send(call(1))
     assert await waits_for(rig, 0) == f"its parent {uuid(1)}"
+
+
+@on_one_broker
+async def test_a_job_names_the_outbox_that_keeps_it_waiting_for_a_missing_parent(rig: Rig) -> None:
+    await prepare(rig)
+    await rig.broker.outboxes.report(GROUP, "old", RelayReport())
+    await rig.send(call(2), after=uuid(1))
+    await asyncio.sleep(JOB_PARENT_WAIT_MS / 1000 + 5)
+    reason = "which is in no queue yet, and the outbox old, which has no relay"
+    assert await waits_for(rig, 0) == f"its parent {uuid(1)}, {reason}"
+
+    await rig.broker.outboxes.forget(GROUP, "old")
+    await asyncio.sleep(5)
+    (failed,) = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.DEAD)
+    assert "was not found" in failed.error
 
 
 @on_one_broker

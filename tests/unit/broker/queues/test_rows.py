@@ -7,7 +7,7 @@ import msgspec
 from logmq.broker.queues.state import changes
 from logmq.broker.queues.state.changes import MessagesRead, PartitionNote, QueueNote, Untagged
 from logmq.broker.queues.state.runs import Bookmark
-from logmq.broker.queues.state.values import Anchor, Block, Destination, Ending, Failure, Range, SettingsCopy
+from logmq.broker.queues.state.values import Anchor, Block, Destination, Ending, Failure, Range, SettingsCopy, TreePart
 from logmq.broker.queues.state.zones import Zone
 from logmq.broker.queues.storing.rows import changes_in, row_of
 from logmq.broker.queues.storing.state_log import decode_row
@@ -69,6 +69,11 @@ ADDED_SINCE = [
     changes.FactsSet(7, 2, {"bookmarks": {4: Bookmark(b"1", 8, 3, 8), 5: None}}),
     changes.LettersCopied(7, 2, (Destination("dlq", 1, 0), {4: 9})),
     changes.Upgraded(7, 5),
+    MessagesRead(7, 2, 30, new_members={"r": [4]}, roots=["r"], tree_ids={"r": {b"i": JOB}}),
+    changes.FactsSet(7, 2, {"members": b"m", "dead_members": b"d", "last_steps": b"l"}),
+    changes.TreesSet(7, [TreePart("r", 1, done=2, outboxes=frozenset({"main"}), ended_ms=5)]),
+    changes.TreesExpired(7, ["r"], []),
+    changes.TreesExpired(7, [], ["r"]),
     changes.SnoozesKept(7, [(JOB, "later")]),
     changes.Indexed(7, [Block(2, 1, 0, 9, Range(1, 2), Range(3, 4), None)]),
 ]

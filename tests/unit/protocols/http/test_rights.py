@@ -47,6 +47,7 @@ RULE = {
 }
 V2 = {"content-type": "application/vnd.kafka.json.v2+json"}
 OFFSETS = {"offsets": [{"topic": "orders", "partition": 0, "offset": 0}]}
+TREE = "/groups/shop/trees/01a2c019-c21a-786c-8000-000000000000"
 QUEUE, MAILERS = "/groups/{group}/queues/{topic}", "/groups/mailers/queues/orders"
 WORK = ["read group:mailers", "read topic:orders"]
 
@@ -82,6 +83,9 @@ CALLS: dict[str, tuple[str, dict[str, Any], list[str]]] = {
         ["alter_configs group:shop"],
     ),
     "DELETE /groups/{group}/limits/{limit}": ("/groups/shop/limits/a", {}, ["alter_configs group:shop"]),
+    "GET /groups/{group}/trees/{root}": (TREE, {}, ["describe group:shop"]),
+    "POST /groups/{group}/trees/{root}/cancel": (f"{TREE}/cancel", {}, ["read group:shop"]),
+    "POST /groups/{group}/trees/{root}/retry": (f"{TREE}/retry", {}, ["read group:shop"]),
     "GET /outboxes": ("/outboxes?group=shop", {}, ["describe group:shop"]),
     "PUT /groups/{group}/outboxes/{outbox}": ("/groups/shop/outboxes/a", {"json": {}}, ["read group:shop"]),
     "POST /groups/{group}/outboxes/{outbox}/cancel": ("/groups/shop/outboxes/a/cancel", {}, ["read group:shop"]),

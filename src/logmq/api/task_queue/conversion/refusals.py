@@ -49,12 +49,13 @@ def fault_in_type(kind: Any) -> tuple[str, str]:
 
 def path_of_fault(error: Exception, value: object) -> str:
     """The path of the part of a value that no encoder knows, or that should be a dict; or else empty."""
-    if isinstance(error, UnencodableError):
-        return _path_to(value, lambda part: part is error.part, set()) or ""
-    if (model := _model_for_dict(validation_error_in(error))) is not None:
-        return _path_to(value, lambda part: part is model, set()) or ""
-    if is_from_pydantic(error) and validation_error_in(error) is not error:
-        return _path_to(value, _is_unknown_to_pydantic, set()) or ""
+    with suppress(RecursionError):  # the depth of the value may be its fault
+        if isinstance(error, UnencodableError):
+            return _path_to(value, lambda part: part is error.part, set()) or ""
+        if (model := _model_for_dict(validation_error_in(error))) is not None:
+            return _path_to(value, lambda part: part is model, set()) or ""
+        if is_from_pydantic(error) and validation_error_in(error) is not error:
+            return _path_to(value, _is_unknown_to_pydantic, set()) or ""
     return ""
 
 

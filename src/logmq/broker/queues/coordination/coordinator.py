@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from functools import cache, partial
 from itertools import groupby
 from operator import attrgetter
@@ -22,6 +22,7 @@ from logmq.broker.queue_registry import Registration
 from logmq.broker.queues.coordination.duplicate_keeper import DuplicateKeeper
 from logmq.broker.queues.coordination.parent_keeper import ParentKeeper
 from logmq.broker.queues.coordination.recovery import Recovery, restore_settings
+from logmq.broker.queues.coordination.roster import Roster
 from logmq.broker.queues.core import acknowledgements
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.demand import Demand
@@ -36,11 +37,14 @@ from logmq.broker.queues.state.values import SettingsCopy
 from logmq.broker.queues.storing.state_log import StateLog
 from logmq.broker.queues.tools import changing, duplicates
 from logmq.broker.queues.tools.overtaking import check_not_overtaken
+from logmq.broker.queues.tools.tree_retries import retry_tree
+from logmq.broker.queues.trees.trees import Trees
 from logmq.broker.waiting import KeyedWaiters
 from logmq.config.groups import QueueSettings, queue_settings, start_age_ms
 from logmq.errors import (
     GroupHasMembers,
     GroupInUse,
+    InvalidJobRequest,
     JobFinished,
     LogMQError,
     NotCoordinator,
@@ -75,6 +79,9 @@ class QueueCoordinator:
         self._registry = context.registry
         self._queues: dict[tuple[str, str], ServedQueue] = {}
         """By group and topic."""
+        self._by_group: dict[str, list[ServedQueue]] = {}
+        """What `of_group` has found, until a queue is added or removed."""
+        self._roster = Roster(context)
         self._gates: dict[str, Gate] = {}
         """By group."""
         self._parent_keepers: dict[str, ParentKeeper] = {}
@@ -99,6 +106,10 @@ class QueueCoordinator:
     def __iter__(self) -> Iterator[ServedQueue]:
         return iter([self._queues[key] for key in sorted(self._queues)])
 
+    def active(self) -> list[ServedQueue]:
+        """The queues that may have jobs, in no order."""
+        return self._roster.active()
+
     async def start(self, registered: Mapping[tuple[str, str], Registration]) -> None:
         """Serve the queues of the log and those that the registry has for it. Raises: DiskFull, Unavailable."""
         states = {(state.group, state.topic): state for state in self.log.queues.values()}
@@ -109,6 +120,7 @@ class QueueCoordinator:
         async for state, recovery in in_turns(queues, _LOADED_PER_TURN):
             queue = Queue(state, self.log, self._context, self.gate_of(state.group))
             queue.awaits_topic, queue.counters.lost = recovery.awaits_topic, recovery.lost_count
+            queue.unread_ends = recovery.unread_ends
             for kind, problem in recovery.problems.items():
                 queue.report_problem(kind, problem)
             if state.group in restored:
@@ -123,21 +135,31 @@ class QueueCoordinator:
                     await self._update_entry(served)
 
         self._is_loaded = True
+        for gate in self._gates.values():  # at once, since a tree that is not known yet would seem to have expired
+            gate.load_trees()
         async for gate in in_turns(list(self._gates.values())):
             gate.restart()
 
     def gate_of(self, group: str) -> Gate:
         """The gate of a group that has a queue, or is about to."""
         if group not in self._gates:
-            problems = self._logs.store.metrics.problems
-            self._gates[group] = Gate(group, partial(self._loaded_of_group, group), self._context.clock, problems)
+            on_cancel = partial(self._cancellation_waiters.wake, [group])
+            self._gates[group] = Gate(group, partial(self._loaded_of_group, group), self._context, on_cancel)
         return self._gates[group]
+
+    def trees_of(self, group: str) -> Trees:
+        """The trees of a group. Raises: UnknownGroup."""
+        if not self.of_group(group):
+            raise UnknownGroup(group)
+        return self.gate_of(group).trees_in_use()
 
     def _loaded_of_group(self, group: str) -> list[ServedQueue]:
         return self.of_group(group) if self._is_loaded else []
 
     def _serve(self, queue: Queue) -> ServedQueue:
         served = self._queues[queue.state.group, queue.state.topic] = ServedQueue(queue)
+        self._by_group.pop(queue.state.group, None)
+        self._roster.add(served)
         self.gate_of(queue.state.group).follow(served)
         queues = partial(self.of_group, queue.state.group)
         self._duplicate_keepers[served] = DuplicateKeeper(served, queues)
@@ -206,8 +228,16 @@ class QueueCoordinator:
 
     def of_group(self, group: str, topic: str | None = None) -> list[ServedQueue]:
         """The queues of a group in the order of their topics, or only the one for `topic`."""
-        keys = [(group, one) for one in sorted([one for one in self._registry.of_group(group) if topic in (None, one)])]
-        return [self._queues[key] for key in keys if key in self._queues]
+        entries = self._registry.of_group(group)
+        if topic is not None:
+            return [self._queues[group, topic]] if topic in entries and (group, topic) in self._queues else []
+
+        queues = self._by_group.get(group, [])
+        if len(queues) != len(entries):
+            queues = [self._queues[group, one] for one in sorted(entries) if (group, one) in self._queues]
+            if queues:
+                self._by_group[group] = queues
+        return queues.copy()
 
     async def open(self, group: str, topic: str, *, is_kafka: bool) -> ServedQueue:
         """The queue of a group for a topic, created if necessary.
@@ -344,28 +374,39 @@ class QueueCoordinator:
             self._deleting = set(chosen)
             try:
                 for served in chosen:
+                    gate = self.gate_of(group)
+                    if gate.trees is not None and topic is not None:
+                        await gate.trees.prepare_deletion(served.queue)
                     async with served.results.deleting():
                         await self._unregister(served)
-                        served.close(UnknownQueue(group, served.queue.state.topic))
+                        self._close_for_good(served, gate, UnknownQueue(group, served.queue.state.topic))
                     self.log.change(Deleted(served.queue.state.number))
                     await self.log.flush()
             finally:
                 self._deleting = ()
+
+    def _close_for_good(self, served: ServedQueue, gate: Gate, error: LogMQError) -> None:
+        """Close a queue whose deletion is stored next. Its members of trees count as cancelled."""
+        served.close(error)
+        if gate.trees is not None:
+            gate.trees.note_deleted(served.queue)
 
     async def _unregister(self, served: ServedQueue) -> None:
         state = served.queue.state
         await self._registry.set(state.group, state.topic, None)
         del self._queues[state.group, state.topic]
         del self._duplicate_keepers[served]
+        self._by_group.pop(state.group, None)
+        self._roster.remove(served)
         self._drop_parent_keeper(state.group)
         if not self._registry.of_group(state.group):
-            self._gates.pop(state.group)
+            self._gates.pop(state.group).stop()
 
     def _check_idle(self, served: ServedQueue) -> None:
         """Raise GroupHasMembers if workers are asking a queue for jobs or running them, unless the queue is stale."""
         queue = served.queue
         queue.advance()
-        is_asked = queue.take_count or any(served in poll.queues for poll in self._polls)
+        is_asked = queue.take_count or queue.registered or any(served in poll.queues for poll in self._polls)
         is_running = any(one.running for one in queue.state.partitions.values())
         if (is_asked or is_running) and not self._is_stale(served):
             raise GroupHasMembers(queue.state.group)
@@ -385,7 +426,7 @@ class QueueCoordinator:
             async with self._changing:
                 if self._queues.get((group, topic)) is served and self._is_stale(served):
                     async with served.results.deleting():
-                        served.close(UnknownTopic(topic))
+                        self._close_for_good(served, self.gate_of(group), UnknownTopic(topic))
                     self.log.change(Deleted(served.queue.state.number))
                     await self.log.flush()
                     await self._unregister(served)
@@ -409,6 +450,7 @@ class QueueCoordinator:
         async with self._changing, served.intake.lock, served.dead_letters.lock:
             served.queue.topic()
             self._check_idle(served)
+            await served.queue.gate.give_up_unread(served.queue, offsets)
             version = self._next_version(state.version)
             for partition in partitions:
                 start = max(offsets[partition.index], self._logs.records.bounds(partition).log_start_offset)
@@ -419,14 +461,23 @@ class QueueCoordinator:
 
     async def tidy(self, topic: str | None) -> None:
         """Do the periodic work of all queues here, or of those that use `topic`. Call it every second or so."""
-        keys = [key for key, served in self._queues.items() if topic is None or served.queue.state.uses(topic)]
+        if topic is None:
+            queues = self._roster.to_tidy()
+        else:
+            queues = [served for served in self._queues.values() if served.queue.state.uses(topic)]
+        keys = [(served.queue.state.group, served.queue.state.topic) for served in queues]
         tidied_keeper = cache(self._tidy_parent_keeper)  # once for each group, since it looks at all its queues
+        with_tidied_trees = set[str]()
         async for key in in_turns(keys):
             with suppress(LogMQError):  # the next round tries again
                 await self._forget_if_stale(*key)
                 served = self.find(*key)
                 served.queue.advance()
                 keeper = tidied_keeper(key[0])
+                if key[0] not in with_tidied_trees and (trees := self.gate_of(key[0]).trees) is not None:
+                    with_tidied_trees.add(key[0])
+                    await trees.tidy(None if keeper is None else keeper.needs_tree)
+                    served = self.find(*key)
                 if keeper is not None and served.results.has_topic:
                     await self._release_results(served, keeper)
                     served = self.find(*key)  # it may have been deleted meanwhile
@@ -455,6 +506,9 @@ class QueueCoordinator:
                     await served.release_points.release_letters()
                     if keeper is not None:
                         await keeper.refresh(served)
+                    if keeper is None or not keeper.waits_for_outboxes:
+                        self._roster.let_rest(served)
+                self._roster.let_sleep(served)
 
     async def _release_results(self, served: ServedQueue, keeper: ParentKeeper) -> None:
         """Let retention delete those of a queue's results that neither a child nor a duplicate needs."""
@@ -469,7 +523,7 @@ class QueueCoordinator:
         if not any(served.results.has_topic for served in queues):
             return None
         if group not in self._parent_keepers:
-            self._parent_keepers[group] = ParentKeeper(queues, self._loaded_s)
+            self._parent_keepers[group] = ParentKeeper(queues, self.gate_of(group), self._loaded_s)
         self._parent_keepers[group].tidy()
         return self._parent_keepers[group]
 
@@ -557,14 +611,38 @@ class QueueCoordinator:
         are_waiting: bool | None = None,
     ) -> int:
         """The dead letters are held first, as they may have to stand in for their jobs."""
-        served.release_points.retry_count += JobState.DEAD in states
+        async with self._holding_letters([served] if JobState.DEAD in states else []):
+            return await changing.retry(served, ids, states, skips_others, is_fresh=is_fresh, are_waiting=are_waiting)
+
+    @asynccontextmanager
+    async def _holding_letters(self, queues: list[ServedQueue]) -> AsyncIterator[None]:
+        """Keep retention from deleting the dead letters of these queues during the block."""
+        for served in queues:
+            served.release_points.retry_count += 1
         try:
-            if JobState.DEAD in states:
+            for served in queues:
                 await self._update_entry(served)
                 await self._context.renew_holds(list(served.dead_letters.needed(with_dead=True)))
-            return await changing.retry(served, ids, states, skips_others, is_fresh=is_fresh, are_waiting=are_waiting)
+            yield
         finally:
-            served.release_points.retry_count -= JobState.DEAD in states
+            for served in queues:
+                served.release_points.retry_count -= 1
+
+    async def retry_tree(self, group: str, root: str, request_id: str) -> int:
+        """Retry the failed members of a tree, and the jobs that have failed with it. Returns their number."""
+        trees = self.trees_of(group)
+        await trees.report(root)
+
+        async def change() -> int:
+            if trees.ledger.is_cancelled(root):
+                raise InvalidJobRequest(f"the tree {root} was cancelled, so it cannot be retried")
+            queues = [served for served in self.gate_of(group).queues() if root in served.queue.state.trees.by_root]
+            async with self._holding_letters(queues):
+                for served in queues:
+                    await served.dead_letters.forget_deleted()
+                return await retry_tree(queues, root)
+
+        return await self._once(self.of_group(group)[0], request_id, change)
 
     async def cancel(
         self,
@@ -679,7 +757,7 @@ class QueueCoordinator:
         while True:
             queues: list[ServedQueue] = []
             try:
-                for topic in request.topics:
+                for topic in self._topics_to_ask(group, request) if request.is_streamed else request.topics:
                     served = await self.open(group, topic, is_kafka=request.is_kafka)
                     served.queue.take_count += 1
                     queues.append(served)
@@ -688,6 +766,7 @@ class QueueCoordinator:
                 taken = await self._take_ready(queues, request)
                 if taken is None:
                     continue
+                self._roster.note_take(queues)
                 if taken or loop.time() >= deadline:
                     return taken
                 poll = Poll(request, queues)
@@ -701,6 +780,10 @@ class QueueCoordinator:
             finally:
                 for served in queues:
                     served.queue.take_count -= 1
+
+    def _topics_to_ask(self, group: str, request: TakeRequest) -> list[str]:
+        """The topics of a stream whose queues may have jobs."""
+        return [served.queue.state.topic for served in self._roster.awake(group, request.topics)]
 
     async def _remember_secrets(self, served: ServedQueue, announced: frozenset[tuple[str, str]]) -> None:
         """Add the secret parameters that a worker announces to a queue's entry. After an error, the next take does."""
@@ -745,23 +828,23 @@ class QueueCoordinator:
 
         If the worker has given up the stream before that stream's first request arrived, the demand is ended.
         """
-        queues = [self.find(group, topic) for topic in demand.request.topics]
-        for served in queues:
-            served.queue.take_count += 1
-            demand.register(served.queue.state.topic, served.queue.registered)
-            if not demand.credit:
+        topics = demand.request.topics
+        if not demand.is_registered:
+            for served in [self.find(group, topic) for topic in topics]:
+                demand.register(served.queue.state.topic, served.queue.registered)
+
+        queues = self._roster.awake(group, topics)
+        if not demand.credit:
+            for served in queues:
                 served.queue.wake()  # it may have been woken for a job, and lost its credit before it took it
         if (group, demand.request.id) in self._given_up:
             demand.end()
         try:
             await demand.wait(queues)
         except asyncio.CancelledError:
-            for served in queues:
+            for served in self._roster.awake(group, topics):
                 served.queue.wake()  # it may have been woken for a job that it will not take
             raise
-        finally:
-            for served in queues:
-                served.queue.take_count -= 1
 
     def _end_lost_streams(self, group: str, request: TakeRequest) -> None:
         """After a silent drop, the worker's old stream still looks alive here, and would be sent the next jobs."""
@@ -882,11 +965,8 @@ class QueueCoordinator:
 
     def has_backlog(self, group: str, topics: Collection[str]) -> bool:
         """Whether any of these queues may have jobs for a worker."""
-        for topic in topics:
-            served = self._queues.get((group, topic))
-            if served is None or not served.intake.is_at_end:
-                return True
-            if served.queue.ready_count(None) or served.queue.parking.is_in_use:
+        for served in self._roster.awake(group, topics):
+            if not served.intake.is_at_end or served.queue.ready_count(None) or served.queue.parking.is_in_use:
                 return True
         return False
 
@@ -894,7 +974,7 @@ class QueueCoordinator:
         """Whether any of these queues may have jobs for a worker that also takes jobs which wait for their keys."""
         if self.has_backlog(group, topics):
             return True
-        states = [self._queues[group, topic].queue.state for topic in topics]
+        states = [served.queue.state for served in self._roster.awake(group, topics)]
         return any(jobs.blocked.count for state in states for jobs in state.partitions.values())
 
     def _apply(
@@ -943,7 +1023,7 @@ def _merged(alike: list[Ack]) -> Ack | None:
     offsets: list[int] = []
     ran_ms: list[int] = []
     for ack in alike:
-        if ack.builds_on:  # that has to be checked for each job
+        if ack.builds_on or ack.outboxes != alike[0].outboxes:  # that has to be checked for each job
             return None
         offsets += ack.offsets
         ran_ms += ack.ran_ms

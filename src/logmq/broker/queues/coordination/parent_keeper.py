@@ -13,6 +13,9 @@ A child from an outbox may arrive long after it was enqueued, and so need an end
 start, and whenever a relay falls behind, the group therefore releases nothing more until its relays have caught up, and
 a pass has copied the parents of the children that they have brought.
 
+The root of a tree is kept like a parent, for as long as its tree is known. A tree that has expired is kept in turn for
+as long as a child names its root.
+
 Nothing is stored about passes. After a restart, or while passes fail, the release points are derived from the oldest
 child again, which covers the copies too.
 """
@@ -27,6 +30,7 @@ from itertools import islice
 
 from logmq.broker.queues.coordination.outbox_wait import wait_until_relayed, wait_until_stuck
 from logmq.broker.queues.core.chores import Chore
+from logmq.broker.queues.gate.gate import Gate
 from logmq.broker.queues.intake.unread_children import UnreadChildren
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
@@ -51,11 +55,12 @@ _PROBLEM = "parents"
 class ParentKeeper:
     """Decides which results a group's children need. It is replaced when the group's queues change. Not thread-safe."""
 
-    def __init__(self, queues: Sequence[ServedQueue], loaded_s: float) -> None:
+    def __init__(self, queues: Sequence[ServedQueue], gate: Gate, loaded_s: float) -> None:
         """`loaded_s` is the time at which the group's coordinator was loaded, by the clock of locks."""
         context = self._context = queues[0].queue.context
         self._group = queues[0].queue.state.group
         self._queues = queues
+        self._gate = gate
         self._versions = _versions_of(queues)
         self._clock = context.clock
         self._unread: dict[ServedQueue, UnreadChildren] = {}
@@ -68,6 +73,8 @@ class ParentKeeper:
         """Whether an outbox may have brought children whose parents had expired, and have not been copied yet."""
         self._copied_before_ms: dict[ServedQueue, int] = {}
         """For each queue, the time before which its results topic has nothing that lacks a copy and is needed."""
+        self._awaited_roots: set[str] = set()
+        """The roots of trees that the last pass has found among the parents."""
         self._next_pass_ms = self._clock.now_ms() + _INTERVAL_MIN_MS  # a broker that has just started is busy
         self._failing_since_ms = NEVER
         self._has_failed_for_long = False
@@ -92,12 +99,29 @@ class ParentKeeper:
         self._passing.cancel()
         self._queues[0].queue.problems.pop(_PROBLEM, None)
 
+    @property
+    def waits_for_outboxes(self) -> bool:
+        """Whether the group releases no more results until its relays have caught up."""
+        return not self._unread
+
     def needed_from_ms(self, served: ServedQueue) -> int:
         """The time before which the results of a queue have expired, and no child needs them."""
         if not served.queue.may_hold:
             return served.results.expired_ms()
-        unexpired_ms = self._oldest_child_ms - served.queue.settings.result_retention_ms
+        unexpired_ms = self._oldest_need_ms() - served.queue.settings.result_retention_ms
         return max(unexpired_ms, self._copied_before_ms.get(served, 0))
+
+    def _oldest_need_ms(self) -> int:
+        """Since when the group has had a child or a tree that may still need a record."""
+        trees = self._gate.trees
+        return self._oldest_child_ms if trees is None else min(self._oldest_child_ms, trees.since_ms)
+
+    def needs_tree(self, root: str, ended_ms: int) -> bool:
+        """Whether a child may need the outcome of a tree that has ended at this time, and has expired."""
+        retention_ms = max([served.queue.settings.result_retention_ms for served in self._queues])
+        if ended_ms < self._oldest_child_ms - retention_ms:
+            return False
+        return root in self._awaited_roots or ended_ms >= min(self._copied_before_ms.values(), default=0)
 
     def released_before_ms(self, served: ServedQueue) -> int:
         """The time before which retention may delete a queue's results. A size limit also takes unexpired results."""
@@ -119,7 +143,7 @@ class ParentKeeper:
 
         retention_ms = min([served.queue.settings.result_retention_ms for served in self._queues])
         interval_ms = min(max(retention_ms, _INTERVAL_MIN_MS), _INTERVAL_MAX_MS)
-        if now_ms >= max(self._next_pass_ms, self._oldest_child_ms + interval_ms):
+        if now_ms >= max(self._next_pass_ms, self._oldest_need_ms() + interval_ms):
             self._next_pass_ms = now_ms + interval_ms
             self._passing.start()
 
@@ -171,9 +195,15 @@ class ParentKeeper:
         if not expired_before_ms:
             return
         have_all_ended = True
+        roots = {root for served in self._queues for root in served.queue.state.trees.by_root}
+        awaited_roots = set[str]()
         try:
             async for uuids in self._parents_in_steps():
+                awaited_roots.update(roots.intersection(uuids))
                 have_all_ended &= await _copy_ends(uuids, expired_before_ms)
+            for uuids in _in_steps(roots - awaited_roots):
+                await _copy_ends(uuids, expired_before_ms)
+                await asyncio.sleep(0)
         except LogMQError as error:
             self._note_failure(error)
             return
@@ -184,6 +214,7 @@ class ParentKeeper:
         # A parent that has not been read may turn out to be the duplicate of any job that has ended.
         if have_all_ended or not any(unread.may_have_duplicates for unread in self._unread.values()):
             self._copied_before_ms = expired_before_ms
+            self._awaited_roots = awaited_roots
             self._may_have_late_children = False
 
     def _note_failure(self, error: LogMQError) -> None:

@@ -51,6 +51,8 @@ class Recovery:
         """The offsets that the queue had read and the topic no longer has."""
         self.awaits_topic = False
         """Whether the topic is missing although it is not known to be deleted."""
+        self.unread_ends: dict[int, int] = {}
+        """For `Queue.unread_ends`."""
         self._state = state
         self._log = log
         self._context = context
@@ -112,8 +114,11 @@ class Recovery:
             )
         if offset < jobs.cursor:
             self._log.change(Sought(self._state.number, index, offset, version, keeps_earlier=True))
+        if offset < end:
+            self.unread_ends[index] = end
         if is_missing:
             del self._state.partitions[index]
+            self._state.occupied.pop(index, None)
             self._log.rewrite()
 
     async def _matches(self, topic: TopicMetadata, index: int, anchor: Anchor) -> bool | None:

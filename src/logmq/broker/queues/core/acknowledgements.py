@@ -24,6 +24,7 @@ from logmq.errors import (
 from logmq.model import TopicPartition
 from logmq.wire.job_refusals import refusal_in
 from logmq.wire.jobs import Ack, JobId, JobState, Outcome, Run, RunReport
+from logmq.wire.trees import ALL_OUTBOXES
 
 
 def acknowledge(
@@ -44,7 +45,7 @@ def acknowledge(
     if ack.token and queue.state.endings and _is_repeated(queue, ack):
         return
     held = _held(queue, worker, ack)
-    if ack.builds_on:
+    if ack.builds_on or (queue.runs.tokens_before_loss and _finishes_members(queue, ack)):
         _check_nothing_lost(queue, ack, held)
     if ack.outcome is Outcome.EXTEND and not queue.settings.may_renew:
         raise InvalidJobRequest("this group does not let workers extend locks (share.renew.acknowledge.enable)")
@@ -52,6 +53,8 @@ def acknowledge(
         results = {ack.offsets[0]: ack.json}
     if results:
         queue.check_room_for(results.values())
+    if ack.outboxes or has_left:
+        queue.outcomes.note_outboxes(ack.partition, ack.offsets, ack.outboxes or [ALL_OUTBOXES])
     if queue.followers.is_in_use:
         queue.followers.check_turn(ack)
         if ack.outcome not in {Outcome.DONE, Outcome.EXTEND}:
@@ -206,6 +209,12 @@ def _check_not_cancelled(queue: Queue, ack: Ack) -> None:
             raise WrongJobState(f"job {id} of topic {queue.state.topic}", "cancelled", "continued")
 
 
+def _finishes_members(queue: Queue, ack: Ack) -> bool:
+    """Whether members of trees are done. Such an acknowledgement builds on the members that their runs have added."""
+    members = queue.state.partitions[ack.partition].members
+    return ack.outcome is Outcome.DONE and any(map(members.get, ack.offsets))
+
+
 def _check_nothing_lost(queue: Queue, ack: Ack, held: dict[Lock, list[int]]) -> None:
     """Check that the broker has not lost data on which an acknowledgement builds. Raises: LockLost.
 
@@ -213,12 +222,15 @@ def _check_nothing_lost(queue: Queue, ack: Ack, held: dict[Lock, list[int]]) -> 
     """
     for lock, offsets in held.items():
         if queue.runs.may_have_lost_work(lock, ack):
+            queue.outcomes.note_outboxes(lock.partition, offsets, [ALL_OUTBOXES])
             queue.runs.count_return(lock, offsets, replace(ack, is_interrupted=True))
             queue.outcomes.give_back(lock, offsets)
             queue.outcomes.note_ending(lock, offsets, None)
             queue.wake()
             job = f"job {JobId(ack.partition, offsets[0])} of topic {queue.state.topic}"
-            raise LockLost(job, "the broker may have lost data of this run, so the job resumes at its stored bookmark")
+            raise LockLost(
+                job, "the broker may have lost data of this run, so the job resumes at its stored bookmark, if any"
+            )
 
 
 def _note_progress(queue: Queue, worker: str, ack: Ack) -> None:

@@ -24,6 +24,8 @@ class Chains:
         """`on_blocked` is called when jobs have been blocked that may hold places of a limit."""
         self.orders: dict[int, KeyOrder] | None = None
         """By partition. None unless the group runs keys in order and reading the keys has begun."""
+        self._incomplete = set[int]()
+        """The partitions that may have unread keys."""
         self._state = state
         self._on_blocked = on_blocked
         self._boundaries: list[Sequence[int]] = []
@@ -43,6 +45,7 @@ class Chains:
         self.orders = defaultdict(KeyOrder)
         for index, jobs in self._state.partitions.items():
             self.orders[index].note_unread(0, jobs.cursor)
+        self._incomplete = set(self.orders)
 
     def forget(self) -> None:
         """Drop the chains. Jobs that are blocked stay so."""
@@ -57,7 +60,11 @@ class Chains:
     @property
     def is_complete(self) -> bool:
         """Whether the keys of all unfinished jobs have been read."""
-        return self.orders is not None and not self._is_paused and not any(one.unread for one in self.orders.values())
+        if self.orders is None or self._is_paused:
+            return False
+        if self._incomplete and not any(self.orders[index].unread for index in self._incomplete):
+            self._incomplete.clear()
+        return not self._incomplete
 
     def known_end(self, index: int) -> int:
         """The offset before which it is known whether a job of a partition may start."""
@@ -73,6 +80,7 @@ class Chains:
         """Note that these jobs, in ascending order, wait again after they have left the chains of their keys."""
         if self.orders is not None:
             self.orders[index].note_unread(offsets[0], offsets[-1] + 1)
+            self._incomplete.add(index)
 
     def may_have_key(self, index: int, offset: int) -> bool:
         """Whether the message of an unfinished job has a key, or that is not known yet."""

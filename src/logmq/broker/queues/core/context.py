@@ -19,6 +19,7 @@ from logmq.broker.topic_logs import TopicLogs
 from logmq.config import Config
 from logmq.config.groups import QueueSettings
 from logmq.runtime.clock import Clock
+from logmq.wire.trees import TreeQuestion
 
 
 class QueueServices(Struct, frozen=True):
@@ -42,6 +43,8 @@ class QueueServices(Struct, frozen=True):
     """Deletes a topic and its committed offsets, but does not wait for its queues. Raises: as `Topics.drop`."""
     outbox_ages: Callable[[str], Awaitable[list[int | None]]]
     """For each outbox of a group, the most that its waiting rows may be old. See `Outboxes.ages_ms`."""
+    look_for_trees: Callable[[str, list[TreeQuestion]], Awaitable[list[str | None]]]
+    """For each question, why a group's outboxes may have members of the tree. See `Outboxes.look_for_trees`."""
 
 
 class QueueContext(QueueServices, frozen=True):

@@ -49,7 +49,10 @@ class Demand(ABC):
         """If so, it only keeps its place in line, and does not count as a worker."""
         self.unknown_tasks: dict[str, Sequence[str]] = {}
         """By topic, the tasks that all workers lack, until its owner has passed them on."""
-        self._queues: Sequence[DemandQueue] = ()
+        self.is_waiting = False
+        """Whether the demand is in a call of `wait`, and has not been woken."""
+        self._queues: dict[DemandQueue, None] = {}
+        """The queues at which it waits."""
         self._registrations: dict[str, RegisteredDemands] = {}
         self._woken: asyncio.Future[None] | None = None
 
@@ -57,6 +60,15 @@ class Demand(ABC):
         """Add this demand to the workers of a queue until `unregister` is called, even while it has no credit."""
         self._registrations[topic] = registered
         registered[self] = None
+
+    def drop_registration(self, topic: str) -> None:
+        """Remove this demand from the workers of a queue that has ended."""
+        del self._registrations.pop(topic)[self]
+
+    @property
+    def is_registered(self) -> bool:
+        """Whether all its queues know it, so that those which are asleep will call it back when they wake up."""
+        return len(self._registrations) == len(self.request.topics)
 
     def unregister(self) -> None:
         """Remove this demand from the workers of all queues with which it is registered."""
@@ -72,11 +84,6 @@ class Demand(ABC):
         """Give this demand the last turn, because its worker has just got jobs or has only now become free."""
         self.turn = next(_turns)
 
-    @property
-    def is_waiting(self) -> bool:
-        """Whether the demand is in a call of `wait`, and has not been woken."""
-        return bool(self._queues)
-
     def may_receive(self, topic: str, index: int) -> bool:
         """Whether `receive` may be called with jobs of this partition now. If not, the queue wakes a worker to take."""
         return True
@@ -89,7 +96,8 @@ class Demand(ABC):
         """Wait in line at these queues until `wake` is called. Meanwhile, ordinary jobs are passed to `receive`."""
         is_in_line = self.is_between_polls
         self.is_between_polls = False
-        self._queues = queues
+        self.is_waiting = True
+        self._queues = dict.fromkeys(queues)
         woken = self._woken = asyncio.get_running_loop().create_future()
         try:
             if self.credit and not is_in_line:
@@ -99,10 +107,22 @@ class Demand(ABC):
             if not self.is_between_polls:
                 self.wake()
 
+    def add_queue(self, queue: DemandQueue) -> bool:
+        """Let the current wait include a queue that has woken up. Returns whether the demand belongs in its line."""
+        if self.is_waiting:
+            self._queues[queue] = None
+        return self.is_waiting and self.credit > 0
+
+    def remove_queue(self, queue: DemandQueue) -> None:
+        """Leave a queue that falls asleep, and go on waiting."""
+        self._queues.pop(queue, None)
+        queue.remove_demand(self)
+
     def wake(self) -> None:
         """Leave the lines of all queues and make `wait` return, so that the demand's owner can make a take."""
         self._leave()
-        self._queues = ()
+        self.is_waiting = False
+        self._queues = {}
         self._end_wait()
 
     def _end_wait(self) -> None:
@@ -126,8 +146,8 @@ class Demand(ABC):
     def _join(self) -> None:
         """Get in line at each queue that the demand waits for. If a queue has ended, wake the demand instead."""
         try:
-            for queue in self._queues:
-                if self._queues:  # otherwise an earlier queue has woken it
+            for queue in list(self._queues):
+                if self.is_waiting:  # otherwise an earlier queue has woken it
                     queue.add_demand(self)
         except LogMQError:
             self.wake()  # the next take gets the error

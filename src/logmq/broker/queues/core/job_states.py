@@ -10,7 +10,7 @@ from logmq.wire.jobs import JobId, JobState
 def job_state(queue: Queue, id: JobId) -> JobState | None:
     """The state of a job that exists; None if it is finished. It is ready if the queue has not read it."""
     jobs = queue.state.partitions[id.partition]
-    if (state := jobs.state_of(id.offset)) is not None:
+    if id.offset < jobs.cursor and (state := jobs.state_of(id.offset)) is not None:
         return state
     if jobs.has_read(id.offset) or jobs.cancelled.get(id.offset):
         return None

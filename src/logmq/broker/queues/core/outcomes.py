@@ -6,7 +6,9 @@ Each method turns an outcome into changes, with their records. `StateOwner` does
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
+
+from msgspec.structs import replace
 
 from logmq.broker.queues.core.cancelled_jobs import CancelledJobs
 from logmq.broker.queues.core.chains import Chains
@@ -14,7 +16,7 @@ from logmq.broker.queues.core.counts import counters_of
 from logmq.broker.queues.core.limit_numbers import LimitNumbers
 from logmq.broker.queues.core.owner import StateOwner
 from logmq.broker.queues.core.recorder import Recorder
-from logmq.broker.queues.state.changes import AttemptsEnded, FactsSet, Failed, Finished, Requeued
+from logmq.broker.queues.state.changes import AttemptsEnded, FactsSet, Failed, Finished, Requeued, TreesSet
 from logmq.broker.queues.state.fact_lists import KeptKeys
 from logmq.broker.queues.state.job_list import Columns
 from logmq.broker.queues.state.state import QueueState
@@ -33,6 +35,7 @@ from logmq.runtime.clock import Clock
 from logmq.runtime.sources import RANDOM
 from logmq.wire.jobs import JOB_BUCKETS_S, JobId, Outcome
 from logmq.wire.retries import RESUMABLE_HINT, Retry, RetryPolicy, retry_after
+from logmq.wire.trees import ALL_OUTBOXES
 
 
 def shortened(reason: str, job_count: int) -> str:
@@ -252,6 +255,24 @@ class Outcomes:
             endings = [Ending(lock.token, offset, outcome, now_ms) for offset in offsets[-JOB_ENDINGS_KEPT_MAX:]]
             self._apply(AttemptsEnded(self._state.number, lock.partition, endings))
 
+    def note_outboxes(self, index: int, offsets: Iterable[int], outboxes: Collection[str]) -> None:
+        """Store that the runs of these jobs may have added members of their trees to these outboxes.
+
+        Ordering: before the outcomes of the runs, or a crash could leave a tree that ends without those members.
+        """
+        members = self._state.partitions[index].members
+        if not members.count:
+            return
+        parts = map(self._state.trees.by_number.__getitem__, sorted(set(members.get_many(sorted(offsets)).values)))
+        lacking = [part for part in parts if not part.outboxes.issuperset(outboxes)]
+        since_ms = self._clock.now_ms() if set(outboxes) - {ALL_OUTBOXES} else None
+        changed = [
+            replace(part, outboxes=part.outboxes.union(outboxes), rows_since_ms=part.rows_since_ms or since_ms)
+            for part in lacking
+        ]
+        if changed:
+            self._apply(TreesSet(self._state.number, changed))
+
     def _drop_cancelled(self, lock: Lock, offsets: list[int]) -> list[int]:
         """Finish the jobs among `offsets` that were cancelled while they ran, and return the offsets of the others."""
         cancellations = self._state.partitions[lock.partition].cancellations
@@ -270,6 +291,14 @@ class Outcomes:
         Their results and records, `ends`, are stored in the same change.
         """
         self._apply(Finished.of(self._state.number, index, offsets, ends or [], outcome))
+
+    def cancel(self, index: int, offsets: list[int]) -> None:
+        """Cancel the jobs at these ascending offsets. A running job is finished when its attempt ends."""
+        running = self._state.partitions[index].running
+        self.cancelled.add(index, offsets)
+        self.counters.cancelled += len(offsets)
+        waiting = [offset for offset in offsets if offset not in running]
+        self.finish(index, waiting, self.records.of_cancelled(index, waiting), "cancelled")
 
     def end_unstarted(self, end: JobEnd) -> None:
         """End a job that is waiting for an attempt, with the outcome and the record that `end` describes."""

@@ -21,6 +21,10 @@ class StateOwner:
     """Applies the changes of one queue, stores them, and tells the listeners. Not thread-safe."""
 
     def __init__(self, log: StateLog) -> None:
+        self.on_activity: Callable[[], None] | None = None
+        """Set while the queue is asleep, and called once to wake it up. See coordination/roster.py."""
+        self.counts = defaultdict[type, int](int)
+        """How many changes of each kind were applied since the queue was loaded."""
         self._log = log
         self._before: defaultdict[type, list[Callable[[Any], object]]] = defaultdict(list)
         self._after: defaultdict[type, list[Callable[[Any], object]]] = defaultdict(list)
@@ -39,12 +43,21 @@ class StateOwner:
         """
         self._after[kind].append(listener)
 
+    def note_activity(self) -> None:
+        """Wake the queue up if it is asleep. `apply` does so itself, but new messages and due times change nothing."""
+        wake_up, self.on_activity = self.on_activity, None
+        if wake_up is not None:
+            wake_up()
+
     def apply(self, change: Change) -> None:
         """Apply a change to the queue's state in memory, queue it for the state log, and call its listeners.
 
         Durability: none until the state log has been flushed.
         """
+        if self.on_activity is not None:
+            self.note_activity()
         kind = type(change)
+        self.counts[kind] += 1
         for listener in self._before[kind]:
             listener(change)
         self._log.change(change)

@@ -11,6 +11,7 @@ import itertools
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from functools import partial
+from types import MappingProxyType
 from typing import Any, Protocol
 
 from msgspec.structs import replace
@@ -72,6 +73,7 @@ from logmq.model import TopicMetadata
 from logmq.records.records import encode
 from logmq.runtime.sources import RANDOM
 from logmq.wire.jobs import Batching, JobId, JobState, Taken, TakeRequest, WorkerProfile, records_of
+from logmq.wire.trees import ALL_OUTBOXES
 
 _log = logger(__name__)
 _turns = itertools.count(1)
@@ -175,6 +177,21 @@ class QueueGate(Protocol):
         """Give the gate the conditions that the intake has decoded for the jobs that it has just entered."""
         ...
 
+    def expect_members(self, queue: Queue) -> None:
+        """Note that a queue is about to enter members of trees."""
+        ...
+
+    def room_for_roots(self) -> int:
+        """How many more trees may begin without waiting at the gate."""
+        ...
+
+    async def give_up_unread(self, queue: Queue, ends: Mapping[int, int]) -> None:
+        """Count the members of trees as cancelled that a queue has not read, and is about to skip up to these offsets.
+
+        The caller must hold the lock of the queue's intake. Raises: LogMQError.
+        """
+        ...
+
     def reexamine(self, queue: Queue, index: int, offsets: list[int]) -> None:
         """Note that gated jobs have been parked or have got keys, or that parked jobs are back at the gate."""
         ...
@@ -227,6 +244,8 @@ class Queue:
     """Whether a worker has asked for jobs lately. serving/attendance.py sets it."""
     awaits_topic = False
     """Whether its topic was missing when it was loaded, without having been deleted."""
+    unread_ends: Mapping[int, int] = MappingProxyType({})
+    """Where partitions with unread messages ended when it was loaded. A crash may have undone runs of those jobs."""
     last_taker = WorkerProfile()
     """The worker that has last asked for jobs with a take, as all workers of an ordered queue do."""
 
@@ -254,10 +273,10 @@ class Queue:
             state, self.owner, self.chains, self.outcomes, Refusals(context.clock), partial(gate.reexamine, self)
         )
         self.waiters: dict[Demand, None] = {}
-        """The workers that wait and have credit, in the order in which they are served."""
+        """The workers that wait and have credit, in the order in which they are served. Only polls while it sleeps."""
         self.registered: RegisteredDemands = {}
         self.take_count = 0
-        """The requests for jobs that are in progress, whether or not they wait."""
+        """The takes that are in progress, whether or not they wait."""
         self.served_turn = 0
         """When it last handed out ready jobs. A worker of several queues is served first from that with the lowest."""
         self._chores: list[Chore] = []
@@ -307,6 +326,7 @@ class Queue:
         deleted. The jobs are dropped here because the queue is part of reference cycles, which the garbage collector
         may not look at for days.
         """
+        self.owner.note_activity()
         self.closed = error
         for chore in self._chores:
             chore.cancel()
@@ -314,9 +334,11 @@ class Queue:
         self.parking.refusals.forget_jobs()
         for jobs in self.state.partitions.values():
             jobs.paced.remove_range(0)  # or they would take the starts of their keys from the jobs of other queues
-        _free_in_turns(list(self.state.dedup_ids.shards.values()))
+        _free_in_turns([*self.state.dedup_ids.shards.values(), *self.state.trees.dedup_ids.values()])
+        self.state.trees.dedup_ids.clear()
         for memory in (self.state.partitions, self.state.dedup_ids.shards, self.state.endings, self.state.errors):
             memory.clear()
+        self.state.occupied.clear()
         self.state.unmoved_results.clear()
         self.state.snooze_reasons.clear()
         self.state.blocks.clear()
@@ -340,6 +362,11 @@ class Queue:
             self._checked_topic = topic
             self.chains.follow(self.context.logs.epochs.boundaries_of(topic), is_paused=bool(topic.key_layout.pause_id))
         return topic
+
+    @property
+    def is_asleep(self) -> bool:
+        """Whether the queue has no job to hand out, and the streams of its workers have left its line."""
+        return self.owner.on_activity is not None
 
     @property
     def may_hold(self) -> bool:
@@ -435,6 +462,8 @@ class Queue:
         """Adopt changed settings, expire locks, and make due jobs ready. To be called before each operation."""
         settings = self.context.settings_of(self.state.group, self.state.topic)
         if settings is not self.settings:
+            if settings != self.settings:
+                self.owner.note_activity()
             self.settings = settings
             self._adopt_rate()
             self.gate.adopt_overrides(settings.limit_overrides)
@@ -496,6 +525,7 @@ class Queue:
         If the queue no longer runs keys in order, blocked jobs become ready too. After about `JOBS_PER_STEP` jobs, the
         work continues in the next turn of the event loop.
         """
+        self.owner.note_activity()
         now_ms = self._clock.now_ms()
         budget = JOBS_PER_STEP
         partitions = self.state.partitions.values()
@@ -558,6 +588,7 @@ class Queue:
         Prefetched jobs and the jobs of a batch go back without using an attempt: the former may not have started, and
         most of the latter are probably harmless.
         """
+        self.outcomes.note_outboxes(lock.partition, lock.attempts, [ALL_OUTBOXES])
         spared = set(self.followers.behind(lock.partition, lock.attempts))
         if lock.keeps_attempts:
             spared.update(lock.attempts)
@@ -600,7 +631,7 @@ class Queue:
     def ready_count(self, partitions: Collection[int] | None) -> int:
         """How many jobs are ready in these partitions, or in all."""
         count = 0
-        for index, jobs in self.state.partitions.items():
+        for index, jobs in self.state.occupied.items():
             if partitions is None or index in partitions:
                 count += jobs.ready.count
         return count
@@ -626,7 +657,7 @@ class Queue:
 
     def _running_count(self) -> int:
         """How many jobs are locked by workers, in all partitions."""
-        return sum([len(jobs.running) for jobs in self.state.partitions.values()])
+        return sum([len(jobs.running) for jobs in self.state.occupied.values()])
 
     def _room_for_results(self) -> int:
         """How many more jobs may start before their results would exceed the memory for unmoved results.
@@ -654,7 +685,7 @@ class Queue:
     @property
     def _has_unreadable_jobs(self) -> bool:
         """Whether the messages of any unfinished jobs are damaged, or cannot be read for another reason."""
-        return "damage" in self.problems or any(jobs.unreadable.count for jobs in self.state.partitions.values())
+        return "damage" in self.problems or any(jobs.unreadable.count for jobs in self.state.occupied.values())
 
     def eligible_count(self, jobs: PartitionState, *, is_batch: bool = False) -> int:
         """How many of a partition's next jobs may start now. Call `advance` first."""
@@ -702,7 +733,7 @@ class Queue:
     def _available(self, partitions: Collection[int] | None) -> int:
         """How many ready jobs the limits on each partition let run."""
         count = 0
-        for index, jobs in self.state.partitions.items():
+        for index, jobs in self.state.occupied.items():
             if jobs.ready.count and (partitions is None or index in partitions):
                 count += min(jobs.ready.count, self._capacity_of(jobs))
         return count
@@ -721,7 +752,7 @@ class Queue:
         """
         if not self.waiters:
             return
-        lacks_keys = self.lacks_keys and any(jobs.blocked.count for jobs in self.state.partitions.values())
+        lacks_keys = self.lacks_keys and any(jobs.blocked.count for jobs in self.state.occupied.values())
         for_parked = self._demand_for_parked() if self.parking.is_in_use else None
         wanted = self._available(None) + lacks_keys + (for_parked is not None)  # a take reads the keys
         if not wanted:
@@ -778,7 +809,7 @@ class Queue:
         partitions = request.topics[self.state.topic]
         waits_s = [
             self._batch_wait_s(index, request, batching)
-            for index, jobs in self.state.partitions.items()
+            for index, jobs in self.state.occupied.items()
             if jobs.ready.count and self._capacity_of(jobs) and (partitions is None or index in partitions)
         ]
         if wait_s := min(waits_s, default=0):
@@ -817,7 +848,7 @@ class Queue:
 
     def _may_have_ranked_jobs(self) -> bool:
         """Whether the next job of any partition has a priority, or the gate may be about to release such a job."""
-        partitions = self.state.partitions.values()
+        partitions = self.state.occupied.values()
         return self.gate.has_unexamined_jobs or any(jobs.ready.count and jobs.most_urgent()[0] for jobs in partitions)
 
     def note_served(self) -> None:
@@ -1196,7 +1227,7 @@ class Queue:
             return False
         if self.state.has_priorities or self.state.has_turns:  # the next job may be anywhere
             return True
-        for index, jobs in self.state.partitions.items():
+        for index, jobs in self.state.occupied.items():
             is_wanted = partitions is None or index in partitions
             if is_wanted and jobs.ready.first_offset() < self.chains.known_end(index) and self._capacity_of(jobs):
                 return False

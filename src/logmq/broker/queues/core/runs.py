@@ -48,7 +48,7 @@ class Runs:
         self._stuck: dict[JobId, int] = {}
         """The jobs whose workers have reported them as stuck, each with the token of its lock. It is not stored."""
         loss_ms = context.logs.epochs.loss.time_ms
-        self._tokens_before_loss = {lock.token for lock in state.locks() if lock.started_ms < loss_ms}
+        self.tokens_before_loss = {lock.token for lock in state.locks() if lock.started_ms < loss_ms}
 
     def _set(self, index: int, **facts: object) -> None:
         self._apply(FactsSet(self._state.number, index, facts))
@@ -57,7 +57,7 @@ class Runs:
 
     def may_have_lost_work(self, lock: Lock, ack: Ack) -> bool:
         """Whether the broker may lack a save or the output of the run that sends `ack`, as after a restore."""
-        if lock.token in self._tokens_before_loss:
+        if lock.token in self.tokens_before_loss:
             return True
         saved = self._state.partitions[lock.partition].bookmarks.by_offset.get(ack.offsets[0])
         sequence = saved.sequence if saved is not None and saved.token == lock.token else 0

@@ -2,8 +2,9 @@
 
 gate.py           listens to the queues of a group, and watches the time
 conditions.py     the steps through which each job passes; a new condition goes here
-dependencies.py   a job waits for its parents
+dependencies.py   a job waits for its parents, and for the trees of those that are roots
 parent_watch.py   learns how parents end; verdicts.py says what that means for their children
+roots.py          the root of a tree waits while its group has too many trees
 uniqueness.py     equal calls are merged
 passage.py        a job waits until it is due, then for its exclusive key, and then for a place in its limit
 exclusion.py      exclusive keys
@@ -13,5 +14,6 @@ busy_keys.py      the longest of those lines, for the tools
 shared_lines.py   which exclusive keys count as one
 spellings.py      which keys of limits count as one
 deadlocks.py      a child lets a job with its message key go first if it waits for that job
+tree_cycles.py    a member fails if it waits for its own tree
 jobs.py           where a job is, and what its message asks for
 """

@@ -4,6 +4,8 @@
     its parents have ended ->  no equal call waits  -> `cleared` -> it is due, has a key and a place -> `Requeued`
     or it ends as they did     or one is a duplicate                or it waits in line
 
+Between the first two steps, the root of a tree waits for room (roots.py).
+
 The two changes store the decisions. A job that has been cleared needs neither its message nor the records of its
 parents again, also after a restart.
 
@@ -34,6 +36,7 @@ from logmq.broker.queues.state.changes import FactsSet, Requeued
 from logmq.broker.queues.state.fact_lists import ExclusiveKeys, limit_facts
 from logmq.broker.queues.state.job_list import NEVER, Columns, pack_run
 from logmq.broker.queues.state.values import JobEnd
+from logmq.broker.queues.trees.trees import Trees
 from logmq.errors import InvalidJobHeader
 from logmq.limits import QUEUE_RECHECK_S
 from logmq.records.job_headers import Conditions, read_conditions
@@ -54,13 +57,23 @@ class GateSteps:
     """What the gate has in memory. It is thrown away as a whole when jobs disappear without being named."""
 
     def __init__(
-        self, queues: Callable[[], list[ServedQueue]], on_step: Callable[[], None], numbers: LimitNumbers, clock: Clock
+        self,
+        queues: Callable[[], list[ServedQueue]],
+        trees: Trees,
+        on_step: Callable[[], None],
+        on_due: Callable[[], None],
+        numbers: LimitNumbers,
+        clock: Clock,
     ) -> None:
-        """`queues` returns the group's queues. `on_step` is called whenever jobs may have moved on."""
+        """`queues` returns the group's queues. `on_step` is called whenever jobs may have moved on.
+
+        `on_due` is called when `advance` has work that no change of a queue has caused.
+        """
         self._queues = queues
         self._on_step = on_step
         self._clock = clock
-        self.dependencies = Dependencies(queues, lambda job: self.examine(job.source, [job.offset]), clock)
+        self.dependencies = Dependencies(queues, trees, self._examine_again, on_due, clock)
+        self.roots = self.dependencies.roots
         self.uniqueness = Uniqueness(self.read_jobs, self.dependencies, clock)
         self._numbers = numbers
         self.passage = Passage(numbers, clock)
@@ -102,6 +115,9 @@ class GateSteps:
             offsets = sorted(set(offsets).difference(cleared))
         self._unexamined += _in_steps(source, offsets)
 
+    def _examine_again(self, job: Job) -> None:
+        self.examine(job.source, [job.offset])
+
     def describe(self, source: Source, messages: list[Message], runs: list[KeyedRun]) -> None:
         """Keep the decoded conditions of new jobs until they are examined, so that their messages need no second read.
 
@@ -127,6 +143,7 @@ class GateSteps:
         """
         self.deadlocks.note_moved_on(source, offsets)
         self.dependencies.remove(source, offsets)
+        self.roots.remove(source, offsets)
         self.dependencies.watch.note_ended(source, offsets, outcome)
         if source.jobs.cleared.count:
             self.uniqueness.remove(source, offsets, outcome)
@@ -139,7 +156,7 @@ class GateSteps:
 
     def due_ms(self) -> int:
         """Return the time at which `advance` next has work: 0 if it has work now, and NEVER if it has none."""
-        if self.has_unexamined_jobs or self._unknown_holders or self._unnamed:
+        if self.has_unexamined_jobs or self._unknown_holders or self._unnamed or self.roots.admissible_count:
             return 0
         return min(self.dependencies.due_ms(), self.passage.due_ms(), self._recheck_ms)
 
@@ -159,6 +176,7 @@ class GateSteps:
 
         await self._examine_steps(self._unknown_holders, len(self._unknown_holders))
         await self._examine_steps(self._unexamined, _STEPS_PER_ROUND)
+        self._clear([], {})  # the roots for which there is room now
         await self._name_limits()
         await self.passage.start_due()
         self._on_step()
@@ -236,6 +254,7 @@ class GateSteps:
                 if not conditions.after or (source.still_open([offset]) and not source.jobs.gated.get(offset)):
                     without_parents.append(job)
                 elif source.jobs.gated.get(offset):
+                    self.roots.note_child(job)
                     await self.dependencies.add(job, conditions.parents(), even_if_failed=conditions.even_if_failed)
 
         without_parents.sort(key=attrgetter("offset"))  # of two equal calls, the first one stays
@@ -272,6 +291,7 @@ class GateSteps:
 
         The cleared jobs go on to the passage. `originals` is the result of `Uniqueness.originals_for`.
         """
+        jobs = self.roots.admit(jobs, _STEP_COUNT)
         mergeable = self.uniqueness.merge(jobs, originals)
         by_source = defaultdict[Source, dict[int, Job]](dict)
         for job in jobs:

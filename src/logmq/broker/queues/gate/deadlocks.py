@@ -6,7 +6,7 @@ A child holds up the later jobs with its message key, but may itself be waiting 
 
 A merge cannot foresee every such cycle: the child may be retried later, or key order be turned on. So cycles are looked
 for where they are, and the child *steps aside*: it leaves the chain of its key until the job that it needs has ended.
-Like the chains, this is not stored.
+Like the chains, this is not stored. A child that runs after a tree needs every member of that tree.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from typing import TypeAlias
 
 from logmq.broker.queues.gate.dependencies import Dependencies
 from logmq.broker.queues.gate.jobs import Source
+from logmq.broker.queues.gate.tree_cycles import break_tree_cycles
 from logmq.runtime.clock import Clock
 from logmq.runtime.turns import Turns
 
@@ -25,6 +26,8 @@ _Followers: TypeAlias = dict[_Job, list[_Job]]
 """For each child that is the first of its key, the parents that it holds up."""
 
 _STEPS_PER_TURN = 500
+_FOLLOWERS_MAX = 10_000
+"""So many of the jobs behind a child are searched for members of trees."""
 _PAUSE_MIN_S = 0.5
 _PAUSE_FACTOR = 50
 """The pause after a search is so many times as long as the search, since a group can have a large graph."""
@@ -34,6 +37,7 @@ class Deadlocks:
     """Finds and breaks the deadlocks among the jobs of one group. Not thread-safe."""
 
     def __init__(self, dependencies: Dependencies, clock: Clock) -> None:
+        self._dependencies = dependencies
         self._children = dependencies.children
         self._watch = dependencies.watch
         self._clock = clock
@@ -63,8 +67,13 @@ class Deadlocks:
 
     @property
     def is_search_due(self) -> bool:
-        """Whether a queue with key order has waiting children, and the pause after the last search is over."""
-        return self._clock.monotonic() >= self._next_search_s and bool(self._ordered_sources())
+        """Whether children may be in a cycle, and the pause after the last search is over."""
+        may_have_cycles = self._may_have_tree_cycles or bool(self._ordered_sources())
+        return may_have_cycles and self._clock.monotonic() >= self._next_search_s
+
+    @property
+    def _may_have_tree_cycles(self) -> bool:
+        return bool(self._dependencies.tree_children and self._dependencies.member_count)
 
     def _ordered_sources(self) -> list[Source]:
         """Return the partitions that keep key order and have jobs that wait for parents."""
@@ -79,6 +88,8 @@ class Deadlocks:
         moved_on = self._moved_on = set[_Job]()
         has_resolved = False
         try:
+            if self._may_have_tree_cycles:
+                await break_tree_cycles(self._dependencies, self._turns)
             followers = await self._followers()
             deadlocked = await self._deadlocked(followers)
             for first in sorted(filter(deadlocked.__contains__, followers), key=_has_never_failed):
@@ -91,13 +102,17 @@ class Deadlocks:
         return has_resolved
 
     async def _followers(self) -> _Followers:
-        """Map each child that is first in the chain of its key to the watched parents that are behind it."""
+        """Map each child that is first in the chain of its key to the watched parents and the members behind it."""
         followers: _Followers = defaultdict(list)
         for source in self._ordered_sources():
             async for offset in self._turns.over(self._watch.offsets_in(source)):
                 first = source.queue.chains.first_before(source.partition, offset)
                 if first is not None and first in self._children[source]:
                     followers[source, first].append((source, offset))
+        async for children in self._turns.over(list(self._dependencies.tree_children.values())):
+            for job in [(child.job.source, child.job.offset) for child in children]:
+                if members := _members_behind(*job):
+                    followers[job] = list(dict.fromkeys([*followers[job], *members]))
         return followers
 
     def _waiting_for(self, job: _Job, followers: _Followers) -> Iterator[_Job]:
@@ -109,6 +124,10 @@ class Deadlocks:
         for uuid in list(self._watch.uuids_at(*job)):
             for child in list(self._watch.children_of(uuid)):
                 yield child.job.source, child.job.offset
+        if tree_children := self._dependencies.tree_children:
+            source, offset = job
+            root = source.queue.state.trees.root_of(source.jobs, offset)
+            yield from [(child.job.source, child.job.offset) for child in tree_children.get(root or "", ())]
 
     async def _count_obstacles(self, jobs: list[_Job], followers: _Followers, counts: Counter[_Job]) -> None:
         """Add `jobs` to `counts`, and also all jobs that wait for them directly or indirectly.
@@ -164,6 +183,15 @@ class Deadlocks:
             has_resolved = True
             await self._turns.next()
         return has_resolved
+
+
+def _members_behind(source: Source, offset: int) -> list[_Job]:
+    """The members of trees that are behind a job in key order, if that job is the first of its key."""
+    queue, index = source
+    if index not in (queue.chains.orders or ()) or queue.chains.first_before(index, offset) is not None:
+        return []
+    behind = list(queue.chains.next_in_line(index, offset, _FOLLOWERS_MAX))
+    return [(source, member) for member in source.jobs.members.get_many(behind).offsets]
 
 
 def _has_never_failed(job: _Job) -> bool:

@@ -1,11 +1,15 @@
-"""The first condition: a job waits until its parents have ended, or ends as one of them has."""
+"""The first condition: a job waits until its parents have ended, or ends as one of them has.
+
+If a parent is the root of a tree, and the job is no member of that tree, the whole tree takes the parent's place.
+"""
 
 from __future__ import annotations
 
 import asyncio
 from array import array
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from contextlib import suppress
+from itertools import filterfalse
 from typing import Any
 
 from msgspec import Struct
@@ -13,11 +17,13 @@ from msgspec import Struct
 from logmq.broker.queues.gate import parent_watch
 from logmq.broker.queues.gate.jobs import Job, Source
 from logmq.broker.queues.gate.parent_watch import ParentWatch
-from logmq.broker.queues.gate.verdicts import Verdict, verdict_on_cycle, verdict_on_found
-from logmq.broker.queues.lookup.parents import find_parents
+from logmq.broker.queues.gate.roots import Roots
+from logmq.broker.queues.gate.verdicts import Verdict, verdict_on_cycle, verdict_on_found, verdict_on_tree
+from logmq.broker.queues.lookup.parents import Parent, find_parents
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER, Columns, DueList
 from logmq.broker.queues.state.values import JobEnd
+from logmq.broker.queues.trees.trees import Trees
 from logmq.errors import LogMQError
 from logmq.limits import JOB_PARENTS_MAX, JOB_PARENTS_WATCHED_MAX
 from logmq.runtime.clock import Clock
@@ -43,6 +49,10 @@ class Child(Struct, eq=False):
     """So many of its first parents have yet to be looked at, since there was no room to watch them."""
     failed_parents: dict[Source, array[int]] = {}
     """With `even_if_failed`, the offsets of the parents that it no longer watches because they have failed."""
+    ended_trees: dict[str, int | None] = {}
+    """By root, when the trees have ended that it no longer watches. A late or retried member opens a tree again."""
+    has_confirmed_trees: bool = False
+    """Whether those trees were checked again after its other parents had ended."""
     is_removed: bool = False
 
     def note_passed(self, verdict: Verdict) -> None:
@@ -63,14 +73,30 @@ class Child(Struct, eq=False):
 class Dependencies:
     """The jobs of a group that wait for their parents. Not thread-safe."""
 
-    def __init__(self, queues: Callable[[], list[ServedQueue]], examine: Callable[[Job], None], clock: Clock) -> None:
-        """`queues` returns the queues in which parents can be. `examine` has the message of a job read again."""
-        self.watch = ParentWatch[Child](self._note_stand_in, clock)
+    def __init__(
+        self,
+        queues: Callable[[], list[ServedQueue]],
+        trees: Trees,
+        examine: Callable[[Job], None],
+        on_due: Callable[[], None],
+        clock: Clock,
+    ) -> None:
+        """`queues` returns the queues in which parents can be. `examine` has the message of a job read again.
+
+        `on_due` is called when there is work that no change of a queue has caused.
+        """
+        self.watch = ParentWatch[Child](self._note_stand_in, on_due, trees.endings.looks, clock)
+        self.tree_children: dict[str, dict[Child, None]] = {}
+        """By root, the children that wait for the end of a tree."""
+        self.roots = Roots(trees, self._waiting_for)
+        self.member_count = 0
+        """How many of the children are members of trees."""
         self.children: dict[Source, dict[int, Child]] = {}
         """By offset."""
         self.passed: list[Child] = []
         """For the caller to `release`: those whose parents have all ended."""
         self._queues = queues
+        self._trees = trees
         self._examine = examine
         self._clock = clock
         self._deadlines: dict[Source, DueList] = {}
@@ -80,7 +106,8 @@ class Dependencies:
 
     def close(self) -> None:
         """Let go of the children and their parents, some in each turn of the loop."""
-        _empty_in_turns([*self.children.values(), *self.watch.maps()])
+        self.watch.close()
+        _empty_in_turns([*self.children.values(), self.tree_children, *self.watch.maps()])
 
     async def add(self, job: Job, uuids: list[str], *, even_if_failed: bool) -> None:
         """Let a job wait for the parents with these uuids.
@@ -95,13 +122,16 @@ class Dependencies:
                 return
             child.since_ms = known.since_ms
             child.failed_parents = known.failed_parents
+            child.ended_trees = known.ended_trees
             uuids = uuids[: known.unwatched_count]
+        else:
+            self.member_count += job.tree is not None
         self.children.setdefault(job.source, {})[job.offset] = child
 
         if len(uuids) > max(1, JOB_PARENTS_WATCHED_MAX - self._watched_count):
             child.unwatched_count = len(uuids) - 1
             with suppress(LogMQError):  # the lookup of the watched parent reports it
-                child.unwatched_count = await _last_obstacle(self._queues(), child, uuids)
+                child.unwatched_count = await self._last_obstacle(child, uuids)
             uuids = [uuids[child.unwatched_count]]
         await self._watch(child, uuids)
 
@@ -117,10 +147,33 @@ class Dependencies:
             ]
             child.parents.update(some)
             self._watched_count += len(some)
-            deadline_ms = self.watch.add(child, some, child.since_ms)
+            roots = [uuid for uuid in some if self._means_tree(child, uuid)] if self._trees.is_in_use else []
+            for root in roots:
+                self._watch_tree(child, root)
+            deadline_ms = self.watch.add(child, filterfalse(set(roots).__contains__, some), child.since_ms)
 
         deadlines = self._deadlines.setdefault(child.job.source, DueList())
         deadlines.update(Columns([child.job.offset], [deadline_ms], [0]))
+
+    def _means_tree(self, child: Child, uuid: str) -> bool:
+        """Whether a parent of a child stands for a tree, as far as is known yet."""
+        return uuid != child.job.tree and self._trees.ledger.has_root(uuid)
+
+    def _watch_tree(self, child: Child, root: str) -> None:
+        """Let a child wait for a check that shows a tree to have ended. An earlier check may lack a late member."""
+        self.tree_children.setdefault(root, {})[child] = None
+        self.roots.note_awaited(root, child.job)
+        self._trees.endings.confirm(root)
+
+    def _waiting_for(self, root: str) -> list[Job]:
+        """The jobs that run after a root. Those that have come before it watch its own job for now."""
+        return [child.job for child in (*self.tree_children.get(root, ()), *self.watch.children_of(root))]
+
+    def note_trees_ended(self, roots: list[str]) -> None:
+        """Queue a verdict for the children that wait for these trees."""
+        for root in filter(self.tree_children.__contains__, roots):
+            verdict = verdict_on_tree(root, self._trees.ledger.outcome_of(root))
+            self.watch.verdicts += [(child, root, verdict) for child in self.tree_children.pop(root)]
 
     def remove(self, source: Source, offsets: Iterable[int]) -> None:
         """Stop watching parents for the jobs at these offsets. Jobs that wait for no parents are ignored."""
@@ -130,21 +183,32 @@ class Dependencies:
             if (child := children.pop(offset, None)) is not None:
                 child.is_removed = True
                 self._watched_count -= len(child.parents)
+                self.member_count -= child.job.tree is not None
                 self.watch.remove(child, child.parents)
+                for root in self.tree_children.keys() & child.parents if self.tree_children else ():
+                    self._unwatch_tree(child, root)
                 if source in self._deadlines:
                     self._deadlines[source].remove([offset])
+
+    def _unwatch_tree(self, child: Child, root: str) -> None:
+        self.tree_children[root].pop(child, None)
+        if not self.tree_children[root]:
+            del self.tree_children[root]
 
     def release(self, child: Child) -> bool:
         """Remove a child that was in `passed`, and return whether its job may go on.
 
-        If a failed parent has been retried since its verdict, the child stays, and all its parents are looked up again.
+        If a failed parent has been retried or a tree has changed since its verdict, the child stays, and all its
+        parents are looked up again.
         Ordering: the caller must clear the job before it next awaits, or a retry could come in between.
         """
         if child.is_removed:
             return False
 
-        if not child.are_failures_current():
+        has_same_trees = all(self._trees.endings.ended_ms(root) == ms for root, ms in child.ended_trees.items())
+        if not (has_same_trees and child.are_failures_current()):
             child.failed_parents = {}
+            child.ended_trees = {}
             child.unwatched_count = JOB_PARENTS_MAX
             self._examine(child.job)
             return False
@@ -162,7 +226,10 @@ class Dependencies:
         if child is None or not child.parents:
             return None
         some = next(iter(child.parents))
-        remark = ", which is in no queue yet" if some in self.watch.missing else ""
+        remark = self.watch.absence_of(some) if some in self.watch.missing else ""
+        if child in self.tree_children.get(some, ()):
+            obstacle = self._trees.endings.obstacle(some)
+            remark = ", whose tree has not ended" if obstacle is None else f", whose tree waits for {obstacle}"
         if some in self.watch.damage:
             remark = f", which cannot be looked up: {self.watch.damage[some]}"
         if child.parent_count == 1:
@@ -241,19 +308,76 @@ class Dependencies:
         """
         if child.is_removed or uuid not in child.parents:
             return
-        job = child.job
+        if self._means_tree(child, uuid):
+            if not verdict.is_of_tree or self._trees.endings.ended_ms(uuid) is None:
+                self._watch_tree(child, uuid)
+                return
+            verdict = self._verdict_on_tree(child, uuid)
+        elif verdict.is_of_root and uuid != child.job.tree:
+            verdict = verdict_on_tree(uuid, None)
+
         child.parents.remove(uuid)
         self._watched_count -= 1
         if verdict.outcome != "done" and not child.even_if_failed:
-            end = JobEnd(job.source.partition, [job.offset], verdict.outcome, error=verdict.reason)
-            job.source.queue.outcomes.end_unstarted(end)
+            self._end(child, uuid, verdict)
             return
 
         child.note_passed(verdict)
         if child.unwatched_count:
-            self._examine(job)  # its message has the other parents
+            self._examine(child.job)  # its message has the other parents
         elif not child.parents:
+            self._pass(child, uuid)
+
+    def _verdict_on_tree(self, child: Child, root: str) -> Verdict:
+        """Return the verdict on a tree that has ended, and let a child remember which end that was."""
+        child.ended_trees[root] = self._trees.endings.ended_ms(root)
+        ledger = self._trees.ledger
+        return verdict_on_tree(root, ledger.outcome_of(root), may_lack_members=ledger.may_lack_members(root))
+
+    def _end(self, child: Child, uuid: str, verdict: Verdict) -> None:
+        """End a child as one of its parents has ended."""
+        queue, index = child.job.source
+        queue.outcomes.end_unstarted(JobEnd(index, [child.job.offset], verdict.outcome, error=verdict.reason))
+        if (ended_ms := child.ended_trees.get(uuid)) is not None:
+            self._trees.note_last_step(queue, child.job.id, uuid, ended_ms)
+
+    def _pass(self, child: Child, last_uuid: str) -> None:
+        """Let a child go on whose last parent has ended. If trees had ended before that, they are checked again."""
+        roots = [root for root in child.ended_trees if root != last_uuid and self._means_tree(child, root)]
+        if child.has_confirmed_trees or not roots:
             self.passed.append(child)
+            return
+
+        child.has_confirmed_trees = True
+        child.parents.update(roots)
+        self._watched_count += len(roots)
+        for root in roots:
+            self._watch_tree(child, root)
+
+    async def _last_obstacle(self, child: Child, uuids: list[str]) -> int:
+        """Return the index in `uuids` of the last parent that keeps a child from running, or 0 if no parent does.
+
+        The child notes the parents that do not hold it back as passed. Raises: Unavailable, UnknownTopic.
+        """
+        for end in range(len(uuids), 0, -parent_watch.STEP_COUNT):
+            start = max(0, end - parent_watch.STEP_COUNT)
+            parents = await find_parents(self._queues(), uuids[start:end])
+            for index in reversed(range(start, end)):
+                verdict = self._known_verdict(child, uuids[index], parents.found.get(uuids[index]))
+                if verdict is None or (verdict.outcome != "done" and not child.even_if_failed):
+                    return index
+                child.note_passed(verdict)
+            await asyncio.sleep(0)
+        return 0
+
+    def _known_verdict(self, child: Child, uuid: str, parent: Parent | None) -> Verdict | None:
+        """The verdict on a parent that has just been looked up; None if the child has to watch that parent."""
+        if self._means_tree(child, uuid):
+            return None if self._trees.endings.ended_ms(uuid) is None else self._verdict_on_tree(child, uuid)
+        if parent is None or not parent.has_ended:
+            return None
+        verdict = verdict_on_found(uuid, parent)
+        return None if verdict.is_of_root and uuid != child.job.tree else verdict
 
 
 def _empty_in_turns(maps: list[dict[Any, Any]]) -> None:
@@ -262,23 +386,3 @@ def _empty_in_turns(maps: list[dict[Any, Any]]) -> None:
         for _ in range(min(len(maps[0]), _PARENTS_PER_TURN)):
             maps[0].popitem()
         asyncio.get_running_loop().call_soon(_empty_in_turns, maps)
-
-
-async def _last_obstacle(queues: Sequence[ServedQueue], child: Child, uuids: list[str]) -> int:
-    """Return the index in `uuids` of the last parent that keeps a child from running, or 0 if no parent does.
-
-    The child notes the parents that do not hold it back as passed. Raises: Unavailable, UnknownTopic.
-    """
-    for end in range(len(uuids), 0, -parent_watch.STEP_COUNT):
-        start = max(0, end - parent_watch.STEP_COUNT)
-        parents = await find_parents(queues, uuids[start:end])
-        for index in reversed(range(start, end)):
-            parent = parents.found.get(uuids[index])
-            if parent is None or not parent.has_ended:
-                return index
-            verdict = verdict_on_found(uuids[index], parent)
-            if verdict.outcome != "done" and not child.even_if_failed:
-                return index
-            child.note_passed(verdict)
-        await asyncio.sleep(0)
-    return 0

@@ -14,6 +14,7 @@ from itertools import islice
 
 from logmq.broker.queues.core.busy_key import BusyKey
 from logmq.broker.queues.core.chores import Chore
+from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.key_rates import KeyRates
 from logmq.broker.queues.core.limit_numbers import LimitNumbers
 from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue, QueueGate
@@ -25,11 +26,10 @@ from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.changes import Buried, Failed, Finished, MessagesRead, Purged, Requeued, Sought
 from logmq.broker.queues.state.job_list import NEVER, DueList, Entry, JobList, packed_offsets
 from logmq.broker.queues.state.partition_state import PartitionState
+from logmq.broker.queues.trees.trees import Trees
 from logmq.config.groups import LimitOverride
-from logmq.diagnostics.problems import Problems
 from logmq.errors import LogMQError
-from logmq.limits import QUEUE_CATCH_UP_S, QUEUE_RETRY_S
-from logmq.runtime.clock import Clock
+from logmq.limits import OPEN_TREES_MAX, QUEUE_CATCH_UP_S, QUEUE_RETRY_S
 from logmq.runtime.turns import in_turns
 from logmq.wire.jobs import JobId
 
@@ -38,22 +38,35 @@ _TIMER_MAX_S = 1.0
 """The date may be set, so it is looked at this often while anything depends on it."""
 _LENDING_PAUSE_S = 0.0001
 """The pause after a search for jobs that can borrow places, for each of its steps. A step takes a tenth of that."""
+_TREE_CHECKS_MAX = 2
+"""When the last tree of a job has ended, the job may ask for another check of its earlier trees."""
 _PROBLEM = "conditions"
 
 
 class Gate(QueueGate):
     """The gate of one group. It costs nothing until a job has conditions. Not thread-safe."""
 
-    def __init__(self, group: str, queues: Callable[[], list[ServedQueue]], clock: Clock, problems: Problems) -> None:
-        """`queues` returns those of the group, or none until all of them have been loaded."""
+    def __init__(
+        self, group: str, queues: Callable[[], list[ServedQueue]], context: QueueContext, on_cancel: Callable[[], None]
+    ) -> None:
+        """`queues` returns those of the group, or none until all of them have been loaded.
+
+        `on_cancel` is called when running jobs may have been cancelled with their tree.
+        """
+        problems = context.logs.store.metrics.problems
         self.numbers = LimitNumbers()
-        self.rates = KeyRates(self.numbers, clock)
+        self.rates = KeyRates(self.numbers, context.clock)
+        self.trees: Trees | None = None
+        """None until the group has a tree, or a job with conditions."""
+        self._group = group
         self._all_queues = queues
-        self._clock = clock
+        self._context = context
+        self._on_cancel = on_cancel
+        self._clock = context.clock
         self._conditions: GateSteps | None = None
         """None until a job has conditions."""
         self._gathered: dict[Queue, list[tuple[Source, list[int]]]] = {}
-        """For each queue within `gathering`, the gated jobs that it has read since then."""
+        """For each queue within `gathering`, the gated jobs that it has read or retried since then."""
         self._work = Chore(f"checking the conditions of jobs in group {group}", self._run, problems)
         self._resolving = Chore(f"looking for deadlocks in group {group}", self._resolve_deadlocks, problems)
         self._lending = Chore(f"lending the places of blocked jobs in group {group}", self._lend_places, problems)
@@ -64,6 +77,8 @@ class Gate(QueueGate):
         self._round_count = 0
         self._has_stepped = asyncio.Event()
         self._is_pausing = False
+        self._troubled = set[Queue]()
+        """The queues on which `_pause` has reported a problem."""
         self._read_count = 0
         """How far the queues had read when missing parents were last looked up for a tool."""
 
@@ -85,13 +100,17 @@ class Gate(QueueGate):
     def _in_use(self) -> GateSteps:
         """Return the object that tracks the conditions of jobs, and create it when the first job needs it."""
         if self._conditions is None:
-            self._conditions = GateSteps(self.queues, self._announce_step, self.numbers, self._clock)
+            self._conditions = GateSteps(
+                self.queues, self.trees_in_use(), self._announce_step, self._work.start, self.numbers, self._clock
+            )
         return self._conditions
 
     def stop(self) -> None:
         """Forget the conditions of all jobs, and stop the background work. The jobs stay gated in their queues."""
         self._forget_conditions()
         self.rates.close()
+        if self.trees is not None:
+            self.trees.close()
 
     def _forget_conditions(self) -> None:
         """Drop all that the steps of the gate have in memory, and stop their work."""
@@ -105,6 +124,42 @@ class Gate(QueueGate):
         self._conditions = self._timer = None
         self._is_pausing = False
         self._announce_step()
+
+    # -- trees ---------------------------------------------------------------------------------------------------------
+
+    def trees_in_use(self) -> Trees:
+        """Return the group's trees, and create that object when it is first needed."""
+        if self.trees is None:
+            self.trees = Trees(self._group, self._open_queues, self._context, self._note_trees, self._on_cancel)
+        return self.trees
+
+    def _open_queues(self) -> list[Queue]:
+        return [served.queue for served in self._all_queues() if served.queue.closed is None]
+
+    def load_trees(self) -> None:
+        """Take up the trees that the group's queues have, once all of them have been loaded."""
+        if queues := [queue for queue in self._open_queues() if queue.state.trees.by_root]:
+            self.trees_in_use().load(queues)
+
+    def expect_members(self, queue: Queue) -> None:
+        """Note that a queue is about to enter members of trees."""
+        self.trees_in_use().follow(queue)
+
+    def room_for_roots(self) -> int:
+        """How many more trees may begin without waiting at the gate."""
+        return self.trees_in_use().room
+
+    async def give_up_unread(self, queue: Queue, ends: Mapping[int, int]) -> None:
+        """Count the members of trees as cancelled that a queue is about to skip, up to these offsets."""
+        if self.trees is not None and self.trees.is_in_use:
+            await self.trees.give_up_unread(queue, ends)
+
+    def _note_trees(self, ended: list[str]) -> None:
+        """Release the jobs that wait for these trees, and the roots that wait for room."""
+        if (conditions := self._conditions) is not None:
+            conditions.dependencies.note_trees_ended(ended)
+            if conditions.dependencies.watch.verdicts or conditions.roots.admissible_count:
+                self._work.start()
 
     # -- listening to the queues ---------------------------------------------------------------------------------------
 
@@ -128,10 +183,8 @@ class Gate(QueueGate):
 
         If messages have failed or were skipped as they were read, also tell the jobs that may wait for them as parents.
         """
-        if change.gated and queue in self._gathered:
-            self._gathered[queue].append((Source(queue, change.partition), change.gated))
-        elif change.gated:
-            self._examine(Source(queue, change.partition), change.gated)
+        if change.gated:
+            self._examine_or_gather(Source(queue, change.partition), change.gated)
         if self._conditions is None:
             return
         if change.failed:
@@ -142,7 +195,7 @@ class Gate(QueueGate):
 
     @contextmanager
     def gathering(self, queue: Queue) -> Iterator[None]:
-        """Within a block, collect the gated jobs that a queue reads, and examine them only at the block's end.
+        """Within a block, collect the gated jobs that a queue reads or retries, and examine them at the block's end.
 
         The caller must hold the lock of the queue's intake.
         """
@@ -160,8 +213,14 @@ class Gate(QueueGate):
 
     def _note_requeued(self, queue: Queue, change: Requeued) -> None:
         """Examine jobs that have been put back at the gate."""
-        if change.is_gated:
-            self._examine(Source(queue, change.partition), packed_offsets(change.jobs))
+        if not change.is_gated:
+            return
+        source = Source(queue, change.partition)
+        offsets = packed_offsets(change.jobs)
+        if source.jobs.early_retries.count and any(map(source.jobs.early_retries.get, offsets)):
+            self._examine_or_gather(source, offsets)
+        else:
+            self._examine(source, offsets)
 
     def reexamine(self, queue: Queue, index: int, offsets: list[int]) -> None:
         """Examine gated jobs that have been parked or have got keys, or parked jobs that are back at the gate."""
@@ -171,7 +230,14 @@ class Gate(QueueGate):
         """Examine the jobs that have been sent back from the dead letters, if they now wait at the gate."""
         source = Source(queue, change.partition)
         if change.is_revived and (gated := list(filter(source.jobs.gated.get, packed_offsets(change.jobs)))):
-            self._examine(source, gated)
+            self._examine_or_gather(source, gated)
+
+    def _examine_or_gather(self, source: Source, offsets: list[int]) -> None:
+        """Examine jobs now, or at the end of their queue's `gathering`."""
+        if (gathered := self._gathered.get(source.queue)) is None:
+            self._examine(source, offsets)
+        else:
+            gathered.append((source, offsets))
 
     def _examine(self, source: Source, offsets: list[int]) -> None:
         """Have the conditions of these gated jobs checked in the background. Their places are freed at once."""
@@ -292,15 +358,30 @@ class Gate(QueueGate):
             return
         if self._conditions.due_ms() <= self._clock.now_ms():
             self._work.start()
-        if not self._work.is_running:
+        if not (self._work.is_running or self._unchecked_trees()):
             return
-        wanted = self._round_count + 2  # the round in progress may have begun too early
-        with suppress(TimeoutError):
+        with suppress(TimeoutError, LogMQError):
             async with asyncio.timeout(QUEUE_CATCH_UP_S):
-                while self._work.is_running and not (self._is_pausing or until()):
-                    if self._round_count >= wanted and not self.has_unexamined_jobs:
+                await self._wait_for_round(until)
+                for _ in range(_TREE_CHECKS_MAX):
+                    if until() or not (roots := self._unchecked_trees()):
                         return
-                    await self._has_stepped.wait()
+                    await self.trees_in_use().endings.check(roots)
+                    await self._wait_for_round(until)
+
+    async def _wait_for_round(self, until: Callable[[], object]) -> None:
+        """Wait until the background work has done a whole round or has ended, or `until()` is true."""
+        wanted = self._round_count + 2  # the round in progress may have begun too early
+        while self._work.is_running and not (self._is_pausing or until()):
+            if self._round_count >= wanted and not self.has_unexamined_jobs:
+                return
+            await self._has_stepped.wait()
+
+    def _unchecked_trees(self) -> list[str]:
+        """The roots of the trees for which jobs wait, and which may have ended a moment ago."""
+        if self._conditions is None or not (awaited := self._conditions.dependencies.tree_children):
+            return []
+        return list(filter(awaited.__contains__, self.trees_in_use().endings.unchecked()))
 
     async def catch_up(self, queue: Queue) -> None:
         """Bring a queue's gated jobs up to date for a tool, and look whether missing parents have arrived."""
@@ -318,6 +399,8 @@ class Gate(QueueGate):
         unknown = "the broker to look at its conditions"
         if self._conditions is None:
             return unknown
+        if self._conditions.roots.is_in_line(source, id.offset):
+            return f"the end of another tree, since its group may have only {OPEN_TREES_MAX} unfinished ones"
         if not source.jobs.cleared.get(id.offset):
             return self._conditions.dependencies.waits_for(source, id.offset) or unknown
         if self._conditions.passage.limits.is_in_line(source, id.offset):
@@ -417,8 +500,8 @@ class Gate(QueueGate):
             else:
                 self._round_count += 1
                 self._start_lending()
-                for served in self._all_queues():
-                    served.queue.problems.pop(_PROBLEM, None)
+                while self._troubled:
+                    self._troubled.pop().problems.pop(_PROBLEM, None)
                 self._announce_step()
                 await asyncio.sleep(0)
 
@@ -439,6 +522,7 @@ class Gate(QueueGate):
         for served in self.queues():
             if any(jobs.gated.count for jobs in served.queue.state.partitions.values()):
                 served.queue.report_problem(_PROBLEM, f"jobs wait, since their conditions cannot be checked: {error}")
+                self._troubled.add(served.queue)
         self._is_pausing = True
         self._announce_step()
         await asyncio.sleep(QUEUE_RETRY_S)

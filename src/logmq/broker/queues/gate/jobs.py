@@ -121,10 +121,6 @@ class Sources:
         """The sources of one queue."""
         return (source for source in self._by_number.values() if source.queue is queue)
 
-    def unserved(self) -> list[Source]:
-        """The sources whose queues are paused or have no worker."""
-        return [source for source in self._by_number.values() if not source.queue.is_served]
-
     def job_in_line(self, waiter: Waiter) -> DueJob | None:
         """The job that a line has; None if it has been put off, which the gate has yet to hear of."""
         source = self._by_number[waiter.source_number]
@@ -143,8 +139,10 @@ class Job(Struct, eq=False):
     has_parents: bool
     has_message_key: bool
     call: bytes | None
-    """For a unique job, a digest of its task, its key and its parents. Only jobs with the same one are merged."""
+    """For a unique job, a digest of its task, key, parents and tree. Only jobs with the same one are merged."""
     keys: JobKeys
+    tree: str | None
+    """The root of the tree of which it is a member."""
     is_tick: bool = False
     latest_due_ms: int | None = None
     """For a debounced job, the time until which later calls may put it off."""
@@ -171,14 +169,17 @@ class Job(Struct, eq=False):
         """Build the gate's description of a job from decoded parts of its message. `is_tick` is left False."""
         task, uuid = identity
         unique = conditions.unique
+        tree = None if conditions.tree is None else conditions.tree.root
+        inputs = conditions.after if tree is None else b"%b/%b" % (conditions.after, tree.encode())
         return cls(
             source,
             offset,
             uuid,
             has_parents=bool(conditions.after),
             has_message_key=key is not None,
-            call=None if unique is None else digest(b"%a %b %b" % (task, conditions.after, unique)),
+            call=None if unique is None else digest(b"%a %b %b" % (task, inputs, unique)),
             keys=keys_of(task, conditions),
+            tree=tree,
             latest_due_ms=None if conditions.debounce_ms is None else _latest_due_ms(source.due_ms(offset), conditions),
         )
 
@@ -186,6 +187,11 @@ class Job(Struct, eq=False):
     def id(self) -> JobId:
         """The job's id in its queue: its partition and its offset."""
         return JobId(self.source.partition, self.offset)
+
+    @property
+    def is_root(self) -> bool:
+        """Whether the job is the root of a tree."""
+        return self.tree is not None and self.tree == self.uuid
 
     @property
     def has_computed_keys(self) -> bool:

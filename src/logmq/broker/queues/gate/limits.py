@@ -16,7 +16,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 from math import ceil
+from operator import itemgetter
 
+from logmq.broker.queues.core.key_lines import Row
 from logmq.broker.queues.core.limit_numbers import LimitNumbers
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.core.rate import BURST_S
@@ -26,6 +28,8 @@ from logmq.broker.queues.state.fact_lists import Priorities
 from logmq.limits import JOB_PRIORITY_MAX
 from logmq.records.job_keys import NO_MAXIMUM
 
+_USUAL_RANK = 2 * JOB_PRIORITY_MAX + 1
+"""The rank of a job without a priority in its first attempt."""
 _READY_MIN = 2
 _READY_MAX = 100
 """The range for the ready jobs of a key that has only a rate. A high rate needs more of them for each request."""
@@ -39,6 +43,8 @@ class Limits:
         self.holders = CountedHolders()
         self.changed: dict[int, None] = {}
         """The keys that may have a place for a job in line. `grant` looks at them."""
+        self._lines_in_use: dict[Queue, Lines] = {}
+        """The `lines` of the queues in which jobs may be waiting."""
         self._sources = sources
         self._numbers = numbers
         self._unstarted = CountedHolders()
@@ -89,19 +95,20 @@ class Limits:
 
     def ask(self, asking: dict[Source, list[tuple[DueJob, int]]]) -> list[DueJob]:
         """Let due jobs, each with its key, ask for places. Returns those that get one; the others get in line."""
-        by_key = defaultdict[int, list[tuple[Waiter, DueJob]]](list)
+        by_key = defaultdict[int, list[tuple[Row, DueJob]]](list)
         for source, jobs in asking.items():
             number = source.number
             priorities = source.jobs.priorities
-            for job, key in jobs:
-                rank = _rank(priorities, job.offset, job.attempts)
-                by_key[key].append((Waiter(key, rank, job.due_ms, number, job.offset), job))
+            for job, key in jobs:  # a backlog has so many that a `Waiter` for each would take too long
+                rank = _rank(priorities, job.offset, job.attempts) if priorities.count or job.attempts else _USUAL_RANK
+                by_key[key].append(((key, rank, job.due_ms, number, job.offset), job))
 
         granted = []
-        joining = defaultdict[Queue, list[Waiter]](list)
+        joining = defaultdict[Queue, list[Row]](list)
         for key, waiters in by_key.items():
-            is_free = not any(key in lines.keys for lines in self.lines.values())
-            for waiter, job in sorted(waiters):
+            is_free = not any(key in lines.keys for lines in self._lines_in_use.values())
+            waiters.sort(key=itemgetter(0))
+            for waiter, job in waiters:
                 is_free = is_free and self._excess(key, job) <= 0
                 if is_free:
                     self._hold(key, job)
@@ -113,8 +120,12 @@ class Limits:
                 self._unlendable.discard(key)
 
         for queue, rows in joining.items():
-            self.lines[queue].add(rows)
+            self._line_up(queue, rows)
         return granted
+
+    def _line_up(self, queue: Queue, waiters: list[Row]) -> None:
+        self._lines_in_use[queue] = self.lines[queue]
+        self.lines[queue].add(waiters)
 
     def grant(self) -> Iterator[DueJob]:
         """Give the free places of the changed keys to the first jobs in line, and yield those jobs.
@@ -133,7 +144,12 @@ class Limits:
     def _next_job(self, key: int) -> DueJob | None:
         """The first job in line for a key. Queues that are served go first, and jobs that were put off are dropped."""
         while True:
-            firsts = [(not queue.is_served, one) for queue, lines in self.lines.items() if (one := lines.first(key))]
+            firsts = []
+            for queue, lines in list(self._lines_in_use.items()):
+                if key in lines.keys and (first := lines.first(key)):
+                    firsts.append((not queue.is_served, first))
+                elif not lines.keys:
+                    del self._lines_in_use[queue]
             if not firsts:
                 return None
             _, first = min(firsts)
@@ -169,9 +185,10 @@ class Limits:
         if not job.source.queue.is_served:
             return False
         idle = []
-        for source in self._sources.unserved():
-            holders = self._rivals(job).of_source(key, source.number)
-            idle += [one for one in holders if source.is_ready(one.offset)]
+        rivals = self._rivals(job)
+        for number in rivals.source_numbers(key):
+            if not (source := self._sources[number]).queue.is_served:
+                idle += [one for one in rivals.of_source(key, number) if source.is_ready(one.offset)]
         if len(idle) < count:
             return False
         for holder in reversed(idle[-count:]):
@@ -226,10 +243,10 @@ class Limits:
         self._unstarted.remove(*holder)
         source.queue.outcomes.keep_keys(source.partition, [holder.offset])
         job = source.send_back(holder.offset, max(0, due_ms))
-        lines.add([Waiter(holder.key, rank, job.due_ms, source.number, job.offset)])
+        self._line_up(source.queue, [Waiter(holder.key, rank, job.due_ms, source.number, job.offset)])
 
 
 def _rank(priorities: Priorities, offset: int, attempts: int) -> int:
     """A job's rank in a line: each priority has one for its retries, and the next for its other jobs."""
     priority = priorities.priority_of(offset) if priorities.count else 0
-    return 2 * (JOB_PRIORITY_MAX - priority) + (0 if attempts else 1)
+    return _USUAL_RANK - 2 * priority - (1 if attempts else 0)

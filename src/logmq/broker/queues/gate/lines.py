@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
-from itertools import takewhile
+from collections.abc import Iterator, Sequence
+from itertools import groupby, takewhile
+from operator import itemgetter
 from typing import NamedTuple
 
 from logmq.broker.queues.core.key_lines import KeyLines, Row
@@ -40,16 +41,14 @@ class Lines:
         self._jobs = defaultdict[int, JobList](JobList)
         """By the number of their source, the due time and the rank of each job, which lead to its row."""
 
-    def add(self, waiters: list[Waiter]) -> None:
-        """Put jobs in line. The list must be sorted."""
-        by_key = defaultdict[int, list[Row]](list)
+    def add(self, waiters: Sequence[Row]) -> None:
+        """Put jobs in line. Each is a `Waiter` or a plain tuple of its fields, and those of a key must be sorted."""
         by_source = defaultdict[int, list[tuple[int, int, int]]](list)
-        for waiter in waiters:
-            by_key[waiter.key].append(waiter)
-            by_source[waiter.source_number].append((waiter.offset, waiter.due_ms, waiter.rank))
+        for _, rank, due_ms, number, offset in waiters:
+            by_source[number].append((offset, due_ms, rank))
 
-        for key, rows in by_key.items():
-            self._rows.add_rows(rows)
+        for key, rows in groupby(waiters, itemgetter(0)):
+            self._rows.add_rows(list(rows))
             self.keys[key] = None
         for number, entries in by_source.items():
             self._jobs[number].add(Columns.of(sorted(entries)))
@@ -113,6 +112,13 @@ class Holders:
     def of_key(self, key: int) -> Iterator[Holder]:
         """Yield the holders of a key. They may change between two jobs."""
         return map(Holder._make, self._rows.walk(key))
+
+    def source_numbers(self, key: int) -> Iterator[int]:
+        """Yield the numbers of the sources that have holders of a key."""
+        number = 0
+        while (row := self._rows.first_from((key, number))) is not None:
+            yield row[1]
+            number = row[1] + 1
 
     def of_source(self, key: int, source_number: int) -> Iterator[Holder]:
         """Yield the holders of a key that are in one source."""

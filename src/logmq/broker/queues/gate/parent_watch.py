@@ -6,12 +6,15 @@ A parent is looked up once, when its first child arrives. What happens next depe
     it is unfinished   its queue tells the outcome when it ends
     it is in no queue  it is looked up again when a record with its uuid is stored, or a child is about to give it up
     damage may hide it it is looked up again now and then, and never given up
+
+A missing parent may be the root of a tree, which is given up only after a look has shown that no outbox has it.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Sequence
+from functools import partial
 from itertools import islice
 from typing import Any, Generic, TypeVar
 
@@ -20,8 +23,10 @@ from logmq.broker.queues.gate.verdicts import Verdict, verdict_on, verdict_on_fo
 from logmq.broker.queues.lookup.parents import Parent, find_parents
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.trees.looks import Look, Looks
 from logmq.limits import JOB_PARENT_WAIT_MS
 from logmq.runtime.clock import Clock
+from logmq.wire.trees import ALL_OUTBOXES
 
 C = TypeVar("C", bound=Hashable)
 
@@ -35,8 +40,13 @@ _DAMAGED_PER_PAUSE = 25_000
 class ParentWatch(Generic[C]):
     """The parents that have not ended, with their children of type `C`. Not thread-safe."""
 
-    def __init__(self, on_found: Callable[[Source, int, str], None], clock: Clock) -> None:
-        """`on_found` gets the place and the uuid of each parent that turns out to be unfinished."""
+    def __init__(
+        self, on_found: Callable[[Source, int, str], None], on_due: Callable[[], None], looks: Looks, clock: Clock
+    ) -> None:
+        """`on_found` gets the place and the uuid of each parent that turns out to be unfinished.
+
+        `on_due` is called when a lookup has become due because of a look at the outboxes.
+        """
         self.verdicts = deque[tuple[C, str, Verdict]]()
         """For the caller to act on: a child, its parent, and how that has ended."""
         self.missing: dict[str, None] = {}
@@ -44,7 +54,11 @@ class ParentWatch(Generic[C]):
         self.damage: dict[str, str] = {}
         """For each parent that may be in an unreadable range, a description of that range."""
         self._on_found = on_found
+        self._on_due = on_due
+        self._looks = looks
         self._clock = clock
+        self._in_outboxes: dict[str, Look] = {}
+        """For the missing parents that a child is about to give up, the question whether an outbox has them."""
         self._children: dict[str, dict[C, int]] = {}
         """Each with the time at which it gives up a missing parent."""
         self._unfinished: dict[Source, dict[int, dict[str, str | None]]] = {}
@@ -74,7 +88,17 @@ class ParentWatch(Generic[C]):
         """Stop watching a parent, and return the children that were waiting for it."""
         self.missing.pop(uuid, None)
         self.damage.pop(uuid, None)
+        self._end_look(uuid)
         return self._children.pop(uuid, ())
+
+    def _end_look(self, uuid: str) -> None:
+        if (look := self._in_outboxes.pop(uuid, None)) is not None:
+            look.is_withdrawn = True
+
+    def close(self) -> None:
+        """Stop asking about outboxes."""
+        for uuid in list(self._in_outboxes):
+            self._end_look(uuid)
 
     def maps(self) -> list[dict[Any, Any]]:
         """Return the dictionaries that take most of the watch's memory, so that the caller can empty them in steps."""
@@ -111,6 +135,12 @@ class ParentWatch(Generic[C]):
         """Note that records of these jobs have been stored, so that missing parents among them are looked up again."""
         if self.missing or self._unchecked:  # a lookup that is under way may be about to miss one
             self._unchecked += [uuid for uuid in uuids if uuid in self._children]
+
+    def absence_of(self, uuid: str) -> str:
+        """In words that follow its name, why a child waits for a missing parent."""
+        look = self._in_outboxes.get(uuid)
+        outbox = "" if look is None or look.obstacle is None else f", and {look.obstacle}"
+        return f", which is in no queue yet{outbox}"
 
     def look_again(self, uuids: Iterable[str]) -> bool:
         """Schedule another lookup for the missing parents among `uuids`. Returns whether any parent is missing."""
@@ -158,6 +188,7 @@ class ParentWatch(Generic[C]):
         step = list(islice(self._unchecked, STEP_COUNT))
         wanted = [uuid for uuid in dict.fromkeys(step) if uuid in self._children]
         began_ms = self._clock.now_ms()
+        in_no_outbox = {uuid for uuid in wanted if (look := self._in_outboxes.get(uuid)) and look.obstacle is None}
         parents = await find_parents(queues, wanted)
         for _ in step:
             self._unchecked.popleft()
@@ -170,7 +201,7 @@ class ParentWatch(Generic[C]):
             elif uuid in parents.found:
                 self._note_found(uuid, parents.found[uuid])
             else:
-                self._note_missing(uuid, began_ms)
+                self._note_missing(uuid, began_ms, is_in_no_outbox=uuid in in_no_outbox)
         if self.damage:
             pause_ms = _DAMAGE_PAUSE_MS * (1 + len(self.damage) // _DAMAGED_PER_PAUSE)
             self._damage_due_ms = self._clock.now_ms() + pause_ms
@@ -178,6 +209,7 @@ class ParentWatch(Generic[C]):
     def _note_found(self, uuid: str, parent: Parent) -> None:
         """Give the verdict on a parent that has ended. For an unfinished parent, remember where its job is."""
         job = parent.job
+        self._end_look(uuid)
         if parent.has_ended:
             self._decide(uuid, verdict_on_found(uuid, parent))
         else:
@@ -185,12 +217,26 @@ class ParentWatch(Generic[C]):
             self._unfinished.setdefault(source, {}).setdefault(job.id.offset, {})[uuid] = parent.task
             self._on_found(source, job.id.offset, uuid)
 
-    def _note_missing(self, uuid: str, began_ms: int) -> None:
-        """Note that a parent is in no queue. Children whose deadlines passed before the lookup began give it up."""
+    def _note_missing(self, uuid: str, began_ms: int, *, is_in_no_outbox: bool) -> None:
+        """Note that a parent is in no queue. Children whose deadlines passed before the lookup began give it up.
+
+        `is_in_no_outbox` says that a look before the lookup has shown no root with this uuid in any outbox.
+        """
         self.missing[uuid] = None
-        for child in [child for child, deadline_ms in self._children[uuid].items() if deadline_ms <= began_ms]:
+        overdue = [child for child, deadline_ms in self._children[uuid].items() if deadline_ms <= began_ms]
+        if not is_in_no_outbox:
+            if overdue and uuid not in self._in_outboxes:
+                self._in_outboxes[uuid] = self._looks.ask(uuid, [ALL_OUTBOXES], partial(self._note_looked, uuid))
+            return
+
+        self._end_look(uuid)
+        for child in overdue:
             self.verdicts.append((child, uuid, verdict_on_missing(uuid, JOB_PARENT_WAIT_MS)))
             self.remove(child, [uuid])
+
+    def _note_looked(self, uuid: str) -> None:
+        self._unchecked.append(uuid)
+        self._on_due()
 
     def _decide(self, uuid: str, verdict: Verdict) -> None:
         """Queue a verdict for each child of a parent, and stop watching that parent."""

@@ -36,7 +36,7 @@ class Passage:
 
     def __init__(self, numbers: LimitNumbers, clock: Clock) -> None:
         self.early: dict[Source, DueList] = {}
-        """The jobs that are not in a line yet, with their due times."""
+        """The jobs that are not in a line yet, with their due times. A source leaves when it has none."""
         self.sources = Sources()
         self.exclusion = Exclusion(self.sources)
         self.limits = Limits(self.sources, numbers)
@@ -113,7 +113,7 @@ class Passage:
         async for moved in in_turns(self.spellings.move(), _JOBS_PER_TURN):
             if moved is not None:
                 source, offset = moved
-                self.early[source].update(source.jobs.gated.get_many([offset]))
+                self.early.setdefault(source, DueList()).update(source.jobs.gated.get_many([offset]))
         self.pass_on()
 
         keys, self._unreviewed = self._unreviewed, []
@@ -126,6 +126,7 @@ class Passage:
             due = self._pop_due(now_ms)
             async for start in in_turns(range(0, len(due), _JOBS_PER_TURN), 1):
                 self._line_up(due[start : start + _JOBS_PER_TURN])
+        self.early = {source: early for source, early in self.early.items() if early.count}
 
     def _pop_due(self, now_ms: int) -> list[tuple[int, int, int]]:
         """Remove about `_SORTED_COUNT` due jobs at most from `early`.

@@ -43,6 +43,8 @@ class Spellings:
         limits = source.jobs.limit_keys.get_many(offsets)
         keys = dict(zip(limits.offsets, limits.values, strict=True))
         usual = self._usual
+        if not usual:
+            return keys
         if respelled := [(offset, usual[key], places) for offset, key, places in limits.entries() if key in usual]:
             queue, index = source
             queue.apply(FactsSet(queue.state.number, index, {"limit_keys": Columns.of(respelled).pack()}))

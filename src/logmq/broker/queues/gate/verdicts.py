@@ -8,6 +8,7 @@ from logmq.broker.queues.gate.jobs import Source
 from logmq.broker.queues.lookup.parents import Parent
 from logmq.config.quantities import show_duration
 from logmq.wire.jobs import JobState
+from logmq.wire.trees import TreeOutcome
 
 
 class Verdict(NamedTuple):
@@ -17,6 +18,10 @@ class Verdict(NamedTuple):
     reason: str = ""
     failed_job: tuple[Source, int] | None = None
     """The source and the offset of a failed parent that its queue still has. A retry of that job undoes the verdict."""
+    is_of_tree: bool = False
+    """Whether this is the verdict on the parent's tree, and not on the parent's own job."""
+    is_of_root: bool = False
+    """Whether the parent's record says that the parent was the root of a tree."""
 
 
 def verdict_on(uuid: str, task: str | None, outcome: str | None, place: tuple[Source, int] | None) -> Verdict | None:
@@ -52,7 +57,20 @@ def verdict_on_found(uuid: str, parent: Parent) -> Verdict:
 
     causes = "its record has expired, its queue was purged, or that keeps no records (queue.job.records)"
     unknown = Verdict("failed", f"{_name(uuid, parent.task)} has ended, but no record says how: {causes}")
-    return verdict_on(uuid, parent.task, outcome, place) or unknown
+    verdict = verdict_on(uuid, parent.task, outcome, place) or unknown
+    return verdict._replace(is_of_root=job.ended is not None and job.ended.tree == uuid)
+
+
+def verdict_on_tree(root: str, outcome: TreeOutcome | None, *, may_lack_members: bool = False) -> Verdict:
+    """Return the verdict on a tree that has ended. Without an outcome, the tree has expired, and counts as failed."""
+    cause = "the broker may have lost members from an outbox" if may_lack_members else "not all its members are done"
+    reasons = {
+        "done": "",
+        "failed": f"the tree of its parent {root} has failed, since {cause}",
+        "cancelled": f"the tree of its parent {root} was cancelled",
+        None: f"the tree of its parent {root} has ended so long ago that its outcome is no longer known",
+    }
+    return Verdict(outcome or "failed", reasons[outcome], is_of_tree=True)
 
 
 def verdict_on_missing(uuid: str, waited_ms: int) -> Verdict:

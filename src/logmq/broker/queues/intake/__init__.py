@@ -5,6 +5,7 @@ admission.py         enters them as jobs: due times, priorities and duplicates
 deduplication.py     finds the messages that repeat an id
 new_jobs.py          sorts new jobs into the lists of the state
 lookahead.py         searches unread messages for priorities, and chooses what to read first
+new_messages.py      knows which partitions may have unread messages
 backlog.py           counts the unread messages
 unstable.py          the jobs behind an open transaction
 isolation.py         hides aborted messages that were read ahead uncommitted

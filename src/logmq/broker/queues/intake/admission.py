@@ -27,6 +27,14 @@ def _last_due_ms(jobs: PartitionState, queue: Queue) -> int:
     return max([due_ms for due_ms in last.values if due_ms <= now_ms], default=0)
 
 
+def _is_duplicate(message: Message, ids: Deduplication, arrived_ms: int) -> bool:
+    """Whether a message repeats a deduplication id: within its tree, or else within the queue's window."""
+    assert message.dedup_id is not None
+    if (tree := message.conditions.tree) is not None and message.is_id_of_tree:
+        return ids.is_duplicate_in_tree(message.first_offset, message.dedup_id, tree.root)
+    return ids.is_duplicate(message.first_offset, message.dedup_id, arrived_ms)
+
+
 class Admission:
     """Decides what becomes of each new message, and stores that. Not thread-safe."""
 
@@ -35,6 +43,8 @@ class Admission:
         """Whether it has given jobs to the gate since the intake last waited for that."""
         self.arrived_ms: dict[int, int] = {}
         """For each partition, when it was last read to its end. Its unread messages have arrived since then."""
+        self.idle_ms = 0
+        """A time at which all partitions had been read to their ends."""
         self.read_ms: dict[int, int] = {}
         """For each partition, a time before which its unread messages cannot have arrived."""
         self._exclusive_ms = {index: _last_due_ms(jobs, queue) for index, jobs in queue.state.partitions.items()}
@@ -51,10 +61,11 @@ class Admission:
         """
         index = progress.partition
         now_ms = self._clock.now_ms()
-        new = NewJobs(self._exclusive_ms.get(index, 0))
-        ids = Deduplication(index, self._state.dedup_ids, self._queue.settings.dedup_window_ms)
+        state = self._state
+        new = NewJobs(self._exclusive_ms.get(index, 0), self._queue.gate.room_for_roots)
+        ids = Deduplication(index, state.dedup_ids, self._queue.settings.dedup_window_ms, state.trees.dedup_ids)
         was_damaged = progress.gaps is not None and not self._state.partitions[index].zones
-        arrived_ms = earliest_ms = 0 if was_damaged else self.arrived_ms.get(index, 0)
+        arrived_ms = earliest_ms = 0 if was_damaged else max(self.arrived_ms.get(index, 0), self.idle_ms)
         for item in found:
             if isinstance(item, UnreadableBatch):
                 new.failed[item.first_offset] = self._failure_of(index, item)
@@ -67,16 +78,25 @@ class Admission:
                 new.add_run(item, arrived_ms)
             elif item.error:
                 new.failed[item.first_offset] = Failure(0, item.error, now_ms)
-            elif item.dedup_id is None or not ids.is_duplicate(item.first_offset, item.dedup_id, arrived_ms):
+            elif item.dedup_id is None or not _is_duplicate(item, ids, arrived_ms):
                 new.add(item, arrived_ms, now_ms)
+            else:
+                new.note_duplicate(item)
         if is_in_turn or ids.times_ms:  # otherwise earlier messages may still be duplicates of old ids
             self.read_ms[index] = max(earliest_ms, ids.last_ms, arrived_ms - _CLOCK_ERROR_MAX_MS)
         if (order := self._queue.chains.orders) is not None:
             self._join_chains(index, order[index], new.messages, found)
+        self._store(progress, new, ids)
+
+    def _store(self, progress: MessagesRead, new: NewJobs, ids: Deduplication) -> None:
+        """Apply the change that enters the new jobs, tell the gate about them, and end the duplicates."""
+        index = progress.partition
         records: list[JobResult] = []
-        if ids.times_ms or ids.originals:
+        if ids.times_ms or ids.tree_ids or ids.originals:
             progress, records = self._with_dedup_ids(progress, ids)
 
+        if new.members:
+            self._queue.gate.expect_members(self._queue)
         self._queue.apply(new.added_to(progress))
         if new.gated.offsets:
             self._queue.gate.describe(self._queue, index, new.messages, new.keyed_runs)
@@ -92,10 +112,11 @@ class Admission:
 
         Each record names the first job with the same id. There are no records unless the queue keeps them.
         """
+        row = replace(progress, dedup_ids=ids.times_ms, tree_ids=ids.tree_ids)
         if not self._queue.settings.keeps_records:
-            return replace(progress, dedup_ids=ids.times_ms), []
+            return row, []
 
-        row = replace(progress, dedup_ids=ids.times_ms, dedup_jobs=list(ids.jobs.values()))
+        row = replace(row, dedup_jobs=list(ids.jobs.values()))
         return row, self._queue.records.of_duplicates(progress.partition, ids.originals)
 
     def _join_chains(self, index: int, order: KeyOrder, messages: list[Message], found: list[Found]) -> None:

@@ -2,10 +2,13 @@
 
 The state has the latest job for each id. A backlog is read one partition at a time, so a message may belong to an
 earlier window than that job. The jobs of earlier windows are therefore kept too, under names that include the window.
+
+The id of a tree's member has no window. It is compared with the ids that the tree's members in the queue have had.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from hashlib import blake2b
 
 from logmq.broker.queues.state.dedup_ids import DedupIds
@@ -15,7 +18,7 @@ from logmq.wire.jobs import JobId
 class Deduplication:
     """The decisions of one step of reading, until they are stored."""
 
-    def __init__(self, partition: int, stored: DedupIds, window_ms: int) -> None:
+    def __init__(self, partition: int, stored: DedupIds, window_ms: int, of_trees: Mapping[str, DedupIds]) -> None:
         self.last_ms = 0
         """When the last message with an id has arrived."""
         self.times_ms: dict[bytes, int] = {}
@@ -24,6 +27,9 @@ class Deduplication:
         """For the same ids in the same order, their jobs, if known."""
         self.originals: dict[int, JobId | None] = {}
         """For the offset of each duplicate, the job that it repeats, if known."""
+        self.tree_ids: dict[str, dict[bytes, JobId | None]] = {}
+        """By root, the ids of members to store, each with its job."""
+        self._of_trees = of_trees
         self._partition = partition
         self._stored = stored
         self._window_ms = window_ms
@@ -53,6 +59,16 @@ class Deduplication:
             self._note(self._name_at(dedup_id, latest_ms), latest_ms, self._job(dedup_id))
             self._note(dedup_id, arrived_ms, job)
         return False
+
+    def is_duplicate_in_tree(self, offset: int, dedup_id: bytes, root: str) -> bool:
+        """Decide about the next message, which is a member of a tree."""
+        stored = self._of_trees.get(root)
+        original = self.tree_ids.get(root, {}).get(dedup_id) or (None if stored is None else stored.job_of(dedup_id))
+        if original is None:
+            self.tree_ids.setdefault(root, {})[dedup_id] = JobId(self._partition, offset)
+        else:
+            self.originals[offset] = original
+        return original is not None
 
     def _name_at(self, dedup_id: bytes, time_ms: int) -> bytes:
         """Jobs with one id are at least a window apart, so each gets a name of its own."""

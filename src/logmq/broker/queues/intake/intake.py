@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
@@ -19,6 +19,7 @@ from logmq.broker.queues.intake.backlog import Backlog
 from logmq.broker.queues.intake.damage import Damage
 from logmq.broker.queues.intake.isolation import Isolation
 from logmq.broker.queues.intake.lookahead import Lookahead
+from logmq.broker.queues.intake.new_messages import NewMessages
 from logmq.broker.queues.intake.unstable import UnstableIntake
 from logmq.broker.queues.messages.arrivals import ReadArrival
 from logmq.broker.queues.messages.reading import Window, damaged_range
@@ -80,12 +81,13 @@ class Intake:
         self._catch_up_count = 0
         """The calls of `_catch_up` that have the lock or wait for it."""
         self.admission = Admission(queue)
+        self._new_messages = NewMessages(queue, self.admission)
         self._queue = queue
         self._damage = damage
         self._state = queue.state
         self._logs = queue.context.logs
         self._clock = queue.context.clock
-        self._watch: tuple[asyncio.Timeout, list[int], bool] | None = None
+        self._watch: tuple[asyncio.Timeout, Sequence[int], bool] | None = None
         """The current wait for new messages, its partitions, and whether it counts uncommitted ones."""
         self._arrived: set[int] = set()
         """The partitions that have had commits during that wait, whose messages have yet to be entered."""
@@ -112,21 +114,25 @@ class Intake:
         For each other partition, note that its next messages arrive after this moment.
         """
         behind = []
-        for index in indexes:
+        for index in self._new_messages.among(indexes) if len(self._state.partitions) > 1 else indexes:
             bounds = self.backlog.bounds(index)
             if bounds is None or self._position(index) < self.backlog.end_of(bounds):
                 behind.append(index)
             else:
                 self.admission.arrived_ms[index] = self._clock.now_ms()
+                if bounds.last_stable_offset == bounds.high_watermark and not self._state.partitions[index].gaps:
+                    self._new_messages.partitions.discard(index)
         return behind
 
     def unread_count(self, topic: TopicMetadata, index: int) -> int:
         """About how many messages of a partition have not been looked at yet."""
         return self.backlog.count(topic, index) + self.unstable.unread_count(index)
 
-    def _with_capacity(self, topic: TopicMetadata) -> list[int]:
+    def _with_capacity(self, topic: TopicMetadata) -> Sequence[int]:
         """The indexes of the partitions of which the queue may read more messages now."""
-        return [index for index in range(topic.partition_count) if self._has_capacity(topic, index)]
+        indexes = range(topic.partition_count)
+        full = {index for index in self._state.occupied if not self._has_capacity(topic, index)}
+        return [index for index in indexes if index not in full] if full else indexes
 
     def _has_capacity(self, topic: TopicMetadata, index: int) -> bool:
         """Whether to read more of a partition: workers lack jobs, or the limit on reading ahead is not reached."""
@@ -188,11 +194,11 @@ class Intake:
 
         `full_count` takes the index of a partition, and returns how many jobs make a full batch there.
         """
-        partitions = self._state.partitions
+        occupied = self._state.occupied
         filling = self._queue.batches.filling
         reads_left = BATCH_READS
         while reads_left > 0:
-            started = [index for index, jobs in partitions.items() if jobs.ready.count]  # whatever waits for its key
+            started = [index for index, jobs in occupied.items() if jobs.ready.count]  # whatever waits for its key
             behind = self._behind(sorted({*started, *self._with_capacity(topic)}))
             short = [one for one in behind if not filling.has_jobs_for(one, full_count(one))]
             if not short:
@@ -209,7 +215,7 @@ class Intake:
         """
         if not self._logs.alone and (self._state.has_priorities or self._has_backlog(topic)):
             await self.refresh()
-        elif self._has_read_all(topic):
+        elif self.has_read_all(topic):
             self._catch_up_end_s = None
             return
         if ends := self._to_catch_up(range(topic.partition_count) if partitions is None else partitions, count):
@@ -222,11 +228,11 @@ class Intake:
 
     def may_have_urgent_jobs(self, topic: TopicMetadata, count: int) -> bool:
         """Whether unread messages may be more urgent than the next `count` ready jobs. Only for a single broker."""
-        if topic.format is Format.PLAIN or self._has_read_all(topic):
+        if topic.format is Format.PLAIN or self.has_read_all(topic):
             return False
         return self._catch_up_end_s is not None or bool(self._to_catch_up(range(topic.partition_count), count))
 
-    def _has_read_all(self, topic: TopicMetadata) -> bool:
+    def has_read_all(self, topic: TopicMetadata) -> bool:
         """Whether the intake waits at the end of every partition, with no new messages to enter.
 
         This is quicker than looking at the bounds of each partition.
@@ -246,7 +252,7 @@ class Intake:
         """
         lookahead = self._lookahead
         ends = {}
-        for index in indexes:
+        for index in self._new_messages.among(indexes) if len(self._state.partitions) > 1 else indexes:
             if bounds := self.backlog.bounds(index):
                 end = self.backlog.end_of(bounds)
                 is_searched = lookahead.position(index) >= end
@@ -449,7 +455,7 @@ class Intake:
                     break
             self._catch_up_end_s = None
 
-    async def _wait(self, indexes: list[int], timeout_s: float | None = None) -> bool:
+    async def _wait(self, indexes: Sequence[int], timeout_s: float | None = None) -> bool:
         """Wait until there are messages to read from the log in these partitions.
 
         On a single broker, `_receive` enters ordinary messages meanwhile, without ending the wait. With no partitions,
@@ -471,6 +477,7 @@ class Intake:
         finally:
             self._watch = None
             self._arrived.clear()
+            self._queue.owner.note_activity()
         return True
 
     def _receive(self, indexes: Collection[int], read: ReadArrival) -> bool:
@@ -481,6 +488,8 @@ class Intake:
         """
         queue = self._queue
         self._arrived.update(indexes)
+        if queue.owner.on_activity is not None:
+            queue.owner.note_activity()
         if queue.waiters:
             queue.advance()
             topic = queue.topic()
@@ -563,6 +572,8 @@ class Intake:
         """Follow the topic again, after someone else has moved the cursors or a gap has become readable."""
         self.admission.arrived_ms.clear()
         self.admission.read_ms.clear()
+        self.admission.idle_ms = 0
+        self._new_messages.forget()
         self.unstable.forget()
         self._interrupt()
 
@@ -571,6 +582,7 @@ class Intake:
         if self._watch is not None and not self._watch[0].expired():
             self._watch[0].reschedule(0)
         self._watch = None
+        self._queue.owner.note_activity()
 
     def tidy(self) -> None:
         """Drop the jobs whose messages were deleted, and old deduplication ids. To be called every second or so."""
@@ -579,12 +591,15 @@ class Intake:
         self.watch_again()
         if state.has_priorities and self._has_backlog(topic):
             self._catching_up.start()  # so that little is left to search when a busy worker comes back
+        state.tidy_occupied()
         self.unstable.tidy()
         self.isolation.release()
         for index, jobs in state.partitions.items():
             start = bounds.log_start_offset if (bounds := self.backlog.bounds(index)) else 0
             self._damage.forget_before(index, start)
-            if min([waiting.first_offset() for waiting in jobs.waiting]) < start and not jobs.has_revived:
+            if index not in state.occupied or jobs.has_revived:
+                continue
+            if min([waiting.first_offset() for waiting in jobs.waiting]) < start:
                 before = jobs.waiting_count + jobs.gaps_length
                 self._queue.apply(Purged(state.number, index, start))
                 after = jobs.waiting_count + jobs.gaps_length
@@ -600,7 +615,7 @@ class Intake:
 
     # -- reading -------------------------------------------------------------------------------------------------------
 
-    async def _read(self, indexes: list[int]) -> None:
+    async def _read(self, indexes: Sequence[int]) -> None:
         """Read one chunk of each of these partitions into the queue, and wake the workers for the new jobs.
 
         If a partition cannot be read, the others are still read, and its error is raised afterwards.
@@ -647,6 +662,8 @@ class Intake:
         several steps, `may_stop` is asked between them whether to leave the rest unread.
         """
         queue = self._queue
+        if queue.owner.on_activity is not None:  # in a cluster, a take can find messages before the wait for them ends
+            queue.owner.note_activity()
         jobs = self._state.partitions[index]
         bounds = self.backlog.bounds(index)
         reader = queue.context.reader

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Callable
 from itertools import accumulate, compress
 
 from msgspec.structs import replace
@@ -15,7 +17,8 @@ from logmq.broker.queues.state.values import Failure
 class NewJobs:
     """What one step of reading has found in a partition. Messages are added in the order of their offsets."""
 
-    def __init__(self, exclusive_ms: int) -> None:
+    def __init__(self, exclusive_ms: int, room_for_roots: Callable[[], int]) -> None:
+        """`room_for_roots` returns how many more trees may begin. Further roots go to the gate."""
         self.exclusive_ms = exclusive_ms
         """When the last job with an exclusive key or a limit has arrived. No later job gets ahead of it in a line."""
         self.ready = Columns()
@@ -27,6 +30,10 @@ class NewJobs:
         self.messages: list[Message] = []
         """The jobs that were not added in runs."""
         self.keyed_runs: list[KeyedRun] = []
+        self.members = defaultdict[str, list[int]](list)
+        """Their offsets, by root."""
+        self._roots: list[str] = []
+        self._room_for_roots = room_for_roots
         self._priorities = Columns()
 
     def add_run(self, run: Run | RankedRun, arrived_ms: int) -> None:
@@ -37,7 +44,14 @@ class NewJobs:
             self._priorities.extend(Columns(offsets, filter(None, run.priorities), bytes(2 * len(offsets))))
 
     def add_keyed(self, run: KeyedRun, earliest_ms: int, now_ms: int) -> None:
-        """Add gated jobs that are due at once. Their timestamps count only between `earliest_ms` and `now_ms`."""
+        """Add jobs that are due at once. Their timestamps count only between `earliest_ms` and `now_ms`."""
+        for offset, conditions in zip(run.offsets, run.conditions, strict=True):
+            if conditions.tree is not None:
+                self.members[conditions.tree.root].append(offset)
+        if not run.is_gated:
+            self.ready.append_run(run.offsets, min(now_ms, max(earliest_ms, run.time_ms)))
+            return
+
         _, *times_ms = accumulate(run.times_ms, max, initial=max(self.exclusive_ms, earliest_ms))
         if times_ms[-1] > now_ms:
             times_ms = [min(time_ms, now_ms) for time_ms in times_ms]
@@ -61,9 +75,19 @@ class NewJobs:
             self._priorities.append(offset, message.priority)
         if conditions.expires_ms is not None:
             self.deadlines.append(offset, conditions.expires_ms)
-        if conditions.involve_other_jobs:
+        if conditions.tree is not None:
+            self.members[conditions.tree.root].append(offset)
+            self._roots += [conditions.tree.root] if message.is_root else []
+
+        is_gated = conditions.involve_other_jobs or (message.is_root and len(self._roots) > self._room_for_roots())
+        if is_gated:
             self.gated.append(offset, arrived_ms if conditions.after else NEVER)
-        (self.delayed if due_ms > now_ms or conditions.involve_other_jobs else self.ready).append(offset, due_ms)
+        (self.delayed if due_ms > now_ms or is_gated else self.ready).append(offset, due_ms)
+
+    def note_duplicate(self, message: Message) -> None:
+        """Note a message that becomes no job. If it names a tree, that tree may have waited only for this message."""
+        if message.conditions.tree is not None:
+            self.members.setdefault(message.conditions.tree.root, [])
 
     def added_to(self, progress: MessagesRead) -> MessagesRead:
         """Return a copy of the change `progress` that also enters all these jobs."""
@@ -76,4 +100,6 @@ class NewJobs:
             gated=self.gated.offsets.tolist(),
             conditional=self.gated.pack(),
             deadlines=self.deadlines.pack(),
+            new_members=dict(self.members),
+            roots=self._roots,
         )

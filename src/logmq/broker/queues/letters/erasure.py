@@ -25,7 +25,7 @@ from logmq.broker.consuming.records import RecordPage, size_of
 from logmq.broker.queue_topics import automatic_letter_topic
 from logmq.broker.queues.core.holds import may_delete
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.letters.letter_lookup import job_of, letter_lists, place_of
+from logmq.broker.queues.letters.letter_lookup import all_letter_lists, job_of, place_of
 from logmq.broker.queues.letters.letter_topics import is_named_by_a_group
 from logmq.broker.queues.state.changes import Buried, LettersCopied
 from logmq.broker.queues.state.job_list import packed_count
@@ -79,8 +79,13 @@ class LetterErasure:
     def tidy(self) -> None:
         """Start a round if a job may have given up its letter since the last round. To be called every few seconds."""
         is_due = self._context.clock.monotonic() >= self._began_s + min(self._pause_s, _PAUSE_MAX_S)
-        if is_due and self._destination() is not None and self._released_count() != self._settled_count:
+        if is_due and not self.is_settled:
             self._erasing.start()
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether there is nothing to erase until another job gives up its letter."""
+        return self._destination() is None or self._released_count() == self._settled_count
 
     def _count_buried(self, change: Buried) -> None:
         if not change.is_revived:
@@ -88,7 +93,7 @@ class LetterErasure:
 
     def _released_count(self) -> int:
         """A number that grows whenever a job gives up a letter. Counting like this costs ordinary jobs nothing."""
-        lists = [pair for jobs in self._state.partitions.values() for pair in letter_lists(jobs)]
+        lists = all_letter_lists(self._state)
         return self._buried_count - sum([letters.count for _, letters in lists])
 
     def _destination(self) -> Destination | None:
@@ -158,7 +163,7 @@ class LetterErasure:
         """The offset after the last letter that can go; `start` if there is none."""
         partition = TopicPartition(destination.topic, destination.partition)
         log_end = self._logs.records.bounds(partition).high_watermark
-        lists = [pair for jobs in self._state.partitions.values() for pair in letter_lists(jobs)]
+        lists = all_letter_lists(self._state)
         candidate_count = log_end - start - sum([letters.count for place, letters in lists if place == destination])
 
         end = offset = start
@@ -205,7 +210,7 @@ class LetterErasure:
         state = self._state
         if self._destination() != destination._replace(partition=0) or state.move is not None:
             return False
-        if any(place.is_lost for jobs in state.partitions.values() for place, _ in letter_lists(jobs)):
+        if any(place.is_lost for place, _ in all_letter_lists(state)):
             return False
         has_unmoved = any(one.end and one.end.letters for one in state.unmoved_results.values())
         return not has_unmoved and _DOUBTS.isdisjoint(self._queue.problems)

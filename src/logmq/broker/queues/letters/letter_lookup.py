@@ -101,7 +101,7 @@ class LetterLookup:
 
     async def check(self) -> None:
         """Look for all letters that may have been lost or put back while the broker was stopped."""
-        for destination in sorted({one for jobs in self._state.partitions.values() for one, _ in letter_lists(jobs)}):
+        for destination in sorted({one for one, _ in all_letter_lists(self._state)}):
             await self.find_copies(destination)
         for index, jobs in list(self._state.partitions.items()):
             for destination, letters in letter_lists(jobs):
@@ -168,7 +168,7 @@ class LetterLookup:
             return
         partition = TopicPartition(destination.topic, destination.partition)
         bounds = self._logs.records.bounds(partition)
-        lists = [pair for jobs in self._state.partitions.values() for pair in letter_lists(jobs)]
+        lists = all_letter_lists(self._state)
         lowest = min([letters.lowest_value() for place, letters in lists if place == destination], default=NEVER)
         if may_delete(topic) or lowest >= bounds.log_start_offset:
             return
@@ -192,7 +192,7 @@ class LetterLookup:
 
     def report(self) -> None:
         """Show a problem for as long as any job's letter is lost."""
-        lists = [pair for jobs in self._state.partitions.values() for pair in letter_lists(jobs)]
+        lists = all_letter_lists(self._state)
         if names := sorted({destination.topic for destination, _ in lists if destination.is_lost}):
             self._queue.report_problem(
                 "lost letters",
@@ -206,3 +206,8 @@ class LetterLookup:
 def letter_lists(jobs: PartitionState) -> list[tuple[Destination, JobList]]:
     """The lists that have dead letters, of dead jobs and of those that were sent back."""
     return [pair for pair in (*jobs.dead.items(), *jobs.revived.items()) if pair[1].count]
+
+
+def all_letter_lists(state: QueueState) -> list[tuple[Destination, JobList]]:
+    """The `letter_lists` of all partitions of a queue."""
+    return [pair for jobs in state.partitions.values() for pair in letter_lists(jobs)]

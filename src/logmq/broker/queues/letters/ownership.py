@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from logmq.broker.queue_registry import Registration, automatic_topics
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.letters.letter_lookup import letter_lists
+from logmq.broker.queues.letters.letter_lookup import all_letter_lists
 from logmq.wire import protocol_3
 
 
@@ -33,7 +33,7 @@ async def store_ownership(queue: Queue, letter_topic: str | None) -> None:
 
 def _topics_in_use(queue: Queue, letter_topic: str | None) -> set[str]:
     state = queue.state
-    names = {destination.topic for jobs in state.partitions.values() for destination, _ in letter_lists(jobs)}
+    names = {destination.topic for destination, _ in all_letter_lists(state)}
     if state.move is not None:
         names.add(state.move.destination.topic)
     if letter_topic is not None:

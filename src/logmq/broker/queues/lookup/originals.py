@@ -1,6 +1,7 @@
 """Follows duplicates to the jobs that do their work. A duplicate is known for as long as that job is.
 
 So the record of a duplicate still counts after it has expired. coordination/duplicate_keeper.py keeps it in its topic.
+Likewise, the record of a root counts for as long as its tree is known, and coordination/parent_keeper.py keeps it.
 The coroutines take all queues of a group, and raise Unavailable and UnknownTopic.
 """
 
@@ -13,6 +14,7 @@ from msgspec.structs import replace
 
 from logmq.broker.queues.lookup.by_uuid import Trace, UuidLookup
 from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.storing.stored_ends import StoredEnd
 from logmq.errors import Damaged, InvalidJobId
 from logmq.wire.job_records import as_uuid
 from logmq.wire.jobs import JobId, JobReport
@@ -91,19 +93,27 @@ async def known_original(queues: Sequence[ServedQueue], reference: Reference) ->
 async def with_kept_record(
     queues: Sequence[ServedQueue], served: ServedQueue, job: JobReport, *, with_history: bool
 ) -> JobReport:
-    """Give a finished job its expired record, if it is the duplicate of a job that is known. Also raises Damaged."""
-    end = await served.results.find_duplicate(job.id, job.record)
-    if end is None or end.record is None or end.duplicate_of is None:
+    """Give a finished job its expired record, if it is the root of a known tree or the duplicate of a known job.
+
+    Also raises Damaged.
+    """
+    end = await served.results.find_outdated(job.id, job.record)
+    if end is None or end.record is None or not await _is_kept(queues, served, end):
         return job
-    if await known_original(queues, Reference(served, end.duplicate_of)) is None:
-        return job
-    return replace(job, ended=end.record, history=[end.record] if with_history else [])
+    return replace(job, result=end.result, ended=end.record, history=[end.record] if with_history else [])
+
+
+async def _is_kept(queues: Sequence[ServedQueue], served: ServedQueue, end: StoredEnd) -> bool:
+    """Whether an expired record of a queue still counts."""
+    if end.duplicate_of is not None:
+        return await known_original(queues, Reference(served, end.duplicate_of)) is not None
+    return end.record is not None and not end.has_next_attempt and end.record.uuid in served.queue.state.trees.by_root
 
 
 async def locate_kept(queues: Sequence[ServedQueue], searched: Sequence[ServedQueue], uuid: str) -> Trace | None:
-    """The duplicate with a uuid in one of the `searched` queues, if its original is known. Also raises Damaged."""
+    """The job with a uuid in one of the `searched` queues, if its expired record counts. Also raises Damaged."""
     lookup = UuidLookup(searched, with_results=False, with_outdated=True)
     trace = (await lookup.locate([uuid])).get(uuid)
-    if trace is None or trace.is_displaced or trace.end is None or trace.end.duplicate_of is None:
+    if trace is None or trace.is_displaced or trace.end is None:
         return None
-    return trace if await known_original(queues, Reference(trace.served, trace.end.duplicate_of)) else None
+    return trace if await _is_kept(queues, trace.served, trace.end) else None

@@ -61,7 +61,8 @@ def report_of(
     if state is JobState.RUNNING:
         return _with_runs(queue, _running_report(queue, id, message))
 
-    for jobs in queue.state.partitions[id.partition].waiting:
+    partition = queue.state.partitions[id.partition]
+    for jobs in partition.waiting if id.offset < partition.cursor else ():
         if (entry := jobs.get(id.offset)) is not None:
             _, time_ms, attempts = entry
             return waiting_report(queue, id, state, time_ms, attempts, message)
@@ -146,7 +147,7 @@ def _dead_report(queue: Queue, id: JobId, message: BatchRecord | None, end: Stor
 def _unread_report(id: JobId, message: BatchRecord | None, now_ms: int) -> JobReport:
     """A job in the backlog, in the state that its headers give it."""
     job = JobReport(id, JobState.READY, 0, None, message)
-    if message is not None:
+    if message is not None and message.headers:
         with suppress(InvalidJobHeader):
             due_ms, _, _ = read_job_headers(message.headers, message.timestamp_ms)
             if due_ms is not None and due_ms > now_ms:

@@ -10,13 +10,17 @@ as a queue that is behind does (intake.py).
 Nothing is kept here. The messages are in two caches of the whole broker, the store's and the `JobReader`'s, and those
 that have been evicted are read from the log.
 
+A queue with key order stops waiting at each commit. So the partitions of a topic stay watched for a moment after its
+last queue has stopped, and a queue can ask which of them have had commits.
+
 Under load, several commits are handed over together (coalescing.py).
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
+from itertools import takewhile
 
 from msgspec import Struct
 
@@ -30,6 +34,9 @@ from logmq.limits import RECENT_COMMIT_SIZE_MAX
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.runtime.clock import Clock
 from logmq.storage.waiters import set_outcome
+
+_LINGER_S = 1.0
+"""For how long a topic with several partitions stays watched although no queue waits at its end."""
 
 
 class Arrival(Struct, frozen=True):
@@ -70,13 +77,19 @@ class _SharedReads:
 class _TopicEnd:
     """The queues that wait at the end of one topic, and the commits that have yet to be handed to them."""
 
-    __slots__ = ("changed", "coalescing", "is_gathering", "waiting", "watched")
+    __slots__ = ("changed", "coalescing", "is_gathering", "last_commits", "lingering", "log_ids", "waiting", "watched")
 
     def __init__(self) -> None:
         self.waiting: dict[asyncio.Future[None], Receive] = {}
         self.watched: list[TopicPartition] = []
+        self.log_ids: tuple[int, ...] = ()
+        """The ids of the logs of the watched partitions."""
+        self.last_commits: dict[int, int] = {}
+        """By partition, the number of its last commit, in ascending order. At first, that of the start of the watch."""
+        self.lingering: asyncio.TimerHandle | None = None
+        """Ends the watch unless a queue is waiting again by then."""
         self.changed: dict[int, int] = {}
-        """The number of those commits, by partition."""
+        """How many commits have yet to be handed over, by partition."""
         self.is_gathering = False
         """Whether a hand-over is scheduled."""
         self.coalescing = Coalescing()
@@ -92,14 +105,15 @@ class TopicEnds:
         self._loop = asyncio.get_running_loop()
         self._ends: dict[str, _TopicEnd] = {}
         """By topic."""
+        self.commit_number = 0
+        """Grows with each commit to a watched partition, and with each start of a watch."""
 
     async def watch(self, topic: TopicMetadata, receive: Receive) -> None:
         """Call `receive` after commits to a topic, until it returns False. Raises: what `receive` raises."""
         if (end := self._ends.get(topic.name)) is None:
             end = self._ends[topic.name] = _TopicEnd()
-        for index in range(len(end.watched), topic.partition_count):
-            end.watched.append(TopicPartition(topic.name, index))
-            self._store.watch(end.watched[index], self._on_commit)
+        if end.log_ids != topic.log_ids:
+            self._watch_partitions(end, topic)
 
         fallen_behind: asyncio.Future[None] = self._loop.create_future()
         end.waiting[fallen_behind] = receive
@@ -107,10 +121,38 @@ class TopicEnds:
             await fallen_behind
         finally:
             del end.waiting[fallen_behind]
-            if not end.waiting:
-                del self._ends[topic.name]
-                for partition in end.watched:
-                    self._store.unwatch(partition, self._on_commit)
+            if not end.waiting and len(end.watched) == 1:
+                self._end_watch(topic.name)
+            elif not end.waiting:
+                if end.lingering is not None:
+                    end.lingering.cancel()
+                end.lingering = self._loop.call_later(_LINGER_S, self._end_watch, topic.name)
+
+    def _watch_partitions(self, end: _TopicEnd, topic: TopicMetadata) -> None:
+        """Watch all partitions of a topic that is new here, or has been replaced or has grown."""
+        for partition in end.watched:
+            self._store.unwatch(partition, self._on_commit)
+        end.watched = topic.partitions()
+        for partition in end.watched:
+            self._store.watch(partition, self._on_commit)
+
+        self.commit_number += 1
+        end.log_ids = topic.log_ids
+        end.last_commits = dict.fromkeys(range(len(end.watched)), self.commit_number)
+
+    def _end_watch(self, topic: str) -> None:
+        if (end := self._ends.get(topic)) is not None and not end.waiting:
+            del self._ends[topic]
+            for partition in end.watched:
+                self._store.unwatch(partition, self._on_commit)
+
+    def changed_since(self, topic: TopicMetadata, commit_number: int) -> Iterable[int]:
+        """The partitions of a topic that may have had commits since `self.commit_number` had this value."""
+        end = self._ends.get(topic.name)
+        if end is None or end.log_ids != topic.log_ids:
+            return range(topic.partition_count)
+        numbers = end.last_commits
+        return takewhile(lambda index: numbers[index] > commit_number, reversed(numbers))
 
     def has_pending_commit(self, topic: str) -> bool:
         """Whether a commit to a topic has yet to be handed over."""
@@ -119,6 +161,11 @@ class TopicEnds:
     def _on_commit(self, partition: TopicPartition) -> None:
         """Note a commit to a partition, and tell the waiting queues now, or together with other commits later."""
         end = self._ends[partition.topic]
+        self.commit_number += 1
+        end.last_commits.pop(partition.index, None)
+        end.last_commits[partition.index] = self.commit_number
+        if not end.waiting:
+            return
         end.changed[partition.index] = end.changed.get(partition.index, 0) + 1
         if end.is_gathering:
             return

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_left
+from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Sequence
 from functools import reduce
 from operator import attrgetter
@@ -19,6 +20,7 @@ from logmq.records.batches import CONTROL, BatchHeader
 from logmq.records.compression import CannotDecompress
 from logmq.records.job_headers import (
     NO_CONDITIONS,
+    OUTBOX_ID,
     Conditions,
     Headers,
     counts_from_arrival,
@@ -30,6 +32,7 @@ from logmq.records.job_headers import (
     read_arrival,
     read_conditions,
     read_job_headers,
+    roots_in,
     trailing_priorities,
 )
 from logmq.records.records import KNOWN_HEADERS_MAX, BatchRecord, KnownHeaders, MalformedRecord
@@ -94,12 +97,20 @@ class RankedRun(NamedTuple):
 
 
 class KeyedRun(NamedTuple):
-    """Consecutive messages that are due at once, and whose only job headers concern exclusive keys and limits."""
+    """Consecutive messages that are due at once, and whose only job headers concern exclusive keys, limits and trees.
+
+    Either all of them have a key or a limit, or none has. `tasks` is filled only if they have.
+    """
 
     offsets: list[int]
     times_ms: list[int]
     tasks: list[str | None]
     conditions: list[Conditions]
+
+    @property
+    def is_gated(self) -> bool:
+        """Whether the jobs have keys or limits. Otherwise they are members of trees, and ready at once."""
+        return bool(self.tasks)
 
     @property
     def first_offset(self) -> int:
@@ -132,11 +143,14 @@ class Message(NamedTuple):
     """The message's headers, if they have durations that count from an arrival whose time is not stored."""
     identity: JobIdentity | None = None
     """The identity of a job with a key and no parents, unless it is a tick. It saves the gate another read."""
+    is_root: bool = False
+    is_id_of_tree: bool = False
+    """Whether `dedup_id` is compared only within the job's tree. The id that an outbox gives to its row is not."""
 
     def arrived_at(self, arrived_ms: int) -> Message:
         """A copy of the message whose durations count from `arrived_ms`, and not from the producer's timestamp."""
         message = _message(BatchRecord(self.first_offset, arrived_ms, self.key, None, self.relative_headers))
-        return message._replace(identity=self.identity)
+        return message._replace(identity=self.identity, is_root=self.is_root)
 
     @property
     def next_offset(self) -> int:
@@ -201,6 +215,34 @@ async def header_names_in(window: Window, names: Sequence[str]) -> set[str]:
         return {name for body in bodies for name in names if name.encode() in body}
 
     return await asyncio.to_thread(search) if window.expands else search()
+
+
+async def members_in(window: Window, unread: Range) -> Counter[str]:
+    """How many members each tree has among a chunk's messages in the range `unread`, by root.
+
+    No record is decoded.
+    """
+
+    def search() -> Counter[str]:
+        counts = Counter[str]()
+        for position, header in window.headers:
+            roots = Counter(roots_in(body := _searchable_body(window, position, header)))
+            if roots and not unread.start <= header.base_offset < header.next_offset <= unread.end:
+                roots = _roots_within(header, body, unread)
+            counts.update({root.decode(): count for root, count in roots.items()})
+        return counts
+
+    return await asyncio.to_thread(search) if window.expands else search()
+
+
+def _roots_within(header: BatchHeader, body: bytes, offsets: Range) -> Counter[bytes]:
+    """The roots of the members among the records of a batch at these offsets. A malformed batch has no jobs."""
+    try:
+        split = Split(header, body)
+    except MalformedRecord:
+        return Counter()
+    start, end = [split.positions[bisect_left(split.offsets, offset)] for offset in offsets]
+    return Counter(roots_in(body[start:end]))
 
 
 def _searchable_body(window: Window, position: int, header: BatchHeader) -> bytes:
@@ -356,7 +398,8 @@ def _messages(split: Split, first: int, stop: int, *, needs_keys: bool) -> Itera
                 if conditions is not None and len(keyed) < KNOWN_HEADERS_MAX:
                     keyed[record.headers] = conditions
 
-        if run.offsets and (conditions is None or len(run.offsets) >= _RUN_COUNT):
+        is_gated = conditions is not None and conditions.involve_other_jobs
+        if run.offsets and (conditions is None or is_gated != run.is_gated or len(run.offsets) >= _RUN_COUNT):
             yield run
             run = KeyedRun([], [], [], [])
         if conditions is None:
@@ -364,8 +407,9 @@ def _messages(split: Split, first: int, stop: int, *, needs_keys: bool) -> Itera
         else:
             run.offsets.append(record.offset)
             run.times_ms.append(record.timestamp_ms)
-            run.tasks.append(task_in(record.value))
             run.conditions.append(conditions)
+            if is_gated:
+                run.tasks.append(task_in(record.value))
     if run.offsets:
         yield run
 
@@ -374,9 +418,11 @@ def _conditions_in_run(message: Message, headers: Headers) -> Conditions | None:
     """A message's conditions if every message with its headers can be in a `KeyedRun`; otherwise None."""
     conditions = message.conditions
     has_only_keys = message.identity is not None and conditions.unique is None
+    is_only_member = conditions.tree is not None and not conditions.involve_other_jobs
     has_options = message.priority or (message.due_ms, message.dedup_id, conditions.expires_ms) != (None, None, None)
     names_task_in_headers = call_in(headers) is not None
-    return conditions if has_only_keys and not (has_options or names_task_in_headers) else None
+    fits = (has_only_keys or is_only_member) and not (has_options or names_task_in_headers or message.is_root)
+    return conditions if fits else None
 
 
 def _message(record: BatchRecord) -> Message:
@@ -401,6 +447,12 @@ def _message(record: BatchRecord) -> Message:
         sent_ms = read_arrival(record.headers, record.timestamp_ms) or sent_ms
     has_only_keys = conditions.involve_other_jobs and not conditions.after
     identity = identity_of(record) if has_only_keys and not is_tick(record.headers) else None
-    return Message(
+    message = Message(
         record.offset, sent_ms, record.key, due_ms, dedup_id, priority, "", conditions, relative_headers, identity
+    )
+    if (tree := conditions.tree) is None:
+        return message
+    return message._replace(
+        is_root=tree.enqueued_by is None and identity_of(record).uuid == tree.root,
+        is_id_of_tree=dedup_id is not None and (OUTBOX_ID, dedup_id) not in record.headers,
     )

@@ -17,7 +17,9 @@ from logmq.limits import (
     JOB_PROGRESS_SIZE_MAX,
     JOB_RESULT_SIZE_MAX,
     JOBS_ACKNOWLEDGED_MAX,
+    JSON_DEPTH_MAX,
 )
+from logmq.values.json_depth import is_deeper_than
 from logmq.wire.jobs import Ack, Outcome, check_range
 
 _JSON_LIMITS = dict.fromkeys(Outcome, ("progress", JOB_PROGRESS_SIZE_MAX)) | {
@@ -76,9 +78,11 @@ def _check_json(ack: Ack, json: bytes) -> None:
         raise InvalidJobRequest(f"{what} must belong to exactly one job")
     if len(json) > size_max:
         raise MessageTooLarge(len(json), size_max, what + " can have at most {}")
+    if is_deeper_than(json, JSON_DEPTH_MAX):
+        raise InvalidJobRequest(f"{what} must be JSON of at most {JSON_DEPTH_MAX} levels")
     try:
         msgspec.json.decode(json)
-    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+    except (msgspec.DecodeError, ValueError) as error:
         raise InvalidJobRequest(f"{what} must be JSON: {error}") from None
 
 

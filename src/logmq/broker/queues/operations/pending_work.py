@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 
+from logmq.broker.queues.coordination.coordinator import QueueCoordinator
+from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.topics import Topics
 from logmq.config.groups import is_task_queue
@@ -56,31 +58,57 @@ class OutcomeTopics:
         return any(set_up.matches(topic.overrides) for set_up in OUTCOME_KINDS[kind])
 
 
-def pending_work(queues: Iterable[ServedQueue], topics: Topics) -> PendingWork:
-    """Estimate it. Jobs without records need nothing, as snapshots replace their rows in the state log."""
-    size = 0
-    job_sizes = Counter[str]()
-    outcome_topics = OutcomeTopics(topics)
-    for served in queues:
-        queue = served.queue
-        group = queue.state.group
-        name = queue.state.topic
-        if queue.context.registry.is_limited(group, name):
-            continue  # the right to read a topic must not be enough to keep others from writing
+class PendingWorkEstimate:
+    """Estimates that space. What one job of each queue needs is worked out only after a change. Not thread-safe."""
 
-        job_size = _RECORD_SIZE if queue.settings.keeps_records else 0
-        if is_task_queue(group, name):
-            outcome_topics.add_namespace(group)
-            if outcome_topics.has_backend(group):
-                job_size += _BACKEND_RESULT_SIZE
-        if not job_size:
-            continue
+    def __init__(self, context: QueueContext) -> None:
+        self._context = context
+        self._basis: object = None
+        """All that the other fields follow from."""
+        self._by_queue: dict[tuple[str, str], int] = {}
+        """By group and topic, what one job needs."""
+        self._by_topic = Counter[str]()
+        self._outcome_topics = OutcomeTopics(context.logs.topics)
 
-        with suppress(LogMQError):  # the queue or its topic is being deleted
-            size += job_size * _unfinished_count(served)
-            if queue.topic().format is Format.BATCH:  # the offsets of others count bytes
-                job_sizes[name] += job_size
-    return PendingWork(size, job_sizes, outcome_topics)
+    def of(self, coordinators: Collection[QueueCoordinator]) -> PendingWork:
+        """What the queues of these coordinators need."""
+        context = self._context
+        basis = context.registry.version, context.group_settings.version, context.logs.topics.version, len(coordinators)
+        if basis != self._basis:
+            self._basis = basis
+            self._find_job_sizes([served for coordinator in coordinators for served in coordinator])
+
+        size = 0
+        for served in [served for coordinator in coordinators for served in coordinator.active()]:
+            if job_size := self._by_queue.get((served.queue.state.group, served.queue.state.topic)):
+                with suppress(LogMQError):  # the queue or its topic is being deleted
+                    size += job_size * _unfinished_count(served)
+        return PendingWork(size, self._by_topic, self._outcome_topics)
+
+    def _find_job_sizes(self, queues: Iterable[ServedQueue]) -> None:
+        """Jobs without records need nothing, as snapshots replace their rows in the state log."""
+        context = self._context
+        self._by_queue = {}
+        self._by_topic = Counter()
+        self._outcome_topics = OutcomeTopics(context.logs.topics)
+        for served in queues:
+            group = served.queue.state.group
+            name = served.queue.state.topic
+            if context.registry.is_limited(group, name):
+                continue  # the right to read a topic must not be enough to keep others from writing
+
+            job_size = _RECORD_SIZE if context.settings_of(group, name).keeps_records else 0
+            if is_task_queue(group, name):
+                self._outcome_topics.add_namespace(group)
+                if self._outcome_topics.has_backend(group):
+                    job_size += _BACKEND_RESULT_SIZE
+            if not job_size:
+                continue
+
+            self._by_queue[group, name] = job_size
+            with suppress(LogMQError):  # the queue or its topic is being deleted
+                if served.queue.topic().format is Format.BATCH:  # the offsets of others count bytes
+                    self._by_topic[name] += job_size
 
 
 def _unfinished_count(served: ServedQueue) -> int:

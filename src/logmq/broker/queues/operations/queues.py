@@ -25,9 +25,10 @@ from logmq.broker.queues.lookup.parents import parents_of, report_parents
 from logmq.broker.queues.messages.arrivals import TopicEnds
 from logmq.broker.queues.messages.reading import JobReader
 from logmq.broker.queues.operations.failures import FailureReports
-from logmq.broker.queues.operations.pending_work import pending_work
+from logmq.broker.queues.operations.pending_work import PendingWorkEstimate
 from logmq.broker.queues.operations.preconditions import Preconditions
 from logmq.broker.queues.operations.search import JobSearch
+from logmq.broker.queues.operations.trees import TreeOperations
 from logmq.broker.queues.operations.workers import WAIT_SLICE_MS, WorkerOperations
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.storing.state_log import StateLog
@@ -65,6 +66,7 @@ _FAILED_STOP_TIME_MAX_S = 0.1
 """An evicted broker stores nothing and learns of no new coordinator. It can only return jobs to a known one."""
 _STOP_TIME_MAX_S = 2.0
 _REPORTS_PER_TURN = 10
+_UUIDS_PER_STEP = 1_000
 
 
 class Queues:
@@ -104,10 +106,12 @@ class Queues:
             index_tables=IndexTables(services.config),
         )
         self._holds = Holds(self._context, store, self._all_release_points)
+        self._pending_work = PendingWorkEstimate(self._context)
         self.preconditions = Preconditions(self.coordinators, self._context)
         self.workers = WorkerOperations(self.coordinators, self.preconditions, self._context, store)
         self.search = JobSearch(self.coordinators, self._context)
         self.failures = FailureReports(self.coordinators, self._context)
+        self.trees = TreeOperations(self.coordinators, self.preconditions, self._context)
         self._settings: dict[tuple[str, str], QueueSettings] = {}
         self._settings_version = -1
         self._tidying = Chore("the periodic work of queues", self._tidy_forever, store.metrics.problems)
@@ -119,6 +123,7 @@ class Queues:
             router.serve(self.workers)
             router.serve(self.search)
             router.serve(self.failures)
+            router.serve(self.trees)
 
     async def start(self) -> None:
         """Load the queues that this broker coordinates, now and later on. Raises: DiskFull, Unavailable."""
@@ -187,8 +192,7 @@ class Queues:
 
     def pending_work(self) -> PendingWork:
         """Estimate what the unfinished jobs of this broker's queues have yet to store."""
-        queues = [served for coordinator in self.coordinators.all().values() for served in coordinator]
-        return pending_work(queues, self._logs.topics)
+        return self._pending_work.of(self.coordinators.all().values())
 
     def settings_of(self, group: str, topic: str = "") -> QueueSettings:
         """Return the settings in force for a group, or with `topic` for one of its queues.
@@ -408,6 +412,18 @@ class Queues:
         await self.preconditions.check_exists(group)
         return await self._locate(group, list(topics), uuid)
 
+    async def locate_all(self, group: str, topic: str, uuids: Sequence[str]) -> list[JobId]:
+        """The ids of the jobs with these uuids in one queue, in their order. Raises: as `locate`."""
+        await self.preconditions.check_exists(group)
+        if self._logs.cluster.membership.protocol <= protocol_3.NUMBER:  # the coordinator may lack the call for many
+            return [(await self._locate(group, [topic], uuid))[1] for uuid in uuids]
+
+        ids = []
+        async for start in in_turns(range(0, len(uuids), _UUIDS_PER_STEP), 1):
+            found = await self._locate_all(group, [topic], list(uuids[start : start + _UUIDS_PER_STEP]))
+            ids += [id for _, id in found]
+        return ids
+
     async def has_unfinished_task(self, uuid: str) -> bool:
         """Whether a task queue of any group has an unfinished job with this uuid. Raises: as `locate`."""
         if not self._logs.alone:
@@ -422,9 +438,15 @@ class Queues:
 
     @routed("queues.locate")
     async def _locate(self, group: str, topics: list[str], uuid: str) -> tuple[str, JobId]:
-        """On the group's coordinator, find a job by its uuid in the queues for `topics`, and return its topic and id.
+        """On the group's coordinator, find a job by its uuid in the queues for `topics`."""
+        (found,) = await self._locate_all(group, topics, [uuid])
+        return found
 
-        If the job is not found and part of the data is unreadable, this raises Damaged instead of UnknownJob.
+    @routed("queues.locate_all")
+    async def _locate_all(self, group: str, topics: list[str], uuids: list[str]) -> list[tuple[str, JobId]]:
+        """On the group's coordinator, find jobs by their uuids in the queues for `topics`. Returns topics and ids.
+
+        If a job is not found and part of the data is unreadable, this raises Damaged instead of UnknownJob.
         """
         coordinator = self.coordinators.of(group)
         queues = []
@@ -435,15 +457,15 @@ class Queues:
                 queues.append(served)
 
         lookup = UuidLookup(queues, with_results=False, with_outdated=False)
-        trace = (await lookup.locate([uuid])).get(uuid)
-        if trace is None:
-            trace = await locate_kept(coordinator.gate_of(group).queues(), queues, uuid)
-        if trace is not None:
-            return trace.served.queue.state.topic, trace.id
-        if lookup.damage:
-            raise lookup.damage[0]
-        reasons = "it may be in another group or still in an outbox, or its record may have expired"
-        raise UnknownJob(f"group {group} has no job {uuid}; {reasons}")
+        traces = await lookup.locate(uuids)
+        found = []
+        for uuid in uuids:
+            trace = traces.get(uuid) or await locate_kept(coordinator.gate_of(group).queues(), queues, uuid)
+            if trace is None:
+                reasons = "it may be in another group or still in an outbox, or its record may have expired"
+                raise lookup.damage[0] if lookup.damage else UnknownJob(f"group {group} has no job {uuid}; {reasons}")
+            found.append((trace.served.queue.state.topic, trace.id))
+        return found
 
     async def parents(self, group: str, topic: str, id: JobId, start: int, *, with_results: bool) -> ParentReports:
         """Return a page of reports on the parents of a job, beginning with the parent at the index `start`.

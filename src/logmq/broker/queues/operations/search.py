@@ -12,14 +12,13 @@ from __future__ import annotations
 import asyncio
 import re
 import struct
-from array import array
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections import Counter
-from collections.abc import AsyncIterator, Collection, Iterator, Sequence
+from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
-from heapq import merge
-from itertools import chain, groupby, islice, product
+from itertools import groupby, product
 from operator import attrgetter, itemgetter
 from typing import NamedTuple
 from zlib import crc32
@@ -31,7 +30,9 @@ from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.queue import JOBS_PER_STEP
 from logmq.broker.queues.lookup.by_id import with_message
 from logmq.broker.queues.lookup.states import report_of
+from logmq.broker.queues.operations.matches import LastMatches, Matches
 from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.state.changes import Buried, Failed, Requeued
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.tools.admin import bring_up_to_date
 from logmq.broker.queues.tools.chosen_jobs import changeable_states
@@ -54,39 +55,6 @@ _PART_LENGTH = JOB_SEARCH_LOGS_MAX * _PLACE.size * 4 // 3
 """The characters of a cursor that one page of a change covers. There, the place of each log is a single number."""
 _PREVIEW = re.compile(r"([0-9]{1,15})\.([0-9]{1,15})\.([A-Za-z0-9_-]*)")
 _DESCRIBED_PER_TURN = 10
-
-
-class _Match(NamedTuple):
-    time_ms: int
-    is_child: bool
-    topic: str
-    id: JobId
-
-
-class _Matches:
-    """Jobs of one queue in little memory. They are added the newest first."""
-
-    def __init__(self, topic: str, *, are_children: bool) -> None:
-        self.topic = topic
-        self._are_children = are_children
-        self._numbers = array("q")
-
-    def __len__(self) -> int:
-        return len(self._numbers) // 3
-
-    def add(self, job: FoundJob) -> None:
-        self._numbers.extend([job.time_ms or 0, *JobId.parse(job.id)])
-
-    def __iter__(self) -> Iterator[_Match]:
-        """The oldest first."""
-        return map(self._at, reversed(range(0, len(self._numbers), 3)))
-
-    def __reversed__(self) -> Iterator[_Match]:
-        return map(self._at, range(0, len(self._numbers), 3))
-
-    def _at(self, position: int) -> _Match:
-        time_ms, index, offset = self._numbers[position : position + 3]
-        return _Match(time_ms, self._are_children, self.topic, JobId(index, offset))
 
 
 class _Dependencies(NamedTuple):
@@ -115,6 +83,15 @@ class _Preview(NamedTuple):
         return cls(int(match[1]), int(match[2]), match[3])
 
 
+@dataclass(slots=True)
+class ChangeProgress:
+    """How far a dry run or a change has come."""
+
+    found_count: int = 0
+    changed_count: int = 0
+    is_finding: bool = True
+
+
 class JobSearch:
     """Works for every group of a cluster, on any broker. Not thread-safe. Callers check the client's rights.
 
@@ -124,38 +101,62 @@ class JobSearch:
     def __init__(self, coordinators: Coordinators[QueueCoordinator], context: QueueContext) -> None:
         self.coordinators = coordinators
         self._context = context
+        self._last_matches = LastMatches()
         self._searching = asyncio.Semaphore(JOB_SEARCHES_MAX)
 
     async def page(self, group: str, topics: list[str], wanted: JobFilter, cursor: str, count_max: int) -> FoundJobs:
         """The next jobs of a group's queues for `topics`, the newest first. `cursor` is empty, or an earlier `next`."""
         selection = JobSelection.of(wanted)
-        self._check_key_filter(selection)
+        self._check_new_filters(selection)
         return await self._page(group, topics, selection, cursor, count_max, True)
 
-    def _check_key_filter(self, wanted: JobSelection) -> None:
-        """Raise InvalidJobRequest if a coordinator might ignore `wanted.key`, and so find too many jobs."""
-        if wanted.key is not None and self._context.logs.cluster.membership.protocol <= protocol_3.NUMBER:
-            raise InvalidJobRequest("jobs can be selected by their key only once all brokers have been upgraded")
+    def _check_new_filters(self, wanted: JobSelection) -> None:
+        """Raise InvalidJobRequest if a coordinator might ignore a filter, and so find too many jobs."""
+        if self._context.logs.cluster.membership.protocol > protocol_3.NUMBER:
+            return
+        for name, value in (("key", wanted.key), ("tree", wanted.tree)):
+            if value is not None:
+                raise InvalidJobRequest(
+                    f"jobs can be selected by their {name} only once all brokers have been upgraded"
+                )
 
     async def preview(
-        self, group: str, topics: Sequence[str], wanted: JobSelection, other_states: Collection[str] = ()
+        self,
+        group: str,
+        topics: Sequence[str],
+        wanted: JobSelection,
+        other_states: Collection[str] = (),
+        *,
+        is_retry: bool = False,
+        progress: ChangeProgress | None = None,
     ) -> ChangedJobs:
         """Count the jobs that `change` would change, and return the preview for it.
 
         With `other_states`, the matches in those and in the wanted states are also counted by state, in the same pass.
         """
-        self._check_key_filter(wanted)
+        self._check_new_filters(wanted)
+        progress = progress or ChangeProgress()
         time_ms = await self._time_ms(group)
         states = sorted({*wanted.states, *other_states})
         counted = replace(wanted, states=states, skips_records=True, failed_by_ms=time_ms)
         cursor = await self._first_cursor(group, topics, counted)
 
         by_state = Counter[str]()
+        matches = Matches()
+        mark = None if is_retry else await self._mark(group, topics, wanted)
         for topic, part in product(topics, _parts_of(cursor)):
+            matches.begin_search(topic)
             async for jobs in self._pages(group, topic, counted, part):
                 by_state.update([job.state for job in jobs])
-        count = sum([number for state, number in by_state.items() if wanted.has_state(state)])
-        return ChangedJobs(count, str(_Preview(count, time_ms, cursor)), dict(by_state) if other_states else None)
+                chosen = [job for job in jobs if wanted.has_state(job.state)]
+                progress.found_count += len(chosen)
+                if mark is not None:
+                    await self._add_cancelled(matches, group, topic, chosen)
+
+        seen = _Preview(progress.found_count, time_ms, cursor)
+        if mark is not None:
+            self._last_matches.keep((mark, seen), matches)
+        return ChangedJobs(seen.job_count, str(seen), dict(by_state) if other_states else None)
 
     async def change(
         self,
@@ -167,16 +168,38 @@ class JobSearch:
         is_retry: bool,
         is_fresh: bool = False,
         is_out_of_order: bool = False,
+        progress: ChangeProgress | None = None,
     ) -> int:
-        """Make the jobs that match ready, or drop them. Returns their number. Durability: when it returns."""
-        self._check_key_filter(wanted)
+        """Make the jobs that match ready, or drop them. Returns their number. Durability: when it returns.
+
+        All jobs are found first, since changing some of them changes the states of others.
+        """
+        self._check_new_filters(wanted)
+        progress = progress or ChangeProgress()
         seen = None if preview is None else _Preview.parse(preview)
         if seen is not None and not seen.job_count:
             return 0
-        wanted = replace(wanted, skips_records=True, failed_by_ms=None if seen is None else seen.time_ms)
-        return await self._change_all(
-            group, topics, wanted, seen, is_retry=is_retry, is_fresh=is_fresh, is_out_of_order=is_out_of_order
-        )
+
+        matches = None
+        if seen is not None and not is_retry:
+            matches = self._last_matches.pop((await self._mark(group, topics, wanted), seen))
+        if matches is None:
+            matches = await self._find(group, topics, wanted, seen, progress, is_retry=is_retry)
+        progress.found_count = len(matches)
+        progress.is_finding = False
+
+        states = wanted.job_states()
+        held_as = sorted(changeable_states(states, is_retry=False) if matches.have_dependencies else states)
+        try:
+            for topic, ids in matches.steps(JOBS_PER_STEP):
+                count = await self._change(group, topic, ids, held_as, is_retry, is_fresh, is_out_of_order)
+                progress.changed_count += count
+        except JobOvertaken as error:
+            if not progress.changed_count:
+                raise
+            counts = f"{progress.changed_count:,} of {progress.found_count:,}"
+            raise JobOvertaken(f"stopped after {counts} jobs had been retried: {error}") from None
+        return progress.changed_count
 
     # -- searching -----------------------------------------------------------------------------------------------------
 
@@ -234,7 +257,8 @@ class JobSearch:
         while len(found) < count_max and (logs := [log for log in logs if not log.is_exhausted]):
             log = max(logs, key=attrgetter("time_ms"))
             if log.found:
-                found.append((log.served, log.found.popleft()[1]))
+                for _ in range(min(len(log.found), count_max - len(found)) if len(logs) == 1 else 1):
+                    found.append((log.served, log.found.popleft()[1]))
                 continue
             is_spent = examined_count >= JOB_SEARCH_EXAMINED_MAX or self._context.clock.monotonic() >= deadline_s
             if is_spent and log.is_started:
@@ -262,61 +286,55 @@ class JobSearch:
             yield page.jobs
             cursor = page.next
 
-    async def _change_all(
+    async def _mark(self, group: str, topics: Sequence[str], wanted: JobSelection) -> str | None:
+        """A text that stays the same for as long as a second search could find only jobs that the first has found.
+
+        None if there is no such text.
+        """
+        if wanted.has_state("running") or self._context.logs.cluster.membership.protocol <= protocol_3.NUMBER:
+            return None
+        mark = await self._mark_queues(group, list(topics))
+        return mark and f"{group} {wanted} {mark}"
+
+    @routed("queues.mark")
+    async def _mark_queues(self, group: str, topics: list[str]) -> str | None:
+        marks = list(map(_mark_of, existing_queues(self.coordinators.of(group), group, topics)))
+        return None if None in marks else str(marks)
+
+    async def _find(
         self,
         group: str,
         topics: Sequence[str],
         wanted: JobSelection,
         seen: _Preview | None,
+        progress: ChangeProgress,
         *,
         is_retry: bool,
-        is_fresh: bool,
-        is_out_of_order: bool,
-    ) -> int:
-        """Finds all jobs first, since changing some of them changes the states of others."""
+    ) -> Matches:
+        """Find the jobs to change. Raises: InvalidJobRequest if they are more than a dry run has seen."""
+        wanted = replace(wanted, skips_records=True, failed_by_ms=None if seen is None else seen.time_ms)
         cursor = await self._first_cursor(group, topics, wanted) if seen is None else seen.cursor
-        searches = list(product(topics, _parts_of(cursor)))
-        children = [_Matches(topic, are_children=True) for topic, _ in searches]
-        others = [_Matches(topic, are_children=False) for topic, _ in searches]
-        have_dependencies = False
-        for (topic, part), its_children, its_others in zip(searches, children, others, strict=True):
-            async for found in self._pages(group, topic, wanted, part):
+        matches = Matches()
+        for topic, part in product(topics, _parts_of(cursor)):
+            matches.begin_search(topic)
+            async for jobs in self._pages(group, topic, wanted, part):
+                progress.found_count += len(jobs)
                 if is_retry:
-                    child_ids = _failed_unstarted(found)
+                    matches.add(jobs, _failed_unstarted(jobs))
                 else:
-                    dependencies = await self._dependencies_of(group, topic, found)
-                    child_ids = set(dependencies.children)
-                    have_dependencies |= dependencies.exist
-                for job in found:
-                    (its_children if job.id in child_ids else its_others).add(job)
+                    await self._add_cancelled(matches, group, topic, jobs)
 
-        found_count = sum(map(len, children + others))
-        if seen is not None and found_count > seen.job_count:  # older jobs have come into the wanted states
-            counts = f"{found_count:,} jobs match now, but only {seen.job_count:,} were counted"
+        if seen is not None and len(matches) > seen.job_count:  # older jobs have come into the wanted states
+            counts = f"{len(matches):,} jobs match now, but only {seen.job_count:,} were counted"
             raise InvalidJobRequest(f"{counts}, so none was changed; count them again")
+        return matches
 
-        if have_dependencies:
-            held_as = changeable_states(wanted.job_states(), is_retry=False)
-            steps = _newest_first(children + others)
-        else:
-            held_as = wanted.job_states()
-            steps = _oldest_first(children, others)
-        count = 0
-        for topic, ids in steps:
-            try:
-                count += await self._change(group, topic, ids, sorted(held_as), is_retry, is_fresh, is_out_of_order)
-            except JobOvertaken as error:
-                if not count:
-                    raise
-                progress = f"stopped after {count:,} of {found_count:,} jobs had been retried"
-                raise JobOvertaken(f"{progress}: {error}") from None
-        return count
-
-    async def _dependencies_of(self, group: str, topic: str, jobs: list[FoundJob]) -> _Dependencies:
-        waiting = [job.id for job in jobs if job.waits_for]
-        if not jobs:
-            return _Dependencies(False, [])
-        return await self._dependencies(group, topic, waiting)
+    async def _add_cancelled(self, matches: Matches, group: str, topic: str, jobs: list[FoundJob]) -> None:
+        """Add a page of jobs that are to be cancelled, and note whether they may wait for each other."""
+        if jobs:
+            dependencies = await self._dependencies(group, topic, [job.id for job in jobs if job.waits_for])
+            matches.have_dependencies |= dependencies.exist
+            matches.add(jobs, set(dependencies.children))
 
     @routed("queues.ties")
     async def _dependencies(self, group: str, topic: str, waiting: list[str]) -> _Dependencies:
@@ -370,7 +388,7 @@ def _logs_of(served: ServedQueue, wanted: JobSelection) -> list[SearchedLog]:
     if wanted.task == served.queue.state.summary.handler:  # all jobs of its queue are the handler's
         wanted = replace(wanted, task=None)
 
-    needle = Needle.of(wanted.words, wanted.argument)
+    needle = Needle.of(wanted.words, wanted.argument, wanted.tree)
     prefilter = None if needle is None else Prefilter(served.queue, needle)
     logs: list[SearchedLog] = []
     if wanted.job_states():
@@ -394,40 +412,23 @@ async def _with_reason(served: ServedQueue, job: FoundJob) -> FoundJob:
     return replace(job, error=(await with_message(served, report)).error or None)
 
 
-# -- the order of changes ----------------------------------------------------------------------------------------------
-
-
 def _failed_unstarted(jobs: list[FoundJob]) -> set[str]:
     """The ids of those that may have failed with a parent."""
     return {job.id for job in jobs if job.state == "failed" and not job.attempts}
 
 
-def _oldest_first(children: list[_Matches], others: list[_Matches]) -> Iterator[tuple[str, list[JobId]]]:
-    """Children are retried last, by their age across all queues, or they would fail again at once."""
-    for topic, jobs in groupby(chain(*others, merge(*children, key=attrgetter("time_ms"))), attrgetter("topic")):
-        while ids := [job.id for job in islice(jobs, JOBS_PER_STEP)]:
-            yield topic, ids
+def _mark_of(served: ServedQueue) -> str | None:
+    """A text that changes when a job that the queue has read becomes ready, delayed or dead.
 
-
-def _newest_first(matches: list[_Matches]) -> Iterator[tuple[str, list[JobId]]]:
-    """In this order, no job starts because the one before it was cancelled.
-
-    Each step costs a commit, so the queues take turns only where a child may have its parent in another.
+    None if the queue has gated jobs, which move between states without a change.
     """
-    pending: dict[str, list[JobId]] = {}
-    with_children = None
-    for job in merge(*map(reversed, matches), reverse=True):
-        if with_children is not None and with_children != job.topic:
-            if ids := pending.pop(with_children, None):
-                yield with_children, ids
-            with_children = None
-
-        pending.setdefault(job.topic, []).append(job.id)
-        if job.is_child:
-            with_children = job.topic
-        if len(pending[job.topic]) == JOBS_PER_STEP:
-            yield job.topic, pending.pop(job.topic)
-    yield from pending.items()
+    queue = served.queue
+    partitions = queue.state.partitions.values()
+    if any(jobs.gated.count for jobs in partitions):
+        return None
+    counts = [queue.owner.counts[kind] for kind in (Requeued, Failed, Buried)]
+    due_ms = min([jobs.delayed.wake_ms() for jobs in partitions], default=NEVER)
+    return f"{queue.state.topic} {queue.state.version} {served.loaded_ms} {counts} {due_ms}"
 
 
 # -- cursors -----------------------------------------------------------------------------------------------------------

@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from logmq.broker.queues.core.key_lines import KeyLines, Row
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.letters.letter_lookup import LetterLookup, letter_lists
+from logmq.broker.queues.letters.letter_lookup import LetterLookup, all_letter_lists, letter_lists
 from logmq.broker.queues.state.changes import Buried
 from logmq.broker.queues.state.job_list import NEVER, Columns, JobList
 from logmq.errors import LogMQError
@@ -96,7 +96,7 @@ class DeadUuids:
 
     def _letter_counts(self) -> tuple[int, int]:
         """The number of all letters, and of those that are lost."""
-        lists = [pair for jobs in self._state.partitions.values() for pair in letter_lists(jobs)]
+        lists = all_letter_lists(self._state)
         return sum([jobs.count for _, jobs in lists]), sum([jobs.count for place, jobs in lists if place.is_lost])
 
     def _note_buried(self, change: Buried) -> None:

@@ -157,6 +157,11 @@ class Results:
 
         Raises: Damaged, Unavailable.
         """
+        last = await self.find_outdated(id, message)
+        return last if last is not None and last.duplicate_of is not None else None
+
+    async def find_outdated(self, id: JobId, message: BatchRecord | None) -> StoredEnd | None:
+        """The last record of a job, even if that has expired. Raises: Damaged, Unavailable."""
         ends = list((await self.unmoved_ends([id])).values())
         if not ends and (index := self.index()) is not None:
             async with aclosing(index.messages_of(id)) as blocks:
@@ -165,8 +170,7 @@ class Results:
                     ends += [end for end in stored if self.belongs_to(end, message)]
                     if any(end.is_final(self._state.version) for end in ends):
                         break
-        last = max(ends, key=lambda end: (end.version, end.is_final(end.version)), default=None)
-        return last if last is not None and last.duplicate_of is not None else None
+        return max(ends, key=lambda end: (end.version, end.is_final(end.version)), default=None)
 
     def _unmoved_end(self, id: JobId) -> JobResult | None:
         """A job's newest record that has not been moved yet, if any.

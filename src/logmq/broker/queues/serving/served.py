@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import chain
 from math import inf
 from operator import attrgetter
 
@@ -161,7 +162,8 @@ class ServedQueue:
         self.senders = Senders(queue)
         self.unknown_tasks = UnknownTasks(queue)
         self.release_points = ReleasePoints(queue, self.dead_letters, self.results)
-        self.history = History(queue.context.clock.now_ms())
+        self.loaded_ms = queue.context.clock.now_ms()
+        self.history = History(self.loaded_ms)
         self.requests_lock = asyncio.Lock()
         """Held by a request that retries or cancels jobs."""
         self.tidied_s = float("-inf")
@@ -175,6 +177,44 @@ class ServedQueue:
         self.dead_letters.close()
         self.results.close()
         self._ask_for_takes()
+        for demand in list(self.queue.registered):
+            demand.drop_registration(self.queue.state.topic)
+
+    @property
+    def is_drained(self) -> bool:
+        """Whether a take would find nothing to do, and will not before the queue gets a message, changes or is due."""
+        queue = self.queue
+        try:
+            if not self.intake.has_read_all(queue.topic()) or queue.parking.is_in_use:
+                return False
+        except LogMQError:
+            return False
+        return not any(one.count for jobs in queue.state.occupied.values() for one in (*jobs.due, jobs.gated))
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the queue has no jobs, and remembers nothing that its periodic work has to drop or to check."""
+        queue = self.queue
+        state = queue.state
+        has_memories = state.endings or state.dedup_ids or state.unmoved_results or state.trees.by_root
+        if has_memories or queue.problems or self.results.has_size_limit:
+            return False
+        for jobs in state.partitions.values():
+            if jobs.waiting_count or jobs.running or jobs.dead_count or jobs.gaps or jobs.cancellations.count:
+                return False
+        has_unstable_jobs = any(map(self.intake.unstable.jobs, state.partitions))
+        return not has_unstable_jobs and self.letter_erasure.is_settled
+
+    def dismiss_workers(self) -> None:
+        """Take the streams of workers out of the line, since the queue falls asleep."""
+        for demand in self.queue.registered:
+            demand.remove_queue(self)
+
+    def recall_workers(self) -> None:
+        """Put the waiting streams back in line, since the queue has woken up."""
+        for demand in sorted(self.queue.registered, key=attrgetter("turn")):
+            if demand.add_queue(self):
+                self._put_in_line(demand)
 
     @property
     def secret_parameters(self) -> SecretParameters:
@@ -187,7 +227,7 @@ class ServedQueue:
         Call this every second.
         """
         queue = self.queue
-        has_jobs = any(jobs.ready.count or jobs.blocked.count for jobs in queue.state.partitions.values())
+        has_jobs = any(jobs.ready.count or jobs.blocked.count for jobs in queue.state.occupied.values())
         if (has_jobs or queue.parking.is_in_use or not self.intake.is_at_end) and not queue.state.is_paused:
             self._ask_for_takes()
 
@@ -203,6 +243,8 @@ class ServedQueue:
         """
         self._put_in_line(demand)
         self.attendance.note_asked()
+        if self.queue.owner.on_activity is not None:  # as `is_asleep`, but without a call for each job
+            return
         self.queue.advance()
         self.intake.enter_arrivals()
         if self.queue.context.logs.alone and len(demand.request.topics) == 1:
@@ -228,7 +270,7 @@ class ServedQueue:
         """
         queue = self.queue
         partitions = queue.state.partitions
-        ready = [index for index, jobs in partitions.items() if jobs.ready.count]
+        ready = [index for index, jobs in queue.state.occupied.items() if jobs.ready.count]
         if len(ready) > 1:
             ready.sort(key=self._place_in_turn)
         for index in ready:
@@ -286,7 +328,7 @@ class ServedQueue:
         """
         queue = self.queue
         request = demand.request
-        if request.batching or not any(jobs.cleared.count for jobs in queue.state.partitions.values()):
+        if request.batching or not any(jobs.cleared.count for jobs in queue.state.occupied.values()):
             return None
         queue.advance()
         self.intake.enter_arrivals()
@@ -296,7 +338,7 @@ class ServedQueue:
 
         reservation = Reservation(queue)
         size_left = min(request.size_max, TRANSIT_SMALL_SIZE)  # which needs no share of the memory for answers
-        ready = [index for index, jobs in queue.state.partitions.items() if jobs.ready.count]
+        ready = [index for index, jobs in queue.state.occupied.items() if jobs.ready.count]
         for index in sorted(ready, key=self._place_in_turn):
             offsets = queue.next_ordinary_jobs(index, request, count - reservation.count, None, will_commit=True)
             messages = self._cached_messages(topic, index, offsets, demand, size_left) if offsets else None
@@ -334,6 +376,8 @@ class ServedQueue:
         self.attendance.note_asked()
         self.intake.note_take()
         queue.advance()
+        if queue.is_asleep and queue.context.logs.alone and self.intake.has_read_all(topic):
+            return
         self.intake.enter_arrivals()
         if (batching := handout.request.batching.get(topic.name)) is not None:
             await self._read_ahead(topic, handout, batching.size)
@@ -353,7 +397,7 @@ class ServedQueue:
                 queue.unpark_for(handout.request, handout.count_left)
             if queue.settings.is_ordered:
                 await self._keys.read(partitions)
-            if any(jobs.conditional.count > jobs.gated.count for jobs in queue.state.partitions.values()):
+            if any(jobs.conditional.count > jobs.gated.count for jobs in queue.state.occupied.values()):
                 with handout.noting_failure():
                     await self.intake.read_duplicates()
             if queue.ready_count(partitions) < handout.count_left:
@@ -380,14 +424,13 @@ class ServedQueue:
     async def _take_in_turn(self, topic: TopicMetadata, indexes: Sequence[int], handout: Handout) -> None:
         """Add ready jobs to a handout from one partition after another, starting with the one whose turn it is."""
         queue = self.queue
-        first = self._turn
-        for number in range(first, first + len(indexes)):
-            index = indexes[number % len(indexes)]
+        first = self._turn % max(1, len(indexes))
+        for index in filter(queue.state.occupied.__contains__, chain(indexes[first:], indexes[:first])):
             count = len(handout.taken)
             if queue.state.partitions[index].ready.count:
                 await self._take_from(topic, index, handout)
                 if len(handout.taken) > count:
-                    self._turn = (number + 1) % len(indexes)
+                    self._turn = (indexes.index(index) + 1) % len(indexes)
                 if handout.is_full or queue.capacity() <= 0:
                     return
 
@@ -400,8 +443,9 @@ class ServedQueue:
         partitions = self.queue.state.partitions
         used = set[int]()
         in_turn = [*indexes[self._turn :], *indexes[: self._turn]]
+        is_occupied = queue.state.occupied.__contains__
         while not handout.is_full and queue.capacity() > 0:
-            ready = [index for index in in_turn if partitions[index].ready.count]
+            ready = [index for index in filter(is_occupied, in_turn) if partitions[index].ready.count]
             index = max(ready, key=lambda index: partitions[index].most_urgent()[0], default=None)
             if index is None or (index in used and handout.request.is_kafka):  # its response has a partition once
                 return
@@ -543,7 +587,7 @@ class ServedQueue:
                 handout.count_left = 0
             return
 
-        for index in self._partitions_to_prefetch(topic):
+        for index in self._partitions_to_prefetch():
             lock, needs_slot = self.prefetch_rules.lock(index, handout.request, prefetch, handout.count_left)
             if lock is not None:
                 needs_slot |= not await self._add_prefetched(topic, lock, handout, prefetch)
@@ -562,17 +606,16 @@ class ServedQueue:
         if queue.settings.is_ordered:
             await self._keys.read(None)
         with suppress(*READ_FAILURES):  # the take for a free slot reports it
-            if sum([jobs.ready.count + jobs.blocked.count for jobs in queue.state.partitions.values()]) < count:
+            if sum([jobs.ready.count + jobs.blocked.count for jobs in queue.state.occupied.values()]) < count:
                 wanted = 0 if queue.settings.is_ordered else count  # with 0, it reads once
                 await self.intake.fill(None, wanted, is_refreshed=self in handout.refreshed)
             if topic.format is Format.BATCH:
                 await self.intake.find_priorities(topic, None, count)
 
-    def _partitions_to_prefetch(self, topic: TopicMetadata) -> list[int]:
+    def _partitions_to_prefetch(self) -> list[int]:
         """The partitions with the most urgent jobs, in the order of their turns."""
         state = self.queue.state
-        indexes = [number % topic.partition_count for number in range(self._turn, self._turn + topic.partition_count)]
-        in_turn = {index: state.partitions[index] for index in indexes}
+        in_turn = {index: state.partitions[index] for index in sorted(state.occupied, key=self._place_in_turn)}
         if not any(jobs.priorities.count for jobs in in_turn.values()):
             return [index for index, jobs in in_turn.items() if jobs.ready.count or jobs.blocked.count]
         priorities = {index: jobs.most_urgent()[0] for index, jobs in in_turn.items() if jobs.ready.count}

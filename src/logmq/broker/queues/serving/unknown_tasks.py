@@ -103,7 +103,7 @@ class UnknownTasks:
         """The unknown tasks of ready jobs, while all workers are busy. Without a take, such jobs are not parked."""
         queue = self._queue
         may_lack_tasks = bool(queue.registered) and all(one.request.profile.tasks for one in queue.registered)
-        if not may_lack_tasks or queue.waiters or queue.counters.taken != self._taken_count:
+        if not may_lack_tasks or queue.waiters or queue.is_asleep or queue.counters.taken != self._taken_count:
             self._busy_since_s = now_s
             self._taken_count = queue.counters.taken
         if now_s - self._busy_since_s < _BUSY_S:

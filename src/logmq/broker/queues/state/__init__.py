@@ -11,5 +11,6 @@ job_list.py          millions of jobs in little memory
 ranked_list.py       ready jobs by priority
 level.py             the order in which the ready jobs of one priority start
 zones.py             the priorities of the messages that were searched
+trees.py             the counts of the trees that have members in the queue
 dedup_ids.py         the deduplication ids that were seen lately
 """

@@ -23,6 +23,7 @@ from logmq.broker.queues.state.values import (
     Move,
     Range,
     SettingsCopy,
+    TreePart,
 )
 from logmq.broker.queues.state.zones import Zone
 from logmq.wire.jobs import JobId
@@ -179,6 +180,12 @@ class MessagesRead(Untagged, frozen=True):
     dedup_ids: dict[bytes, int] = {}
     dedup_jobs: list[JobId | None] = []
     """In a queue with records, the job that had each of `dedup_ids` first."""
+    new_members: dict[str, list[int]] = {}
+    """The offsets of the members of trees, by root. A list is empty if the messages were all duplicates."""
+    roots: list[str] = []
+    """The trees whose roots are among those members."""
+    tree_ids: dict[str, dict[bytes, JobId | None]] = {}
+    """By root, the new deduplication ids of members, each with its job."""
 
 
 class Searched(PartitionNote, frozen=True):
@@ -251,6 +258,19 @@ class Indexed(QueueNote, frozen=True):
     """Messages were indexed. Each block replaces those of its log that do not end before it."""
 
     blocks: list[Block]
+
+
+class TreesSet(QueueNote, frozen=True):
+    """The queue has these parts of trees, in place of any that it had with the same roots."""
+
+    parts: list[TreePart]
+
+
+class TreesExpired(QueueNote, frozen=True):
+    """The queue forgets the deduplication ids of the trees with some roots, and all about the trees with others."""
+
+    ids_of: list[str]
+    parts_of: list[str]
 
 
 class ErrorsKept(QueueNote, frozen=True):

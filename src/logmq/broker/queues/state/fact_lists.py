@@ -5,7 +5,7 @@ Other code reads a fact through these methods, or unpacks whole columns that are
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from itertools import repeat
 from math import ceil
 from typing import NamedTuple
@@ -139,6 +139,24 @@ def limit_facts(limits: list[tuple[int, JobLimit]]) -> dict[str, Columns]:
         "limit_keys": Columns.of([(offset, limit.key, limit.places) for offset, limit in limits]),
         "start_intervals": Columns.of([StartIntervals.entry(at, limit.rate) for at, limit in limits if limit.rate]),
     }
+
+
+class TreeNumbers(JobList):
+    """The value is the number of the queue's part of a tree."""
+
+    __slots__ = ()
+
+    def number_of(self, offset: int) -> int | None:
+        """The number that a job has, if any."""
+        entry = self.get(offset)
+        return None if entry is None else entry[1]
+
+    def steps_with(self, numbers: Container[int], count: int) -> Iterator[list[int]]:
+        """Look at `count` jobs in each step, and yield those with these numbers. The list may change between steps."""
+        start = 0
+        while offsets := self.offsets_in(start, NEVER, count):
+            start = offsets[-1] + 1
+            yield [offset for offset, number, _ in self.between(offsets[0], start).entries() if number in numbers]
 
 
 class Deadlines(DueList):

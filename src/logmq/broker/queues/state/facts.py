@@ -23,6 +23,7 @@ from logmq.broker.queues.state.fact_lists import (
     ReturnCounts,
     SetbackCounts,
     StartIntervals,
+    TreeNumbers,
 )
 from logmq.broker.queues.state.job_list import DueList, JobList
 from logmq.broker.queues.state.runs import Bookmarks
@@ -88,6 +89,13 @@ class JobFacts:
     conditional: Annotated[ConditionalJobs, Fact(Lifetime.UNTIL_BURIED, buried_as="dead_conditional")]
     dead_conditional: Annotated[ConditionalJobs, Fact(Lifetime.BURIED)]
     """The jobs that are or have been gated. Those with parents have their times of arrival."""
+
+    members: Annotated[TreeNumbers, Fact(Lifetime.UNTIL_BURIED, buried_as="dead_members")]
+    dead_members: Annotated[TreeNumbers, Fact(Lifetime.BURIED)]
+    """The members of trees. trees.py counts them."""
+
+    last_steps: Annotated[TreeNumbers, Fact(Lifetime.WHILE_DEAD)]
+    """The jobs that have failed because a tree has, and that are retried with that tree."""
 
     computed_headers: Annotated[ComputedHeaders, Fact(Lifetime.UNTIL_FINISHED)]
     """The keys that workers have computed. Setting them takes a job out of `cleared`, so snapshots store them first."""

@@ -105,6 +105,11 @@ class PartitionState(JobFacts):
         return sum([jobs.count for jobs in self.waiting])
 
     @property
+    def is_occupied(self) -> bool:
+        """Whether any job waits, runs, or has failed and has no dead letter yet."""
+        return bool(self.running or self.failed or any(map(_has_values, self.waiting)))
+
+    @property
     def dead_count(self) -> int:
         """How many jobs are dead, whether or not they have reached the dead-letter topic."""
         return len(self.failed) + sum([jobs.count for jobs in self.dead.values()])

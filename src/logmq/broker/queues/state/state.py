@@ -37,6 +37,8 @@ from logmq.broker.queues.state.changes import (
     SettingsCopied,
     SnoozesKept,
     Sought,
+    TreesExpired,
+    TreesSet,
     Upgraded,
 )
 from logmq.broker.queues.state.dedup_ids import DedupIds
@@ -44,6 +46,7 @@ from logmq.broker.queues.state.job_list import NEVER, Columns, packed_offsets
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.stored_limits import SHORT_FORM_FACTS, add_stored_limits
 from logmq.broker.queues.state.summary import Summary, SummaryUpdate
+from logmq.broker.queues.state.trees import QueueTrees, Tally
 from logmq.broker.queues.state.values import (
     Block,
     Destination,
@@ -74,7 +77,10 @@ class QueueState:
         self.version = created.version
         """Grows when the queue is created or its offsets are set. An older one than the registry's is out of date."""
         self.partitions: defaultdict[int, PartitionState] = defaultdict(PartitionState)
+        self.occupied: dict[int, PartitionState] = {}
+        """The partitions that may have waiting, running or failed jobs, in no order. A wide topic has few of them."""
         self.dedup_ids = DedupIds()
+        self.trees = QueueTrees()
         self.is_paused = False
         self.last_start_ms = created.last_start_ms
         """When it last handed out a job."""
@@ -149,7 +155,12 @@ class QueueState:
 
     def locks(self) -> list[Lock]:
         """The locks that hold jobs, in all partitions."""
-        return [lock for jobs in self.partitions.values() for lock in jobs.locks()]
+        return [lock for _, jobs in sorted(self.occupied.items()) for lock in jobs.locks()]
+
+    def tidy_occupied(self) -> None:
+        """Drop the partitions from `occupied` whose last jobs have gone in another way than by being finished."""
+        for index in [index for index, jobs in self.occupied.items() if not jobs.is_occupied]:
+            del self.occupied[index]
 
     def uses(self, topic: str) -> bool:
         """Whether the queue's jobs or any of its dead letters are in this topic."""
@@ -164,7 +175,7 @@ class QueueState:
         match change:
             case Locked():
                 lock = change.lock
-                jobs = self.partitions[lock.partition]
+                jobs = self.occupied[lock.partition] = self.partitions[lock.partition]
                 jobs.take_out(list(lock.attempts))
                 self._add_lock(jobs, lock)
                 if self.snooze_reasons:
@@ -172,15 +183,19 @@ class QueueState:
             case Finished():
                 self._finish(self.partitions[change.partition], change)
             case MessagesRead():
-                self._add_jobs(self.partitions[change.partition], change)
+                jobs = self.occupied[change.partition] = self.partitions[change.partition]
+                self._add_jobs(jobs, change)
             case Requeued():
-                self._requeue(self.partitions[change.partition], change)
+                jobs = self.occupied[change.partition] = self.partitions[change.partition]
+                self._requeue(jobs, change)
             case Failed():
-                self.partitions[change.partition].fail(change.failures)
+                jobs = self.occupied[change.partition] = self.partitions[change.partition]
+                self._fail(jobs, change)
             case Moving():
                 self.move = change.move
             case Buried():
-                self._bury(self.partitions[change.partition], change)
+                jobs = self.occupied[change.partition] = self.partitions[change.partition]
+                self._bury(jobs, change)
             case Purged():
                 self._purge(self.partitions[change.partition], change)
             case Sought():
@@ -225,6 +240,8 @@ class QueueState:
             case Indexed():
                 for block in change.blocks:
                     self._add_block(block)
+            case TreesSet() | TreesExpired():
+                self.trees.apply(change)
             case ErrorsKept():
                 for id, error in change.errors:
                     self._note_error(id, error, is_crash=id in change.crashes)
@@ -254,6 +271,8 @@ class QueueState:
     def _requeue(self, jobs: PartitionState, change: Requeued) -> None:
         """Make jobs wait again as ready, delayed or gated, and note the error or the reason for their snooze."""
         columns = Columns.unpack(change.jobs)
+        if jobs.failed and jobs.members.count:
+            self.trees.count_retried(Tally.of(jobs, columns.offsets.tolist()))
         jobs.take_out(columns.offsets.tolist())
         if change.is_gated:
             jobs.gated.add(columns)
@@ -286,12 +305,28 @@ class QueueState:
             _add_conditions(jobs, change)
         if change.failed:
             jobs.failed.update(change.failed)
+        if change.new_members:
+            self.trees.add_members(jobs, change)
         if jobs.cancelled.count:
-            if change.ready or change.delayed or change.failed:
-                jobs.forget(jobs.cancelled.offsets_in(0, jobs.cursor))
-            jobs.cancelled.remove_range(0, jobs.cursor)
+            self._drop_cancelled(jobs, change)
         if change.dedup_ids:
             self.dedup_ids.update(change.dedup_ids, change.dedup_jobs)
+        if change.tree_ids:
+            self.trees.add_ids(change.tree_ids)
+
+    def _drop_cancelled(self, jobs: PartitionState, change: MessagesRead) -> None:
+        """Remove the new jobs that were cancelled before their messages were read."""
+        if change.ready or change.delayed or change.failed:
+            offsets = jobs.cancelled.offsets_in(0, jobs.cursor)
+            self.trees.count_finished(Tally.of(jobs, offsets), "cancelled")
+            jobs.forget(offsets)
+        jobs.cancelled.remove_range(0, jobs.cursor)
+
+    def _fail(self, jobs: PartitionState, change: Failed) -> None:
+        """Let jobs wait for their move to the dead-letter topic, and count those that are members of trees."""
+        if jobs.members.count:
+            self.trees.count_failed(Tally.of(jobs, list(change.failures)))
+        jobs.fail(change.failures)
 
     def _set_facts(self, jobs: PartitionState, change: FactsSet) -> None:
         """Set facts about jobs, such as their deadlines, from the packed lists in a change."""
@@ -397,11 +432,15 @@ class QueueState:
         if change.records:
             self._add_results(change.records)
 
+        if jobs.members.count or jobs.dead_members.count:
+            self.trees.count_finished(Tally.of(jobs, offsets), change.outcome)
         jobs.forget(offsets)
         if offsets and offsets[-1] >= jobs.cursor:
             unread = Columns()
             unread.append_run([offset for offset in offsets if offset >= jobs.cursor], 0)
             jobs.cancelled.add(unread)
+        if len(self.occupied) > 1 and not jobs.is_occupied:
+            self.occupied.pop(change.partition, None)
 
     def _bury(self, jobs: PartitionState, change: Buried) -> None:
         """Note where the dead letters of failed jobs are, or with `is_revived` that these jobs have been sent back."""
@@ -412,11 +451,14 @@ class QueueState:
             return
         jobs.revived[change.destination].add(letters)
         if change.time_ms is not None:
+            self.trees.count_retried(Tally.of(jobs, letters.offsets.tolist()))
             jobs.revive(letters.offsets.tolist(), change.time_ms)
 
     def _purge(self, jobs: PartitionState, change: Purged) -> None:
         """Drop all waiting jobs and unread gaps of a partition before the offset in the change."""
+        members = Tally.of_range(jobs)
         jobs.forget_waiting(0, change.end)
+        self.trees.count_finished(members.without(Tally.of_range(jobs)), "cancelled")
         self._forget_snoozes(change.partition, [id.offset for id in self.snooze_reasons if id.offset < change.end])
         jobs.gaps = jobs.gaps_without(0, change.end)
         jobs.update_zones()
@@ -424,8 +466,12 @@ class QueueState:
     def _seek(self, jobs: PartitionState, change: Sought) -> None:
         """Set a partition's cursor, and forget the jobs from there on, whose messages are then read as new jobs.
 
-        Unless the change `keeps_earlier`, the waiting and running jobs before the cursor are dropped too.
+        Unless the change `keeps_earlier`, the waiting and running jobs before the cursor are dropped too. With
+        `keeps_earlier`, the later jobs are lost, so the members of trees among them count as cancelled.
         """
+        members = Tally.of_range(jobs, NEVER if change.keeps_earlier else change.offset)
+        self.trees.uncount(Tally.of_range(jobs).without(members))
+
         start = change.offset if change.keeps_earlier else 0
         jobs.take_out([offset for offset in jobs.running if offset >= start])
         jobs.take_out([offset for offset in jobs.failed if offset >= change.offset])
@@ -433,12 +479,14 @@ class QueueState:
             others.remove_range(start)
         jobs.forget_buried(change.offset)
         jobs.forget_waiting(start, NEVER)
+        self.trees.count_finished(members.without(Tally.of_range(jobs)), "cancelled")
         jobs.gaps = jobs.gaps_without(start, NEVER)
         jobs.anchors = [anchor for anchor in jobs.anchors if anchor.offset < change.offset]
         if self.move is not None and self.move.partition == change.partition and self.move.offsets[-1] >= change.offset:
             self.move = None
         if change.offset < jobs.cursor:
             self.dedup_ids = DedupIds()  # otherwise messages that are read again would be duplicates of themselves
+            self.trees.dedup_ids.clear()
             self.tokens = []
             self.endings.clear()
         self.errors = {id: one for id, one in self.errors.items() if id[0] != change.partition or id[1] < start}

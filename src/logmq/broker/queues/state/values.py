@@ -145,6 +145,31 @@ class Block(Struct, frozen=True, array_like=True, gc=False):
     """Parts of the two ranges in which it has no keys. See key_ranges.py."""
 
 
+class TreePart(Struct, array_like=True, gc=False):
+    """What one queue knows about a tree. The tree is the sum of its parts in all queues of the group."""
+
+    root: str
+    number: int = 0
+    """Names the part in the facts about the queue's jobs. With 0, the queue chooses it."""
+    unfinished: int = 0
+    dead: int = 0
+    done: int = 0
+    discarded: int = 0
+    """The members that have failed in a queue without dead letters, and so cannot be retried."""
+    cancelled: int = 0
+    expired: int = 0
+    has_root: bool = False
+    is_cancelled: bool = False
+    outboxes: frozenset[str] = frozenset()
+    """The outboxes to which runs of members may have written since the tree has last ended."""
+    ended_ms: int | None = None
+    """The tree has ended only if all its parts have this."""
+    rows_since_ms: int | None = None
+    """When a run first said that it had added members to an outbox, since the tree has last ended."""
+    may_lack_members: bool = False
+    """Whether the broker has lost data after that time. The lost messages may have come from rows that are deleted."""
+
+
 class ParkingKey(NamedTuple):
     """All that decides which workers can run a job. It is not stored."""
 

@@ -28,13 +28,15 @@ from logmq.broker.queues.state.changes import (
     Searched,
     SettingsCopied,
     SnoozesKept,
+    TreesExpired,
+    TreesSet,
     Untagged,
     Upgraded,
 )
 from logmq.broker.queues.state.facts import ROW_FACTS
 from logmq.broker.queues.state.runs import Bookmark
 from logmq.broker.queues.state.summary import SummaryUpdate
-from logmq.broker.queues.state.values import Anchor, Block, Destination, Ending, Failure, Range, SettingsCopy
+from logmq.broker.queues.state.values import Anchor, Block, Destination, Ending, Failure, Range, SettingsCopy, TreePart
 from logmq.broker.queues.state.zones import Zone
 from logmq.wire.jobs import JobId
 
@@ -88,6 +90,15 @@ class Scanned(Struct, frozen=True, array_like=True, gc=False, tag=4):
     limit_names: bytes = b""
     limit_keys: bytes = b""
     kept_keys: bytes = b""
+    new_members: dict[str, list[int]] = {}
+    roots: list[str] = []
+    tree_ids: dict[str, dict[bytes, JobId | None]] = {}
+    members: bytes = b""
+    dead_members: bytes = b""
+    last_steps: bytes = b""
+    tree_parts: list[TreePart] = []
+    expired_tree_ids: list[str] = []
+    expired_trees: list[str] = []
 
 
 _NOTE_FIELDS: dict[type[Untagged], tuple[str, ...]] = {
@@ -102,6 +113,8 @@ _NOTE_FIELDS: dict[type[Untagged], tuple[str, ...]] = {
     ErrorsKept: ("errors", "crashes"),
     SnoozesKept: ("snooze_reasons",),
     Upgraded: ("upgraded_ms",),
+    TreesSet: ("tree_parts",),
+    TreesExpired: ("expired_tree_ids", "expired_trees"),
 }
 """For each kind of note, the fields of the row that have its own fields, in their order."""
 _SEPARATE_FACTS = [name for name in ROW_FACTS if name not in MessagesRead.__struct_fields__]
@@ -131,6 +144,9 @@ def row_of(change: Untagged, cursor_of: Callable[[int], int]) -> Scanned:
             deadlines=change.deadlines,
             dedup_ids=change.dedup_ids,
             dedup_jobs=change.dedup_jobs,
+            new_members=change.new_members,
+            roots=change.roots,
+            tree_ids=change.tree_ids,
         )
 
     fields: Mapping[str, Any]
@@ -161,6 +177,9 @@ def changes_in(row: Scanned) -> Iterator[Untagged]:
         deadlines=row.deadlines,
         dedup_ids=row.dedup_ids,
         dedup_jobs=row.dedup_jobs,
+        new_members=row.new_members,
+        roots=row.roots,
+        tree_ids=row.tree_ids,
     )
     if any(facts := _facts_in(row)):
         named = zip(_SEPARATE_FACTS, facts, strict=True)

@@ -24,6 +24,7 @@ from logmq.broker.queues.state.changes import (
     SettingsCopied,
     SnoozesKept,
     Tagged,
+    TreesSet,
     Untagged,
 )
 from logmq.broker.queues.state.dedup_ids import unpacked
@@ -39,6 +40,7 @@ from logmq.wire.jobs import JobId
 _ERRORS_PER_ROW = 50
 _SNOOZE_REASONS_PER_ROW = 250
 _BLOCKS_PER_ROW = 500
+_TREES_PER_ROW = 500
 _SUMMARY_ENTRIES_PER_ROW = 200
 
 
@@ -52,7 +54,23 @@ def snapshot_of(state: QueueState) -> Iterator[Created | Tagged | Scanned]:
     partitions = [_rows_of_partition(number, index, jobs) for index, jobs in state.partitions.items()]
     rest = _rows_of_queue(state)
     results = [Finished.of(number, 0, [], [result]) for result in state.unmoved_results.values()]
-    return chain([first], *partitions, rest, _rows_of_summary(state), results, [Moving(number, state.move)])
+    trees = _rows_of_trees(state)
+    return chain([first], *partitions, rest, trees, _rows_of_summary(state), results, [Moving(number, state.move)])
+
+
+def _rows_of_trees(state: QueueState) -> Iterator[Scanned]:
+    """The part of a snapshot for the counts of trees, and for the deduplication ids of their members."""
+    if not state.trees.by_root:
+        return iter(())
+    number = state.number
+    cursor = state.cursor_of(0)
+    parts = list(map(copy, state.trees.by_number.values()))
+    counts = (TreesSet(number, parts[at : at + _TREES_PER_ROW]) for at in range(0, len(parts), _TREES_PER_ROW))
+
+    copies = [(root, ids.copies()) for root, ids in state.trees.dedup_ids.items()]
+    pieces = ((root, *unpacked(piece)) for root, shards in copies for shard in shards for piece in in_pieces(shard))
+    ids = ({root: dict(zip(names, jobs, strict=True))} for root, names, jobs in pieces)
+    return _rows(cursor, counts, (MessagesRead(number, 0, cursor, tree_ids=some) for some in ids))
 
 
 def _rows_of_summary(state: QueueState) -> Iterator[Scanned]:

@@ -32,6 +32,7 @@ from logmq.records.records import BatchRecord
 from logmq.wire.celery_messages import is_retry, run_is_reported
 from logmq.wire.job_records import JobRecord, RecordOutcome, identity_in
 from logmq.wire.jobs import JobId
+from logmq.wire.trees import member_in
 
 HEADER = "logmq-record"
 REPORTED = b"!run"
@@ -62,6 +63,8 @@ class Enqueued(msgspec.Struct, frozen=True, gc=False):
     is_unique: bool = False
     is_retry: bool = False
     """Whether it continues the task of an earlier job, as Celery's retries do."""
+    tree: str | None = None
+    enqueued_by: str | None = None
 
     @classmethod
     def of(cls, message: BatchRecord | None) -> Enqueued:
@@ -81,7 +84,8 @@ class Enqueued(msgspec.Struct, frozen=True, gc=False):
             due_ms, _, _ = read_job_headers(message.headers, message.timestamp_ms)
         due_ms = max(message.timestamp_ms, due_ms or 0)
         is_repeat = expects_report and is_retry(message.headers)
-        return cls(task, uuid, message.timestamp_ms, due_ms, expects_report, is_unique, is_repeat)
+        member = member_in(message.headers) or ()
+        return cls(task, uuid, message.timestamp_ms, due_ms, expects_report, is_unique, is_repeat, *member)
 
 
 _UNKNOWN = Enqueued()
@@ -255,6 +259,8 @@ def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
             unique=duplicate_of is not None and (message.is_unique or end.is_merged or end.original_uuid is not None),
             snoozes=end.snoozes,
             interruptions=end.interruptions,
+            tree=message.tree,
+            enqueued_by=message.enqueued_by,
         )
         waited_ms = None if end.is_restart else _waited_ms(record, message)
         if end.reported_finish_ms is not None:

@@ -6,6 +6,7 @@ listing.py          the jobs in one state
 keys.py             the exclusive keys for which the most jobs wait
 waiting.py          waits until jobs are finished or dead
 changing.py         retries and cancels jobs
+tree_retries.py     retries the failed members of a tree
 duplicates.py       what those two mean for a duplicate
 overtaking.py       whether a retry would run an event after later events of its key
 chosen_jobs.py      the jobs in some states, noted before any of them is changed

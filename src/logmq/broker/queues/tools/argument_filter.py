@@ -7,9 +7,13 @@ found only by their positions. In a message that is not a call, such as an event
 from __future__ import annotations
 
 import json
+from functools import lru_cache
 from typing import Any, NamedTuple
 
+import msgspec
+
 from logmq.errors import InvalidJobRequest
+from logmq.limits import JOB_SEARCHES_MAX
 from logmq.records.records import BatchRecord
 from logmq.wire.celery_messages import call_in, with_plain_uuids
 from logmq.wire.masking import MASK, SecretParameters, masked
@@ -22,6 +26,7 @@ class ArgumentFilter(NamedTuple):
     value: Any
 
     @classmethod
+    @lru_cache(JOB_SEARCHES_MAX)  # a search asks for each job
     def parse(cls, text: str) -> ArgumentFilter:
         """From `NAME=VALUE`. A value that is not JSON is a string. Raises: InvalidJobRequest."""
         name, equals, value = map(str.strip, text.partition("="))
@@ -48,12 +53,15 @@ class ArgumentFilter(NamedTuple):
 
 def _arguments_of(message: BatchRecord) -> object:
     """Each by its name and by its position."""
-    text = (message.value or b"").decode()
-    if call_in(message.headers) is not None:
-        args, kwargs, _ = json.loads(with_plain_uuids(text))
+    data = message.value or b""
+    if message.headers and call_in(message.headers) is not None:
+        args, kwargs, _ = json.loads(with_plain_uuids(data.decode()))
         return {**_by_position(args), **kwargs}
 
-    value = json.loads(text)
+    try:
+        value = msgspec.json.decode(data)
+    except msgspec.DecodeError:  # Django allows NaN
+        value = json.loads(data.decode())
     if not isinstance(value, dict) or "task" not in value or value.keys().isdisjoint({"args", "kwargs"}):
         return value
     args = value.get("args", [])

@@ -38,7 +38,7 @@ async def retry(
     Raises: UnknownJob, JobFinished, WrongJobState, Unavailable.
     """
     await bring_up_to_date(served, reads_ahead=_may_be_unread(served, ids, states))
-    change = _start_afresh if is_fresh else _make_ready
+    change = _start_afresh if is_fresh else make_ready
     return await _change(served, ids, states, _RETRIED, change, skips_others, are_waiting)
 
 
@@ -52,10 +52,11 @@ def _may_be_unread(served: ServedQueue, ids: list[JobId] | None, states: Collect
 
 def _start_afresh(served: ServedQueue, index: int, offsets: list[int]) -> None:
     served.queue.runs.drop_bookmarks(index, offsets)
-    _make_ready(served, index, offsets)
+    make_ready(served, index, offsets)
 
 
-def _make_ready(served: ServedQueue, index: int, offsets: list[int]) -> None:
+def make_ready(served: ServedQueue, index: int, offsets: list[int]) -> None:
+    """Let delayed and dead jobs be due now. The caller must hold the locks of the intake and of the dead letters."""
     queue = served.queue
     jobs = queue.state.partitions[index]
     now_ms = queue.context.clock.now_ms()
@@ -103,7 +104,7 @@ async def cancel(
     if is_everything and not _records_all_cancellations(served):
         count = await _purge(served)
     count += await _change(served, ids, states, _CANCELLED, _drop, skips_others, are_waiting)
-    if skips_others and ids is not None:  # an earlier step of the same request may have cancelled their parents
+    if skips_others and ids and count < len(ids):  # an earlier step of the request may have cancelled their parents
         return max(count, sum([id in served.queue.cancelled for id in ids]))
     return count
 
@@ -124,12 +125,7 @@ def _records_all_cancellations(served: ServedQueue) -> bool:
 
 
 def _drop(served: ServedQueue, index: int, offsets: list[int]) -> None:
-    queue = served.queue
-    running = queue.state.partitions[index].running
-    queue.cancelled.add(index, offsets)
-    queue.counters.cancelled += len(offsets)
-    waiting = [offset for offset in offsets if offset not in running]
-    queue.outcomes.finish(index, waiting, queue.records.of_cancelled(index, waiting), "cancelled")
+    served.queue.outcomes.cancel(index, offsets)
     served.intake.unstable.drop(index, offsets)
 
 
@@ -140,14 +136,15 @@ async def _purge(served: ServedQueue) -> int:
     async with intake.lock:
         count = await _drop_revived(served)
         topic = queue.topic()
-        for index, partition in enumerate(topic.partitions()):
+        ends = {one.index: intake.backlog.end_of(queue.context.logs.records.bounds(one)) for one in topic.partitions()}
+        await queue.gate.give_up_unread(queue, ends)
+        for index, end in ends.items():
             jobs = queue.state.partitions[index]
-            bounds = queue.context.logs.records.bounds(partition)
             purged_count = jobs.waiting_count + intake.backlog.count(topic, index)
             count += purged_count
             queue.counters.cancelled += purged_count
             queue.apply(Purged(queue.state.number, index, NEVER))
-            queue.apply(MessagesRead(queue.state.number, index, max(jobs.cursor, intake.backlog.end_of(bounds))))
+            queue.apply(MessagesRead(queue.state.number, index, max(jobs.cursor, end)))
     return count
 
 
@@ -240,15 +237,31 @@ def _named(
 ) -> dict[int, list[int]]:
     """The offsets of these jobs by partition. Raises: as `_check_named`, unless it `skips_others`."""
     named = dict[int, list[int]]()
-    for id in sorted(set(ids)):
-        try:
-            _check_named(served, id, states, action)
-        except (UnknownJob, JobFinished, WrongJobState):
-            if not skips_others:
-                raise
-        else:
-            named.setdefault(id.partition, []).append(id.offset)
+    for index, of_partition in groupby(sorted(set(ids)), attrgetter("partition")):
+        offsets = [id.offset for id in of_partition]
+        if not _are_waiting_in(served, index, offsets, states):  # which saves a lookup for each
+            offsets = [one for one in offsets if _may_change(served, JobId(index, one), states, action, skips_others)]
+        if offsets:
+            named[index] = offsets
     return named
+
+
+def _are_waiting_in(served: ServedQueue, index: int, offsets: list[int], states: Collection[JobState]) -> bool:
+    """Whether all these jobs are ready, or all are delayed, and that is among the `states`."""
+    if (jobs := served.queue.state.partitions.get(index)) is None:
+        return False
+    lists = [one for state, one in [(JobState.READY, jobs.ready), (JobState.DELAYED, jobs.delayed)] if state in states]
+    return any(one.offsets_in(offsets[0], NEVER, len(offsets)) == offsets for one in lists)
+
+
+def _may_change(served: ServedQueue, id: JobId, states: Collection[JobState], action: str, skips_others: bool) -> bool:
+    try:
+        _check_named(served, id, states, action)
+    except (UnknownJob, JobFinished, WrongJobState):
+        if not skips_others:
+            raise
+        return False
+    return True
 
 
 def _check_named(served: ServedQueue, id: JobId, states: Collection[JobState], action: str) -> None:

@@ -52,7 +52,7 @@ _ESCAPE = re.compile(rb"\\u([0-9a-f]{4})")
 
 
 class Needle(NamedTuple):
-    """Lower-case ASCII that is in the message of every match or, unless it comes from an argument, in its error."""
+    """Lower-case ASCII that is in the message of every match or, unless `is_argument`, in its error."""
 
     text: bytes
     is_argument: bool = False
@@ -60,7 +60,7 @@ class Needle(NamedTuple):
     """Finds the text as a number of its own, since a few digits occur in many uuids."""
 
     @classmethod
-    def of(cls, words: Sequence[str], argument: str | None) -> Needle | None:
+    def of(cls, words: Sequence[str], argument: str | None, tree: str | None = None) -> Needle | None:
         """The best one for a search; None if it has none."""
         value = None if argument is None else ArgumentFilter.parse(argument).value
         if type(value) is int and abs(value) < _EXPONENT_MIN:
@@ -68,8 +68,9 @@ class Needle(NamedTuple):
             return cls(digits, True, re.compile(rb"%s(?<!\w%s)(?![\w-])" % (digits, digits)))
         if isinstance(value, str) and (text := _longest_literal(value.casefold())):
             return cls(text, True)
-        text = _longest_literal(" ".join([word for word in words if not _JOB_ID.fullmatch(word)]))
-        return cls(text) if text else None
+        if text := _longest_literal(" ".join([word for word in words if not _JOB_ID.fullmatch(word)])):
+            return cls(text)
+        return None if tree is None else cls(tree.encode(), True)
 
     def is_in(self, data: bytes) -> bool:
         """Whether these bytes may have it, in any spelling."""

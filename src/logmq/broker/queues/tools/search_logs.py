@@ -35,13 +35,15 @@ from logmq.records.records import BatchRecord
 from logmq.wire.failure_causes import summary_of
 from logmq.wire.http.tasks import FoundJob, queue_name
 from logmq.wire.job_records import identity_of
-from logmq.wire.jobs import JobId, JobState
+from logmq.wire.jobs import JobId, JobReport, JobState
 
 _BLOCK_COUNT_MIN = 16
 _BLOCK_COUNT_MAX = 256
 """Jobs in a block, which takes some 3 ms. Blocks begin small, and grow while they have less than `READ_SIZE` bytes."""
 _UNFILTERED_COUNT = 100
-"""A page uses the prefilter after so many jobs, since a search for something common ends sooner without it."""
+_COMMON_SHARE = 1 / 4
+"""A page uses the prefilter after so many jobs, until that share of a block matches. A search for something common ends
+sooner without it."""
 _SPARSE_DISTANCE = 200
 """Jobs that are further apart are read sooner than the messages between them are scanned."""
 _LETTERS_AT_ONCE = 50
@@ -65,6 +67,9 @@ class SearchedLog(ABC):
         """The matches that are not in a page yet, the newest first, each with the place that leads to it."""
         self.is_started = False
         self._wanted = wanted
+        self._needs_failures = wanted.needs_failures
+        self._names = queue_name(served.queue.state.group, served.queue.state.topic), served.queue.state.topic
+        """The queue and the topic of a `FoundJob`."""
         self._logs = served.queue.context.logs
         self._start = 0
         self._end = 0
@@ -73,6 +78,7 @@ class SearchedLog(ABC):
         self._block_count = _BLOCK_COUNT_MIN
         self._block_size = 0
         self._examined_count = 0
+        """The jobs since the last block in which matches were common."""
         self._shared_prefilter = prefilter
 
     @property
@@ -104,7 +110,8 @@ class SearchedLog(ABC):
         self._block_size = 0
         self.is_started = True
         await self._search(count)
-        self._examined_count += count
+        is_common = len(self.found) >= count * _COMMON_SHARE
+        self._examined_count = 0 if is_common else self._examined_count + count
         following = 2 * count if self._block_size < READ_SIZE else count // 2
         self._block_count = max(_BLOCK_COUNT_MIN, min(_BLOCK_COUNT_MAX, following))
         return count
@@ -159,11 +166,6 @@ class SearchedLog(ABC):
             async for offset, message in self.served.dead_letters.each_message(index, offsets):
                 self._block_size += 0 if message is None else size_of(message)
                 yield JobId(index, offset), message
-
-    def _names(self) -> tuple[str, str]:
-        """The queue and the topic of a `FoundJob`."""
-        state = self.served.queue.state
-        return queue_name(state.group, state.topic), state.topic
 
 
 class Unfinished(SearchedLog):
@@ -251,7 +253,7 @@ class Unfinished(SearchedLog):
         jobs = self.served.queue.state.partitions[self.number]
         if self._wanted.retrying is not None and self._wanted.retrying != jobs.is_retrying(offset):
             return False
-        if not self._wanted.needs_failures:
+        if not self._needs_failures:
             return True
         if not self._wanted.retrying and jobs.state_of(offset) is not JobState.DEAD:
             return self._wanted.job_states() != {JobState.DEAD}
@@ -289,31 +291,38 @@ class Unfinished(SearchedLog):
     def _match(self, id: JobId, message: BatchRecord | None, letter_error: str | None) -> FoundJob | None:
         wanted = self._wanted
         time_ms = None if message is None or message.timestamp_ms < 0 else message.timestamp_ms
-        task, uuid = identity_of(message)
+        is_brief = wanted.skips_records and not wanted.words  # a change needs no description of a job
+        task, uuid = (None, None) if is_brief and wanted.task is None else identity_of(message)
         if wanted.task not in {None, task} or not wanted.has_time(time_ms or 0):
             return None
         announced = self.served.secret_parameters
+        if not wanted.has_tree(message):
+            return None
         if not (wanted.has_message(message, announced) and wanted.has_key(self.served.queue, id, message)):
             return None
         if not self._has_wanted_failure(id.offset):  # it may have failed while its message was read
             return None
 
-        job = report_of(self.served, id, message)
-        arguments = [] if message is None else arguments_of(message, announced)
-        texts = [*arguments, *unshortened_arguments(message), summary_of(letter_error or job.error)]
-        if not wanted.has_words(id, uuid, task, texts):
-            return None
+        if is_brief and (ready := self.served.queue.state.partitions[self.number].ready.get(id.offset)):
+            job = JobReport(id, JobState.READY, ready[2], None)
+        else:
+            job = report_of(self.served, id, message)
         state = job.word
         if job.state is None or not wanted.has_state(state):
             return None
+        arguments = None if is_brief or message is None else arguments_of(message, announced)
+        if wanted.words:
+            texts = [*(arguments or ()), *unshortened_arguments(message), summary_of(letter_error or job.error)]
+            if not wanted.has_words(id, uuid, task, texts):
+                return None
         return FoundJob(
             str(id),
             uuid,
             task,
-            *self._names(),
+            *self._names,
             state,
             time_ms,
-            arguments=None if message is None else shown(arguments),
+            arguments=None if arguments is None else shown(arguments),
             attempts=job.attempts,
             worker=job.worker or None,
             error=job.error or None,

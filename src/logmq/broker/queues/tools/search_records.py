@@ -201,7 +201,7 @@ class Ended(SearchedLog):
 
     def _is_worth_decoding(self, header: BatchHeader, batch: bytes) -> bool:
         """Records are JSON, so a batch that lacks the wanted outcomes or names is recognized by its bytes."""
-        names = self._wanted.task, self._wanted.release
+        names = self._wanted.task, self._wanted.release, self._wanted.tree
         has_names = all(name is None or msgspec.json.encode(name) in batch for name in names)
         has_outcome = any(outcome.encode() in batch for outcome in self._outcomes)
         has_reports = "acknowledged" in self._outcomes and REPORTED in batch
@@ -252,7 +252,7 @@ class Ended(SearchedLog):
             return None
         if held_as is not None and not self._is_old_dead_job(record.outcome, held_as, message):
             return None
-        queue, topic = self._names()
+        queue, topic = self._names
         return FoundJob(
             id=record.id,
             uuid=record.uuid,

@@ -18,6 +18,7 @@ from logmq.wire.job_records import JobRecord
 from logmq.wire.job_state import FoundState
 from logmq.wire.jobs import JobFilter, JobId, JobReport, JobState
 from logmq.wire.masking import SecretParameters
+from logmq.wire.trees import member_in
 
 
 class JobSelection(JobFilter, frozen=True, array_like=True):
@@ -38,6 +39,8 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
     """Whether `states`, and the states of the jobs that are found, have their meanings of that protocol."""
     key: int | None = None
     """The hash of an exclusive key, or of a limit's key."""
+    tree: str | None = None
+    """The uuid of the root whose members it finds."""
 
     @classmethod
     def of(cls, wanted: JobFilter) -> JobSelection:
@@ -92,6 +95,8 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
         """Whether it finds a job that has ended with this record."""
         if self.task not in {None, record.task} or self.release not in {None, record.release}:
             return False
+        if self.tree not in {None, record.tree}:
+            return False
         ids = []
         if self.failures is not None:
             cause = cause_of(record.task, record.error or "")
@@ -105,6 +110,13 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
         if self.schedule is not None and (NAME_HEADER, self.schedule.encode()) not in message.headers:
             return False
         return self.argument is None or ArgumentFilter.parse(self.argument).matches(message, announced)
+
+    def has_tree(self, message: BatchRecord | None) -> bool:
+        """Whether it finds an unfinished job with the tree that this message names."""
+        if self.tree is None:
+            return True
+        member = None if message is None else member_in(message.headers)
+        return member is not None and member.root == self.tree
 
     def has_key(self, queue: Queue, id: JobId, message: BatchRecord | None) -> bool:
         """Whether it finds a job with the keys that this job has."""

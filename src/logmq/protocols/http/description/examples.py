@@ -34,6 +34,9 @@ PARTS_OF_PATHS: Mapping[str, PathParameter] = {
         "0-1",
         r"^([0-9]{1,9}-[0-9]{1,18}(-[0-9a-f]{1,15})?|[0-9a-fA-F-]{32,36})$",
     ),
+    "root": PathParameter(
+        "the uuid of the root of a tree", "01a2c019-c21a-786c-8f3e-5b0454c4a710", r"^[0-9a-fA-F-]{32,36}$"
+    ),
     "schedule": PathParameter("the name of the schedule", "nightly", r"^[A-Za-z0-9._:-]{1,249}$"),
     "limit": PathParameter("the name of the limit, or of a task with max_per_key or rate_per_key", "crm"),
     "outbox": PathParameter("the name of the outbox", "default", f"^{NAME_PATTERN}$"),

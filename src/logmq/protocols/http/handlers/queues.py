@@ -332,6 +332,7 @@ async def _job_answers(
 
 def _job_answer(job: JobReport, record: RecordAnswer | None) -> JobAnswer:
     task, uuid = job.identity()
+    tree, enqueued_by = job.place_in_tree()
     return JobAnswer(
         str(job.id),
         job.word,
@@ -354,6 +355,8 @@ def _job_answer(job: JobReport, record: RecordAnswer | None) -> JobAnswer:
         bookmark=None if job.bookmark is None else msgspec.Raw(job.bookmark),
         snoozes=job.snoozes,
         interruptions=job.interruptions,
+        tree=tree,
+        enqueued_by=enqueued_by,
     )
 
 
@@ -361,7 +364,7 @@ async def retry_jobs(request: Request) -> Response:
     """Make failed or delayed jobs ready now, for this group only. A failed job starts again with its first attempt."""
     ids, states = await _chosen(request, body := await json_of(request, _JOBS_TO_RETRY))
     queues, queue = context_of(request).broker.queues, queue_of(request)
-    request_id = _request_id(request, body)
+    request_id = request_id_of(request, body)
     topics = await _readable_topics(request, *queue)
     are_waiting = waiting_filter(body.states or ())
     count = await queues.retry(
@@ -390,12 +393,12 @@ async def cancel_jobs(request: Request) -> Response:
     are_waiting = waiting_filter(body.states or ())
     async with opening(context.broker, context.security, session_of(request), *queue):
         count = await context.broker.queues.cancel(
-            *queue, ids or None, states or NOT_RUNNING, _request_id(request, body), are_waiting=are_waiting
+            *queue, ids or None, states or NOT_RUNNING, request_id_of(request, body), are_waiting=are_waiting
         )
     return answer_json(JobCount(count))
 
 
-def _request_id(request: Request, body: JobsToRetry | JobsToCancel) -> str:
+def request_id_of(request: Request, body: object) -> str:
     """An id by which a repeated request is recognized: a hash of its user, key and body. Raises: InvalidInput."""
     key = request.headers.get("idempotency-key", "")
     if len(key) > _KEY_SIZE_MAX:
@@ -407,7 +410,7 @@ async def _chosen(request: Request, body: JobsToRetry | JobsToCancel) -> tuple[l
     """The ids or the states that the body names, which also go into the audit log. Raises: InvalidInput, Fault."""
     if (body.ids is None) == (body.states is None):
         raise InvalidInput('name either some jobs, as in {"ids": ["0-17"]}, or all, as in {"states": ["failed"]}')
-    ids = [await resolved_id(request, text, f"ids[{index}]") for index, text in enumerate(body.ids or ())]
+    ids = await _resolved_ids(request, body.ids or [])
     states = sorted(set(body.states or ()))
     about(request, f"{'/'.join(queue_of(request))} {_shown(ids) if ids else 'all ' + ','.join(states)}")
     return ids, sorted({HELD_AS[state] for state in states})
@@ -425,6 +428,14 @@ async def resolved_id(request: Request, text: str, field: str) -> JobId:
     group, topic = queue_of(request)
     _, id = await context_of(request).broker.queues.locate(group, [topic], uuid)
     return id
+
+
+async def _resolved_ids(request: Request, texts: Sequence[str]) -> list[JobId]:
+    """The ids of the jobs that the field `ids` names. All uuids are looked up together. Raises: as `resolved_id`."""
+    named = [as_uuid(text) or _job_id(text, f"ids[{index}]") for index, text in enumerate(texts)]
+    uuids = [one for one in named if isinstance(one, str)]
+    located = iter(await context_of(request).broker.queues.locate_all(*queue_of(request), uuids) if uuids else ())
+    return [next(located) if isinstance(one, str) else one for one in named]
 
 
 def _job_id(text: str, field: str) -> JobId:

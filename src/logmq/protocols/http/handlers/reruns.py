@@ -23,8 +23,9 @@ from logmq.records import job_headers
 from logmq.records.records import BatchRecord
 from logmq.wire.http.queues import NewJob
 from logmq.wire.http.schedules import NAME_HEADER
-from logmq.wire.job_records import is_own_call, new_uuid
+from logmq.wire.job_records import identity_of, is_own_call, new_uuid
 from logmq.wire.jobs import JobId, JobReport
+from logmq.wire.trees import member_in
 
 _RESERVED_PREFIX = "logmq-"
 _KEPT_RESERVED = {NAME_HEADER, TIME_HEADER} | {name for name, rule in job_headers.RULES.items() if rule.is_copied}
@@ -69,7 +70,10 @@ def _message_to_copy(group: str, topic: str, job: JobReport) -> BatchRecord:
 
 
 def _copy_of(message: BatchRecord, uuid: str) -> Content:
-    """A copy of a job's message with another uuid. Its arguments and the marks of its secrets keep their exact JSON."""
+    """A copy of a job's message with another uuid. Its arguments and the marks of its secrets keep their exact JSON.
+
+    The copy of a root is the root of a new tree. The copy of another member is in no tree.
+    """
     fields = _decode_fields(message.value or b"")
     fields["id"] = Raw(msgspec.json.encode(uuid))
     with suppress(KeyError):
@@ -80,6 +84,8 @@ def _copy_of(message: BatchRecord, uuid: str) -> Content:
         without = job_headers.read_conditions(headers, 0).without | {"merging"}
         headers = [header for header in headers if header[0] != job_headers.WITHOUT]
         headers.append((job_headers.WITHOUT, ",".join(sorted(without)).encode()))
+    if (member := member_in(message.headers)) is not None and member.root == identity_of(message).uuid:
+        headers.append(job_headers.TreeMember(uuid).header())
     return Content(msgspec.json.encode(fields), message.key, tuple(headers))
 
 

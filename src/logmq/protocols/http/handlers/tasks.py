@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
+from uuid import UUID
 
 import msgspec
 from msgspec.structs import replace
@@ -15,15 +16,17 @@ from starlette.responses import Response
 
 from logmq.broker.groups.offsets import check_group_name
 from logmq.broker.queues.operations.failures import TasksWithJobs
+from logmq.broker.queues.operations.search import ChangeProgress, JobSearch
 from logmq.broker.queues.records.task_names import QueuedJobs
 from logmq.broker.queues.tools.failures import task_history
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.config.groups import is_task_queue
 from logmq.errors import InvalidJobRequest, UnknownGroup, UnknownQueue
 from logmq.protocols.http.access.sessions import access_of
-from logmq.protocols.http.calls.auditing import about
+from logmq.protocols.http.calls.auditing import about, audit_change
 from logmq.protocols.http.calls.translation import untranslated_parameters
 from logmq.protocols.http.context import context_of
+from logmq.protocols.http.handlers.job_changes import answer_change
 from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
@@ -256,20 +259,21 @@ def _selection(given: JobSearchQuery | TaskToRetry | TaskToCancel, states: list[
         retrying=given.retrying,
         argument=given.argument,
         key=None if given.key is None else int(given.key, 16),
+        tree=None if given.tree is None else str(UUID(given.tree)),
     )
 
 
 async def retry_task(request: Request) -> Response:
     """Make the jobs that match ready now, or count them. A failed job starts again with its first attempt."""
-    return await _change(request, await json_of(request, _TASK_TO_RETRY))
+    return await _change(request, await json_of(request, _TASK_TO_RETRY), "jobs.retry")
 
 
 async def cancel_task(request: Request) -> Response:
     """Drop the jobs that match, or count them. A running job is told, and is dropped when its attempt ends."""
-    return await _change(request, await json_of(request, _TASK_TO_CANCEL))
+    return await _change(request, await json_of(request, _TASK_TO_CANCEL), "jobs.cancel")
 
 
-async def _change(request: Request, body: TaskToRetry | TaskToCancel) -> Response:
+async def _change(request: Request, body: TaskToRetry | TaskToCancel, action: str) -> Response:
     about(request, _audited(body))
     topics = await _topics(request, body.group, body.queue, Operation.READ, Operation.READ)
     if body.topic is not None:
@@ -277,19 +281,31 @@ async def _change(request: Request, body: TaskToRetry | TaskToCancel) -> Respons
         topics = [topic for topic in topics if topic == body.topic]
     if not (body.filters() or body.dry_run or body.preview):
         raise InvalidJobRequest("name a task or another filter, or pass the `preview` of a dry run")
-    if not topics:
-        return answer_json(ChangedJobs(0))
+    progress = ChangeProgress()
 
-    search = context_of(request).broker.queues.search
+    async def run() -> ChangedJobs:
+        changed = await _changed(context_of(request).broker.queues.search, body, topics, progress)
+        audit_change(request, action)
+        return changed
+
+    return await answer_change(request, run(), progress, is_dry_run=body.dry_run)
+
+
+async def _changed(
+    search: JobSearch, body: TaskToRetry | TaskToCancel, topics: list[str], progress: ChangeProgress
+) -> ChangedJobs:
+    """Change or count the jobs that match in the queues for `topics`."""
+    if not topics:
+        return ChangedJobs(0)
     wanted = _selection(body, body.chosen_states())
     if body.dry_run:
-        return answer_json(await search.preview(body.group, topics, wanted, body.also_count))
-    change = partial(search.change, body.group, topics, wanted, body.preview)
+        is_retry = isinstance(body, TaskToRetry)
+        return await search.preview(body.group, topics, wanted, body.also_count, is_retry=is_retry, progress=progress)
+
+    change = partial(search.change, body.group, topics, wanted, body.preview, progress=progress)
     if isinstance(body, TaskToRetry):
-        count = await change(is_retry=True, is_fresh=body.fresh, is_out_of_order=body.out_of_order)
-    else:
-        count = await change(is_retry=False)
-    return answer_json(ChangedJobs(count))
+        return ChangedJobs(await change(is_retry=True, is_fresh=body.fresh, is_out_of_order=body.out_of_order))
+    return ChangedJobs(await change(is_retry=False))
 
 
 def _audited(body: TaskToRetry | TaskToCancel) -> str:

@@ -12,10 +12,12 @@ from logmq.broker.consuming.records import NO_TIME, size_of
 from logmq.config.kinds import ENCODING
 from logmq.config.payload_encoding import PayloadEncoding
 from logmq.errors import shown
+from logmq.limits import JSON_DEPTH_MAX
 from logmq.model import TopicMetadata
 from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.problems import InvalidInput
 from logmq.records.records import BatchRecord
+from logmq.values.json_depth import is_deeper_than
 from logmq.wire.http.records import DecodedAnswer, DecodingQuery, HeaderAnswer, RecordAnswer, Values, field_of
 
 
@@ -34,11 +36,13 @@ def answer_of(partition: int, record: BatchRecord, values: Values = "text") -> R
 
 
 def _as_json(field: bytes | None, text: str) -> Any:
-    """The value as JSON on one line, or its text if it is not JSON."""
+    """The value as JSON on one line, or its text if it is not JSON or is too deep for clients to parse."""
     assert field is not None
+    if is_deeper_than(field, JSON_DEPTH_MAX):
+        return text
     try:
         return Raw(msgspec.json.format(field, indent=-1))
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError:
         return text
 
 

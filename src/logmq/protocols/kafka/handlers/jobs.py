@@ -180,7 +180,7 @@ def _request(frame: Frame, ack_count_max: int) -> JobsRequest:
     if (take := request.take) is None:
         return request
     take = replace(take, topics=dict.fromkeys(take.topics), is_kafka=False, workers=[], wants_values=False, user="")
-    return replace(request, take=check_take(take))
+    return replace(request, take=check_take(replace(take, is_streamed=False)))
 
 
 def _check_parts(parts: _Parts) -> None:

@@ -47,6 +47,8 @@ _FLEXIBLE = 9
 _I32 = struct.Struct(">i")
 _I16 = struct.Struct(">h")
 _NO_LEADER = -1
+_REQUEST_SIZE_MAX = 2**31 - 1
+"""The largest size that the head of a request can have."""
 OPERATIONS_UNKNOWN = -(2**31)
 """Sent to clients that did not ask for their permitted operations."""
 _TURN_TOPIC_COUNT = 500
@@ -74,7 +76,9 @@ async def handle_frame(frame: Frame, context: KafkaContext) -> bytes:
 
     body = await _pack(frame.version, topics, request, context)
     if frame.client_id == KAFKA_CLIENT_ID and frame.version >= _FLEXIBLE:
-        return respond_with_tag(frame, body, METADATA_TAG, uvarint(context.broker.cluster.membership.protocol))
+        protocol = uvarint(context.broker.cluster.membership.protocol)
+        request_limit = uvarint(min(context.config.kafka_request_size_max_bytes, _REQUEST_SIZE_MAX))
+        return respond_with_tag(frame, body, METADATA_TAG, protocol + request_limit)
     return respond(frame, body)
 
 

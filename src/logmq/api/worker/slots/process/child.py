@@ -252,8 +252,8 @@ class Child(JobHandle):
             if ended is not None:
                 self._report_failure(ended)
                 self._send(framed(retiring or Ready()))
-            elif retiring is not None:
-                self._send(framed(Ended(attempt.ack)) + framed(retiring))
+            elif retiring is not None or (attempt.ack is not None and attempt.ack.outboxes):
+                self._send(framed(Ended(attempt.ack)) + framed(retiring or Ready()))
             else:
                 self._send(framed((attempt.result,)))
             if retiring is not None:

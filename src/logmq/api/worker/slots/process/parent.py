@@ -356,6 +356,7 @@ class ProcessSlots(SupervisedSlots):
         attempt = self._client.call(self._unfinished_job(child))
         if attempt is not None:
             child.process.kill(with_job=True)
+            attempt.note_unknown_writes()
         self._children.remove(child)
         try:
             if attempt is None:

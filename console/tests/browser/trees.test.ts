@@ -1,0 +1,72 @@
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { Broker } from "./support/broker";
+import { openConsole, PHONE } from "./support/console";
+import { button, click, queueOf } from "./support/steps";
+
+let broker: Broker;
+
+beforeAll(async () => {
+  broker = await Broker.start();
+});
+
+afterAll(() => broker.remove());
+
+/** A root that is done, with a failed, a running and a ready member, beside a job outside the tree. */
+async function plant(group: string) {
+  const queue = queueOf(broker, group);
+  const root = crypto.randomUUID();
+  const send = (task: string, id: string, headers: object) => broker.call("POST", `/topics/${queue.topic}/records`, { records: [{ value: { task, id, args: [] }, headers }] });
+  await send("discover", root, { "logmq-job-tree": root });
+  for (const task of ["unzip", "parse", "chunk"]) await send(task, crypto.randomUUID(), { "logmq-job-tree": `${root},${root}` });
+  await queue.enqueue(1, "unrelated");
+
+  await broker.call("POST", `${queue.path}/done`, { receipt: (await queue.take(1))[0]!.receipt });
+  await queue.fail(1, "<b>not an archive</b>");
+  await queue.take(1);
+  return { queue, root, page: `#/tasks/jobs?group=${group}&tree=${root}` };
+}
+
+test("a member leads to the job that has enqueued it, and to its tree", async () => {
+  const { queue, root } = await plant("links");
+  const view = await openConsole({ url: broker.url });
+  const dialog = view.page.getByRole("dialog");
+  await view.goto(`#/queues/links/${queue.topic}/ready?job=0-3`);
+  await dialog.getByRole("link", { name: root }).click();
+  await dialog.getByRole("link", { name: "all that this job has started" }).click();
+
+  const tree = view.page.getByRole("region", { name: "Tree" });
+  await expect.poll(() => tree.innerText()).toMatch(/2 of 4 ended\s+1 pending\s+1 running\s+1 done\s+1 failed.*unzip <b>not an archive<\/b>/s);
+  expect(await tree.getByRole("progressbar").evaluate((bar: HTMLProgressElement) => bar.position)).toBe(0.5);
+  await expect.poll(() => view.rows("Jobs").count()).toBe(4);
+  expect(await view.complaints()).toEqual([]);
+
+  await tree.getByRole("link", { name: "1 running" }).click();
+  await expect.poll(() => view.rows("Jobs").allInnerTexts()).toEqual([expect.stringContaining("parse")]);
+  await view.page.setViewportSize(PHONE);
+  await expect.poll(() => view.overhang()).toBeLessThanOrEqual(0);
+  await tree.getByRole("link", { name: "unzip" }).click();
+  await dialog.getByRole("link", { name: "all members" }).waitFor();
+});
+
+test("a tree can be retried and cancelled, which spares other jobs", async () => {
+  const { queue, page } = await plant("buttons");
+  const view = await openConsole({ url: broker.url });
+  const tree = view.page.getByRole("region", { name: "Tree" });
+  await view.goto(page);
+  await click(view, "Retry tree…");
+  await click(view, "Retry tree");
+  await expect.poll(() => tree.innerText()).toMatch(/2 pending.*0 failed/s);
+
+  await click(view, "Cancel tree…");
+  await click(view, "Cancel tree");
+  await expect.poll(() => tree.innerText()).toMatch(/cancelling.*1 running.*2 cancelled/s);
+  expect(await button(view, "Cancel tree…").count()).toBe(0);
+  expect(await queue.counts()).toMatchObject({ ready: 1 });
+});
+
+test("an unknown tree says so", async () => {
+  await plant("unknown");
+  const view = await openConsole({ url: broker.url });
+  await view.goto(`#/tasks/jobs?group=unknown&tree=${crypto.randomUUID()}`);
+  await view.page.getByRole("alert").getByText("has no tree").waitFor();
+});

@@ -1,0 +1,76 @@
+"""Shows, cancels and retries trees of jobs."""
+
+from __future__ import annotations
+
+from logmq.broker.queues.coordination.coordinator import QueueCoordinator
+from logmq.broker.queues.core.context import QueueContext
+from logmq.broker.queues.operations.preconditions import Preconditions
+from logmq.broker.queues.operations.workers import WAIT_SLICE_MS
+from logmq.broker.tables.coordinators import Coordinators
+from logmq.broker.tables.routing import routed
+from logmq.errors import InvalidJobRequest
+from logmq.wire import protocol_3
+from logmq.wire.trees import TreeReport
+
+
+class TreeOperations:
+    """Works for every group of a cluster, on any broker. Not thread-safe. Callers check the client's rights.
+
+    Durability: what a method returns is stored. The methods raise UnknownGroup, UnknownJob (for the tree),
+    NotCoordinator, CoordinatorLoading and Unavailable.
+    """
+
+    def __init__(
+        self, coordinators: Coordinators[QueueCoordinator], preconditions: Preconditions, context: QueueContext
+    ) -> None:
+        self.coordinators = coordinators
+        self._preconditions = preconditions
+        self._context = context
+
+    async def report(self, group: str, root: str, wait_ms: int = 0) -> TreeReport:
+        """A tree as it is when it has ended, or after `wait_ms`."""
+        await self._check(group)
+        clock = self._context.clock
+        deadline_s = clock.monotonic() + wait_ms / 1000
+        while True:
+            report = await self._report(group, root, min(wait_ms, WAIT_SLICE_MS))
+            wait_ms = round((deadline_s - clock.monotonic()) * 1000)
+            if wait_ms <= 0 or report.outcome is not None:
+                return report
+
+    @routed("queues.tree")
+    async def _report(self, group: str, root: str, wait_ms: int) -> TreeReport:
+        coordinator = self.coordinators.of(group)
+        report = await coordinator.trees_of(group).report(root, wait_ms)
+        await coordinator.log.flush(may_wait=report.outcome is None)
+        return report
+
+    async def cancel(self, group: str, root: str) -> TreeReport:
+        """Mark a tree as cancelled, unless it is done. Its members are cancelled in the background."""
+        await self._check(group)
+        return await self._cancel(group, root)
+
+    @routed("queues.cancel_tree")
+    async def _cancel(self, group: str, root: str) -> TreeReport:
+        coordinator = self.coordinators.of(group)
+        report = await coordinator.trees_of(group).cancel(root)
+        await coordinator.log.flush()
+        return report
+
+    async def retry(self, group: str, root: str, request_id: str = "") -> int:
+        """Retry a tree's failed members, and the jobs that have failed with the tree. Returns their number.
+
+        A call that repeats the `request_id` of a successful call gets that call's result.
+        Also raises InvalidJobRequest, if the tree was cancelled.
+        """
+        await self._check(group)
+        return await self._retry(group, root, request_id)
+
+    @routed("queues.retry_tree", once=True)
+    async def _retry(self, group: str, root: str, request_id: str) -> int:
+        return await self.coordinators.of(group).retry_tree(group, root, request_id)
+
+    async def _check(self, group: str) -> None:
+        if self._context.logs.cluster.membership.protocol <= protocol_3.NUMBER:
+            raise InvalidJobRequest("trees of jobs can be used only once all brokers have been upgraded")
+        await self._preconditions.check_exists(group)

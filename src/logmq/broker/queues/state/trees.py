@@ -1,0 +1,166 @@
+"""The counts of the trees that have members in one queue.
+
+A count changes with the row that moves the member, so the counts fit the jobs after any prefix of the state log:
+
+    read --> unfinished --> done, cancelled, expired, or discarded
+               ^    |
+               |    v
+                dead --> cancelled
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from copy import copy
+from typing import NamedTuple
+
+from logmq.broker.queues.state.changes import MessagesRead, TreesExpired, TreesSet
+from logmq.broker.queues.state.dedup_ids import DedupIds
+from logmq.broker.queues.state.job_list import NEVER, Columns
+from logmq.broker.queues.state.partition_state import PartitionState
+from logmq.broker.queues.state.values import TreePart
+from logmq.wire.jobs import JobId
+
+
+class Tally(NamedTuple):
+    """How many of some jobs are members of each tree, by the number of its part."""
+
+    unfinished: Counter[int]
+    dead: Counter[int]
+
+    @classmethod
+    def of(cls, jobs: PartitionState, offsets: list[int]) -> Tally:
+        """Count the members among the jobs at these offsets."""
+        offsets = sorted(offsets)
+        tally = cls(Counter(jobs.members.get_many(offsets).values), Counter())
+        if jobs.dead_members.count:
+            tally.dead.update(jobs.dead_members.get_many(offsets).values)
+        return tally._with_failed(jobs, filter(jobs.failed.__contains__, offsets)) if jobs.failed else tally
+
+    @classmethod
+    def of_range(cls, jobs: PartitionState, end: int = NEVER) -> Tally:
+        """Count the members before an offset."""
+        tally = cls(Counter(jobs.members.between(0, end).values), Counter(jobs.dead_members.between(0, end).values))
+        return tally._with_failed(jobs, [offset for offset in jobs.failed if offset < end])
+
+    def _with_failed(self, jobs: PartitionState, offsets: Iterable[int]) -> Tally:
+        """Count these jobs as dead, which are still in `members` since their letters have yet to be stored."""
+        failed = Counter(jobs.members.get_many(sorted(offsets)).values)
+        return Tally(self.unfinished - failed, self.dead + failed)
+
+    def without(self, other: Tally) -> Tally:
+        """The members that this tally has and the other lacks."""
+        return Tally(self.unfinished - other.unfinished, self.dead - other.dead)
+
+
+class QueueTrees:
+    """A queue's part of each tree, and the deduplication ids of its members."""
+
+    __slots__ = ("by_number", "by_root", "dedup_ids", "news")
+
+    def __init__(self) -> None:
+        self.by_root: dict[str, TreePart] = {}
+        self.by_number: dict[int, TreePart] = {}
+        """In ascending order."""
+        self.dedup_ids: dict[str, DedupIds] = {}
+        """By root."""
+        self.news: dict[str, bool] = {}
+        """The roots of the trees whose members have changed, until trees/trees.py has looked at them. The value says
+        whether dead members were retried. This is not stored."""
+
+    def root_of(self, jobs: PartitionState, offset: int) -> str | None:
+        """The root of the tree of which an unfinished job is a member, if any."""
+        number = jobs.members.number_of(offset)
+        return None if number is None else self.by_number[number].root
+
+    def apply(self, change: TreesSet | TreesExpired) -> None:
+        """Apply a change that concerns only trees."""
+        if isinstance(change, TreesSet):
+            self._set_parts(change.parts)
+        else:
+            self._expire(change)
+
+    def _set_parts(self, parts: list[TreePart]) -> None:
+        """Add or replace parts. A new part without a number gets the next one."""
+        for part in map(copy, parts):
+            part.number = part.number or next(reversed(self.by_number), 0) + 1
+            self.by_root[part.root] = self.by_number[part.number] = part
+
+    def _expire(self, change: TreesExpired) -> None:
+        """Forget the deduplication ids of some trees, and the parts of some."""
+        for root in (*change.ids_of, *change.parts_of):
+            self.dedup_ids.pop(root, None)
+        for root in change.parts_of:
+            del self.by_number[self.by_root.pop(root).number]
+
+    def add_ids(self, ids: Mapping[str, Mapping[bytes, JobId | None]]) -> None:
+        """Remember deduplication ids with their first jobs, by root."""
+        for root, jobs in ids.items():
+            self.dedup_ids.setdefault(root, DedupIds()).update(dict.fromkeys(jobs, 0), list(jobs.values()))
+
+    def add_members(self, jobs: PartitionState, change: MessagesRead) -> None:
+        """Count the members that a queue has just read."""
+        entries = []
+        for root, offsets in change.new_members.items():
+            self.news.setdefault(root, False)
+            if not offsets:
+                continue
+            if root not in self.by_root:
+                self._set_parts([TreePart(root)])
+            part = self._changing(self.by_root[root].number)
+            part.unfinished += len(offsets)
+            entries += [(offset, part.number, 0) for offset in offsets]
+        jobs.members.add(Columns.of(sorted(entries)))
+        for root in change.roots:
+            self.by_root[root].has_root = True
+
+    def count_finished(self, tally: Tally, outcome: str) -> None:
+        """Count members that leave their queue with this outcome. A dead member can only be cancelled."""
+        for number, count in tally.unfinished.items():
+            part = self._changing(number)
+            part.unfinished -= count
+            match outcome:
+                case "done":
+                    part.done += count
+                case "failed":
+                    part.discarded += count
+                case "expired":
+                    part.expired += count
+                case "duplicate":
+                    pass
+                case _:
+                    part.cancelled += count
+        for number, count in tally.dead.items():
+            part = self._changing(number)
+            part.dead -= count
+            part.cancelled += count
+
+    def uncount(self, tally: Tally) -> None:
+        """Stop counting members whose messages will be read again."""
+        for number, count in tally.unfinished.items():
+            self._changing(number).unfinished -= count
+        for number, count in tally.dead.items():
+            self._changing(number).dead -= count
+
+    def count_failed(self, tally: Tally) -> None:
+        """Count unfinished members as dead."""
+        for number, count in tally.unfinished.items():
+            part = self._changing(number)
+            part.unfinished -= count
+            part.dead += count
+
+    def count_retried(self, tally: Tally) -> None:
+        """Count dead members as unfinished again."""
+        for number, count in tally.dead.items():
+            part = self._changing(number)
+            part.dead -= count
+            part.unfinished += count
+            self.news[part.root] = True
+
+    def _changing(self, number: int) -> TreePart:
+        """The part whose counts are about to change, which opens its tree."""
+        part = self.by_number[number]
+        part.ended_ms = None
+        self.news.setdefault(part.root, False)
+        return part

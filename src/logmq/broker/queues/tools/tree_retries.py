@@ -1,0 +1,46 @@
+"""Retries the failed members of a tree, and the jobs that have failed because the tree has."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import AsyncExitStack
+
+from logmq.broker.queues.core.queue import JOBS_PER_STEP
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.tools.changing import make_ready
+from logmq.runtime.turns import in_turns
+
+
+async def retry_tree(queues: Sequence[ServedQueue], root: str) -> int:
+    """Retry those jobs in the queues that have parts of a tree, and return their number. Raises: UnknownTopic.
+
+    The gate sees none of the jobs before all are back. A job would otherwise fail again with its parent or its tree.
+    """
+    async with AsyncExitStack() as stack:
+        for served in queues:
+            await stack.enter_async_context(served.intake.lock)
+            await stack.enter_async_context(served.dead_letters.lock)
+            stack.enter_context(served.queue.gate.gathering(served.queue))
+
+        count = 0
+        for served in queues:
+            async for index, offsets in in_turns(_failed_jobs(served, root), 1):
+                served.queue.topic()
+                make_ready(served, index, offsets)
+                count += len(offsets)
+    for served in queues:
+        served.queue.wake()
+    return count
+
+
+def _failed_jobs(served: ServedQueue, root: str) -> Iterator[tuple[int, list[int]]]:
+    """Yield partitions with some of those jobs, or with none after a step without any."""
+    state = served.queue.state
+    if (part := state.trees.by_root.get(root)) is None:
+        return
+    for index, jobs in list(state.partitions.items()):
+        for buried in (jobs.dead_members, jobs.last_steps):
+            for offsets in buried.steps_with({part.number}, JOBS_PER_STEP):
+                yield index, [offset for offset in offsets if not state.is_moving(index, offset)]
+        failed = [offset for offset in sorted(jobs.failed) if jobs.members.number_of(offset) == part.number]
+        yield index, [offset for offset in failed if not state.is_moving(index, offset)]

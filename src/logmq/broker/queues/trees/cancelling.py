@@ -1,0 +1,64 @@
+"""Cancels the unfinished members of cancelled trees, in small steps. Members that have failed stay as they are."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+
+from logmq.broker.queues.core.chores import Chore
+from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue
+from logmq.broker.queues.state.values import TreePart
+from logmq.diagnostics.problems import Problems
+
+
+class Cancelling:
+    """The cancellations in progress of one group. Not thread-safe."""
+
+    def __init__(self, group: str, problems: Problems, tell_workers: Callable[[], None]) -> None:
+        """`tell_workers` is called when running jobs may have been cancelled."""
+        self._tell_workers = tell_workers
+        self._wanted: dict[Queue, set[str]] = {}
+        """The roots of the trees whose members have yet to be looked for."""
+        self._sweeping = Chore(f"cancelling the members of trees in group {group}", self._run, problems)
+
+    def close(self) -> None:
+        """Stop the background work. The marks are stored, so whoever loads the queues goes on."""
+        self._sweeping.cancel()
+
+    def sweep(self, parts: Mapping[Queue, TreePart]) -> None:
+        """Have all unfinished members cancelled that these parts of a tree have now."""
+        for queue, part in parts.items():
+            if part.unfinished:
+                self._wanted.setdefault(queue, set()).add(part.root)
+                self._sweeping.start()
+
+    def cancel(self, queue: Queue, index: int, offsets: list[int]) -> None:
+        """Cancel those of the members at these ascending offsets that are unfinished, and not cancelled already."""
+        jobs = queue.state.partitions[index]
+        unfinished = [offset for offset in jobs.members.get_many(offsets).offsets if offset not in jobs.failed]
+        known = set(jobs.cancellations.get_many(sorted(jobs.running.keys() & unfinished)).offsets)
+        if new := [offset for offset in unfinished if offset not in known]:
+            queue.outcomes.cancel(index, new)
+            queue.wake()
+            self._tell_workers()
+
+    async def _run(self) -> None:
+        """Sweep all queues at once, since any of them may be handing members out meanwhile."""
+        while wanted := self._wanted:
+            self._wanted = {}
+            await asyncio.gather(*[self._sweep_queue(queue, roots) for queue, roots in wanted.items()])
+
+    async def _sweep_queue(self, queue: Queue, roots: set[str]) -> None:
+        """Cancel the running members first, so that they stop adding others, and then the rest in order."""
+        parts = queue.state.trees.by_root
+        numbers = {parts[root].number for root in roots if root in parts}
+        for index, jobs in list(queue.state.partitions.items()):
+            running = jobs.members.get_many(sorted(jobs.running)).entries()
+            self.cancel(queue, index, [offset for offset, number, _ in running if number in numbers])
+
+        for index, jobs in list(queue.state.partitions.items()):
+            for offsets in jobs.members.steps_with(numbers, JOBS_PER_STEP):
+                if queue.closed is not None or not any(root in parts and parts[root].unfinished for root in roots):
+                    return
+                self.cancel(queue, index, offsets)
+                await asyncio.sleep(0)

@@ -1,0 +1,203 @@
+"""Decides when a tree has ended. A new member comes this way, and the checks follow it, so that none is missed:
+
+    a run  ---->  an outbox  ---->  an unread message  ---->  a job in a queue
+
+    1. no member is unfinished, so no run can add another: the tree is *quiet*
+    2. a look that began afterwards shows no member in the outboxes that the runs have used
+    3. a search that began after that shows no member among the unread messages
+
+Any change of the tree's members starts this again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection
+from functools import partial
+from itertools import islice
+
+from msgspec import Struct
+
+from logmq.broker.queues.core.chores import Chore
+from logmq.broker.queues.core.context import QueueContext
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.trees.expiry import Expiry
+from logmq.broker.queues.trees.ledger import Ledger
+from logmq.broker.queues.trees.looks import Look, Looks
+from logmq.broker.queues.trees.unread import UnreadMembers
+from logmq.errors import LogMQError
+from logmq.limits import QUEUE_RETRY_S
+from logmq.wire.trees import ALL_OUTBOXES
+
+_TREES_PER_STEP = 500
+
+
+class _Quiet(Struct, eq=False):
+    """One period in which a tree has no unfinished member."""
+
+    look: Look | None = None
+
+    @property
+    def obstacle(self) -> str | None:
+        """In words, why members may be in an outbox."""
+        return None if self.look is None else self.look.obstacle
+
+
+class Endings:
+    """The trees of a group that have not ended. Not thread-safe."""
+
+    def __init__(
+        self,
+        group: str,
+        queues: Callable[[], list[Queue]],
+        ledger: Ledger,
+        context: QueueContext,
+        on_ended: Callable[[list[str]], None],
+        expiry: Expiry,
+    ) -> None:
+        """`queues` returns none until all are loaded. `on_ended` gets the roots of trees that have passed a check."""
+        self.active: set[str] = set()
+        """The trees with unfinished members."""
+        self.unsure: set[str] = set()
+        """The trees that may have had runs of which a crash has left no trace, so that any outbox may have members."""
+        self.looks = Looks(group, context)
+        self.unread = UnreadMembers()
+        self._queues = queues
+        self._ledger = ledger
+        self._clock = context.clock
+        self._logs = context.logs
+        self._on_ended = on_ended
+        self._expiry = expiry
+        self._quiet: dict[str, _Quiet] = {}
+        self._due: dict[str, None] = {}
+        """The quiet trees for which step 3 is next."""
+        self._in_check: list[str] = []
+        self._held: dict[str, None] = {}
+        """The quiet trees that have failed step 3."""
+        problems = context.logs.store.metrics.problems
+        self._checking = Chore(f"checking whether trees of group {group} have ended", self._run, problems)
+
+    def close(self) -> None:
+        """Stop the background work."""
+        self._checking.cancel()
+        self.looks.close()
+
+    def note(self, root: str) -> None:
+        """Note that the members of a tree have changed."""
+        if (quiet := self._quiet.pop(root, None)) is not None and quiet.look is not None:
+            quiet.look.is_withdrawn = True
+
+        parts = self._ledger.parts_of(root).values()
+        if any(part.unfinished for part in parts):
+            self.active.add(root)
+            return
+        self.active.discard(root)
+        if not parts:
+            return
+
+        quiet = self._quiet[root] = _Quiet()
+        if outboxes := self._outboxes_of(root):
+            quiet.look = self.looks.ask(root, outboxes, partial(self.confirm, root))
+        else:
+            self.confirm(root)
+
+    def confirm(self, root: str) -> None:
+        """Have a tree checked in the background. If it has ended, `on_ended` is called, even if that was known."""
+        self._due[root] = None
+        self._checking.start()
+
+    def _outboxes_of(self, root: str) -> Collection[str]:
+        """The outboxes to which runs of a tree's members may have written, or which may still have its root."""
+        named = frozenset[str]().union(*[part.outboxes for part in self._ledger.parts_of(root).values()])
+        return named | {ALL_OUTBOXES} if root in self.unsure or not self._ledger.has_root(root) else named
+
+    def tidy(self) -> None:
+        """Check the held trees again, and search new backlogs while there are open trees. Call it every second."""
+        self._due |= self._held
+        self._held = {}
+        if self._due or self.active:
+            self._checking.start()
+
+    # -- what the gate and the tools ask -------------------------------------------------------------------------------
+
+    def unchecked(self) -> list[str]:
+        """The first trees for which a check is in progress or due."""
+        return [*self._in_check, *islice(self._due, _TREES_PER_STEP)]
+
+    @property
+    def open_count(self) -> int:
+        """How many trees have not ended."""
+        return len(self.active) + len(self._quiet)
+
+    def ended_ms(self, root: str) -> int | None:
+        """When a tree has ended; None if it is open as far as the last check knows, or is unknown."""
+        return None if root in self.unread.counts else self._ledger.ended_ms(root)
+
+    def may_have_more(self, root: str) -> bool:
+        """Whether a tree may have members that no queue has read."""
+        if root in self.unread.counts or self.unread.damage:
+            return True
+        return self.obstacle(root) is not None if root in self._quiet else bool(self._outboxes_of(root))
+
+    def obstacle(self, root: str) -> str | None:
+        """In words, what keeps a tree without unfinished members from ending, if anything."""
+        if root in self.active:
+            return None
+        if root in self.unread.counts:
+            return "members that their queue has not read yet"
+        if root in self._quiet and self.unread.damage:
+            return f"messages that cannot be read, and may be members: {self.unread.damage}"
+        return self._quiet[root].obstacle if root in self._quiet else None
+
+    # -- checking ------------------------------------------------------------------------------------------------------
+
+    async def _run(self) -> None:
+        """Check the trees that are due, or at least search the unread messages once."""
+        while True:
+            roots = self._in_check = list(islice(self._due, _TREES_PER_STEP))
+            for root in roots:
+                del self._due[root]
+            try:
+                await self.check(roots)
+            except LogMQError:  # whoever asks about a tree gets the error
+                self._due |= dict.fromkeys(roots)
+                await asyncio.sleep(QUEUE_RETRY_S)
+            self._in_check = []
+            if not self._due:
+                return
+            await asyncio.sleep(0)
+
+    async def check(self, roots: list[str]) -> None:
+        """Search the unread messages, and end those of these trees that nothing holds open. Raises: LogMQError."""
+        if not (queues := self._queues()):
+            self._held |= dict.fromkeys(roots)
+            return
+        inactive = [root for root in roots if root not in self.active]
+        periods = {root: self._quiet.get(root) for root in inactive}  # None for a tree that has ended before
+        periods = {root: quiet for root, quiet in periods.items() if quiet is None or quiet.obstacle is None}
+        await self.unread.search(queues)
+
+        unchanged = [root for root, quiet in periods.items() if self._is_unchanged(root, quiet)]
+        held = {root: None for root in unchanged if self._is_held(root)}
+        self._held |= held
+        self._end([root for root in unchanged if root not in held])
+
+    def _is_unchanged(self, root: str, quiet: _Quiet | None) -> bool:
+        """Whether a tree is known, and none of its members has changed since this period began."""
+        return self._quiet.get(root) is quiet and root not in self.active and bool(self._ledger.parts_of(root))
+
+    def _is_held(self, root: str) -> bool:
+        """Whether unread messages are members of a tree, or may be members of a tree that has not ended yet."""
+        return root in self.unread.counts or (bool(self.unread.damage) and self._ledger.ended_ms(root) is None)
+
+    def _end(self, roots: list[str]) -> None:
+        for root in roots:
+            self._quiet.pop(root, None)
+            self.unsure.discard(root)
+
+        now_ms = self._clock.now_ms()
+        new = [root for root in roots if self._ledger.ended_ms(root) is None]
+        self._ledger.end(new, now_ms, self._logs.epochs.loss.time_ms)
+        for root in new:
+            self._expiry.add(root, now_ms)
+        self._on_ended(roots)

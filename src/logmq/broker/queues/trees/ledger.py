@@ -1,0 +1,135 @@
+"""What the queues of a group store about each tree, seen as a whole."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.state.changes import TreesSet
+from logmq.broker.queues.state.values import TreePart
+from logmq.wire.trees import TreeCounts, TreeOutcome
+
+_PARTS_PER_ROW = 500
+
+
+class Ledger:
+    """The parts of a group's trees. Not thread-safe."""
+
+    def __init__(self) -> None:
+        self.queues: dict[Queue, None] = {}
+        """The queues that may have parts."""
+
+    def parts_of(self, root: str) -> dict[Queue, TreePart]:
+        """The parts of a tree by their queues; empty if the tree is unknown."""
+        return {queue: part for queue in self.queues if (part := queue.state.trees.by_root.get(root)) is not None}
+
+    def has_root(self, root: str) -> bool:
+        """Whether a queue has read the job with this uuid as the root of a tree."""
+        return any(part.has_root for part in self.parts_of(root).values())
+
+    def is_cancelled(self, root: str) -> bool:
+        """Whether a tree has the mark of a cancellation."""
+        return any(part.is_cancelled for part in self.parts_of(root).values())
+
+    def may_lack_members(self, root: str) -> bool:
+        """Whether members of a tree may have been lost without a trace, on their way from an outbox."""
+        return any(part.may_lack_members for part in self.parts_of(root).values())
+
+    def ended_ms(self, root: str) -> int | None:
+        """When a tree was last found to have ended; None if its members have changed since, or it is unknown."""
+        times_ms = [part.ended_ms for part in self.parts_of(root).values()]
+        return None if None in times_ms else max(filter(None, times_ms), default=None)
+
+    def outcome_of(self, root: str) -> TreeOutcome:
+        """How a tree has ended, given that it has."""
+        if self.is_cancelled(root):
+            return "cancelled"
+        if self.may_lack_members(root):
+            return "failed"
+        parts = self.parts_of(root).values()
+        return (
+            "failed" if any(part.dead or part.discarded or part.cancelled or part.expired for part in parts) else "done"
+        )
+
+    def counts_of(self, root: str, unread_count: int) -> TreeCounts:
+        """A tree's members by state. Only the running jobs of its queues are looked at; all else is counters."""
+        parts = self.parts_of(root)
+        running = sum([_running_count(queue, part) for queue, part in parts.items() if part.unfinished])
+        return TreeCounts(
+            pending=sum([part.unfinished for part in parts.values()]) - running + unread_count,
+            running=running,
+            done=sum([part.done for part in parts.values()]),
+            failed=sum([part.dead + part.discarded for part in parts.values()]),
+            cancelled=sum([part.cancelled for part in parts.values()]),
+            expired=sum([part.expired for part in parts.values()]),
+        )
+
+    # -- changing ------------------------------------------------------------------------------------------------------
+
+    def change(self, queue: Queue, root: str, **fields: Any) -> None:
+        """Store other values in a queue's part of a tree, which is created if necessary."""
+        _store(queue, [replace(_part_in(queue, root), **fields)])
+
+    def end(self, roots: Iterable[str], now_ms: int, lost_ms: int) -> None:
+        """Store that these trees have ended. `lost_ms` is when the broker has last started after a loss of data."""
+        by_queue: dict[Queue, list[TreePart]] = {}
+        for root in roots:
+            for queue, part in self.parts_of(root).items():
+                ended = replace(part, ended_ms=now_ms, outboxes=frozenset(), rows_since_ms=None)
+                ended.may_lack_members |= part.rows_since_ms is not None and part.rows_since_ms < lost_ms
+                by_queue.setdefault(queue, []).append(ended)
+        for queue, parts in by_queue.items():
+            _store(queue, parts)
+
+    def add_cancelled(self, queue: Queue, counts: Mapping[str, int]) -> None:
+        """Count members as cancelled that a queue will never read. `counts` has their numbers by root."""
+        parts = [(_part_in(queue, root), count) for root, count in counts.items()]
+        _store(queue, [replace(part, cancelled=part.cancelled + count, ended_ms=None) for part, count in parts])
+
+    def inherit(self, heir: Queue, deleted: Queue, unread: Counter[str]) -> list[str]:
+        """Add the parts of a deleted queue to those of another queue, and return their roots.
+
+        The members that the deleted queue held or had not read count as cancelled.
+        """
+        roots = list(dict.fromkeys([*deleted.state.trees.by_root, *unread]))
+        _store(heir, [_joined(_part_in(heir, root), _part_in(deleted, root), unread[root]) for root in roots])
+        return roots
+
+
+def _part_in(queue: Queue, root: str) -> TreePart:
+    """A queue's part of a tree, or an empty part that the queue does not have yet."""
+    return queue.state.trees.by_root.get(root) or TreePart(root)
+
+
+def _store(queue: Queue, parts: list[TreePart]) -> None:
+    for start in range(0, len(parts), _PARTS_PER_ROW):
+        queue.apply(TreesSet(queue.state.number, parts[start : start + _PARTS_PER_ROW]))
+
+
+def _joined(own: TreePart, deleted: TreePart, unread_count: int) -> TreePart:
+    """The sum of a queue's own part of a tree and the part in a deleted queue."""
+    lost_count = deleted.unfinished + deleted.dead + unread_count
+    is_unchanged = not lost_count and (own.ended_ms is not None or not own.number)
+    return replace(
+        own,
+        done=own.done + deleted.done,
+        discarded=own.discarded + deleted.discarded,
+        cancelled=own.cancelled + deleted.cancelled + lost_count,
+        expired=own.expired + deleted.expired,
+        has_root=own.has_root or deleted.has_root,
+        is_cancelled=own.is_cancelled or deleted.is_cancelled,
+        outboxes=own.outboxes | deleted.outboxes,
+        rows_since_ms=min(filter(None, [own.rows_since_ms, deleted.rows_since_ms]), default=None),
+        may_lack_members=own.may_lack_members or deleted.may_lack_members,
+        ended_ms=deleted.ended_ms if is_unchanged else None,
+    )
+
+
+def _running_count(queue: Queue, part: TreePart) -> int:
+    """How many of the jobs that workers hold in a queue belong to this part of a tree."""
+    partitions = queue.state.partitions.values()
+    return sum([jobs.members.get_many(sorted(jobs.running)).values.count(part.number) for jobs in partitions])

@@ -1,0 +1,257 @@
+"""The trees of one group. This module listens to the group's queues, and answers the gate and the tools."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+
+from logmq.broker.queues.core.context import QueueContext
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.state.changes import Buried, FactsSet, Failed, Finished, MessagesRead, Purged, Requeued, Sought
+from logmq.broker.queues.state.job_list import NEVER, pack_run
+from logmq.broker.queues.trees.cancelling import Cancelling
+from logmq.broker.queues.trees.endings import Endings
+from logmq.broker.queues.trees.expiry import Expiry
+from logmq.broker.queues.trees.ledger import Ledger
+from logmq.broker.waiting import KeyedWaiters
+from logmq.errors import LogMQError, UnknownJob
+from logmq.limits import OPEN_TREES_MAX, OUTBOX_REPORT_INTERVAL_S
+from logmq.wire.jobs import JobId
+from logmq.wire.trees import ALL_OUTBOXES, TreeCounts, TreeReport
+
+_LOOK_TIME_MAX_S = OUTBOX_REPORT_INTERVAL_S + 1
+"""How long a question about an unknown tree waits for the relays of the group's outboxes."""
+_UNKNOWN_PAUSE_S = 0.05
+
+
+class Trees:
+    """The trees of one group. Not thread-safe."""
+
+    def __init__(
+        self,
+        group: str,
+        queues: Callable[[], list[Queue]],
+        context: QueueContext,
+        on_ended: Callable[[list[str]], None],
+        tell_workers: Callable[[], None],
+    ) -> None:
+        """`queues` returns the group's open queues, or none until all have been loaded.
+
+        `on_ended` gets the roots of trees that a check has found to have ended.
+        `tell_workers` is called when running jobs may have been cancelled.
+        """
+        self.ledger = Ledger()
+        self._expiry = Expiry(self.ledger)
+        self.endings = Endings(group, queues, self.ledger, context, self._note_ended, self._expiry)
+        self.since_ms = NEVER
+        """Since when the group has had trees without a break; 0 if they were loaded, and NEVER if it has none."""
+        self._group = group
+        self._queues = queues
+        self._context = context
+        self._on_ended = on_ended
+        self._cancelling = Cancelling(group, context.logs.store.metrics.problems, tell_workers)
+        self._waiters = KeyedWaiters[str, None]()
+
+    def close(self) -> None:
+        """Stop the background work, and wake the requests that wait for trees."""
+        self.endings.close()
+        self._cancelling.close()
+        self._waiters.wake(list(self._waiters.by_key))
+
+    # -- listening to the queues ---------------------------------------------------------------------------------------
+
+    def load(self, queues: list[Queue]) -> None:
+        """Take up the trees that these queues had when they were loaded."""
+        for queue in queues:
+            self.follow(queue)
+        self.since_ms = 0
+        for root in dict.fromkeys([root for queue in queues for root in queue.state.trees.by_root]):
+            if (ended_ms := self.ledger.ended_ms(root)) is not None:
+                self._expiry.add(root, ended_ms)
+                continue
+            self.endings.unsure.add(root)
+            self._note_changed(root, may_have_grown=True)
+
+    def follow(self, queue: Queue) -> None:
+        """Listen to a queue that has parts of trees, or is about to get some. Other queues pay nothing for trees."""
+        self.since_ms = min(self.since_ms, self._context.clock.now_ms())
+        if queue in self.ledger.queues:
+            return
+        self.ledger.queues[queue] = None
+        queue.state.trees.news.clear()
+        for kind in (MessagesRead, Finished, Failed, Requeued, Buried, Purged, Sought):
+            queue.owner.after(kind, partial(self._note_news, queue))
+        queue.owner.after(MessagesRead, partial(self._cancel_arrivals, queue))
+
+    def _note_news(self, queue: Queue, change: object) -> None:
+        """Look at the trees whose members a change has moved."""
+        trees = queue.state.trees
+        if not (news := trees.news):
+            return
+        trees.news = {}
+        if isinstance(change, MessagesRead) and (end := queue.unread_ends.get(change.partition)):
+            self.endings.unsure.update([root for root, new in change.new_members.items() if new and new[0] < end])
+
+        for root, were_retried in news.items():
+            self._note_changed(root, may_have_grown=were_retried)
+
+    def _note_changed(self, root: str, *, may_have_grown: bool = False) -> None:
+        self.endings.note(root)
+        if may_have_grown and self.ledger.is_cancelled(root):
+            self._cancelling.sweep(self.ledger.parts_of(root))
+
+    def _cancel_arrivals(self, queue: Queue, change: MessagesRead) -> None:
+        """End the new members of cancelled trees before any worker can get them."""
+        for root, offsets in change.new_members.items():
+            if self.ledger.is_cancelled(root):
+                self._cancelling.cancel(queue, change.partition, offsets)
+
+    def _note_ended(self, roots: list[str]) -> None:
+        self._waiters.wake(roots)
+        self._on_ended(roots)
+
+    def note_last_step(self, queue: Queue, id: JobId, root: str, ended_ms: int) -> None:
+        """Store that a job has just failed because a tree has, so that the job is retried with the tree."""
+        if id.offset not in queue.state.partitions[id.partition].failed:  # its queue keeps no failed jobs
+            return
+        self.follow(queue)
+        if root not in queue.state.trees.by_root:
+            self.ledger.change(queue, root, ended_ms=ended_ms)
+        packed = pack_run([id.offset], queue.state.trees.by_root[root].number)
+        queue.apply(FactsSet(queue.state.number, id.partition, {"last_steps": packed}))
+
+    async def tidy(self, has_child: Callable[[str, int], bool] | None) -> None:
+        """Do the periodic work. `has_child` takes a root and the end of its tree, and says whether a job needs it."""
+
+        def is_needed(root: str, ended_ms: int) -> bool:
+            return root in self.endings.unread.counts or (has_child is not None and has_child(root, ended_ms))
+
+        self.endings.tidy()
+        await self._expiry.tidy(self._context.clock.now_ms(), is_needed)
+        if not self.is_in_use:
+            self.since_ms = NEVER
+
+    @property
+    def room(self) -> int:
+        """How many more trees may be open. It is negative while roots wait for room."""
+        return OPEN_TREES_MAX - self.endings.open_count
+
+    @property
+    def is_in_use(self) -> bool:
+        """Whether any queue has a part of a tree."""
+        return any(queue.state.trees.by_root for queue in self.ledger.queues)
+
+    # -- members that will never be read -------------------------------------------------------------------------------
+
+    async def give_up_unread(self, queue: Queue, ends: Mapping[int, int]) -> None:
+        """Count the unread members of a queue before these offsets as cancelled.
+
+        The caller must hold the lock of the queue's intake, and skip those messages before it next awaits.
+        Raises: LogMQError.
+        """
+        await self.endings.unread.search([queue])
+        if counts := await self.endings.unread.count_before(queue, ends):
+            self.follow(queue)
+            self.ledger.add_cancelled(queue, counts)
+            for root in counts:
+                self._note_changed(root)
+
+    async def prepare_deletion(self, queue: Queue) -> None:
+        """Count the unread members of a queue that is about to be deleted, as far as its topic can be read."""
+        with suppress(LogMQError):
+            await self.endings.unread.search([queue] if self.is_in_use else [])
+
+    def note_deleted(self, queue: Queue) -> None:
+        """Let another queue of the group take over the counts of a queue that has just been closed for good.
+
+        Ordering: before the deletion is stored, so that no crash lets a tree end as done without those members.
+        """
+        unread = self.endings.unread.forget(queue)
+        self.ledger.queues.pop(queue, None)
+        if (heir := next(iter(self._queues()), None)) is None or not (unread or queue.state.trees.by_root):
+            return
+        self.follow(heir)
+        for root in self.ledger.inherit(heir, queue, unread):
+            if self.ledger.ended_ms(root) is None:
+                self.endings.unsure.add(root)
+                self._note_changed(root)
+
+    # -- what the tools ask --------------------------------------------------------------------------------------------
+
+    async def report(self, root: str, wait_ms: int = 0) -> TreeReport:
+        """A tree as it is when it has ended, or after `wait_ms`. Raises: UnknownJob, LogMQError."""
+        with self._waiters.waiting([root]) as ended:
+            report = await self._report_now(root)
+            if report.outcome is not None or not wait_ms:
+                return report
+            await asyncio.wait([ended], timeout=wait_ms / 1000)
+        return await self._report_now(root)
+
+    async def _report_now(self, root: str) -> TreeReport:
+        if not await self._is_known(root) and (obstacle := await self._wait_for_arrival(root)) is not None:
+            return TreeReport(root, TreeCounts(), is_exact=False, waits_for=obstacle)
+
+        endings = self.endings
+        ended_ms = endings.ended_ms(root)
+        if ended_ms is not None and not self.ledger.has_root(root) and self.ledger.outcome_of(root) == "done":
+            raise UnknownJob(f"group {self._group} has no tree {root}: some jobs name it, but it is not a known root")
+
+        queues = [*self.ledger.parts_of(root), *endings.unread.queues_with(root)]
+        return TreeReport(
+            root,
+            self.ledger.counts_of(root, endings.unread.counts[root]),
+            is_exact=not (self.ledger.may_lack_members(root) or (ended_ms is None and endings.may_have_more(root))),
+            outcome=None if ended_ms is None else self.ledger.outcome_of(root),
+            is_cancelled=self.ledger.is_cancelled(root),
+            waits_for=None if ended_ms is not None else endings.obstacle(root),
+            ended_ms=ended_ms,
+            topics=sorted({queue.state.topic for queue in queues}),
+        )
+
+    async def _is_known(self, root: str) -> bool:
+        """Bring a tree up to date, and return whether any queue has a member or a mark of it."""
+        queues = self._queues()
+        await self.endings.check([root])
+        for queue in queues:
+            if queue.closed is not None:  # it has forgotten its jobs
+                raise queue.closed.with_traceback(None)
+        return bool(self.ledger.parts_of(root)) or root in self.endings.unread.counts
+
+    async def _wait_for_arrival(self, root: str) -> str | None:
+        """Wait a moment for an unknown tree, which may be in an outbox. Raises: UnknownJob, if it is in none.
+
+        Returns None if the tree is known now, and otherwise what it waits for.
+        """
+        look = self.endings.looks.ask(root, [ALL_OUTBOXES], lambda: None)
+        deadline_s = look.asked_s + _LOOK_TIME_MAX_S
+        try:
+            while self._context.clock.monotonic() < deadline_s:
+                await asyncio.sleep(_UNKNOWN_PAUSE_S)
+                is_in_no_outbox = look.obstacle is None
+                if await self._is_known(root):
+                    return None
+                if is_in_no_outbox:
+                    reasons = (
+                        "its root was not enqueued with tree=True or is not committed yet, or the tree has expired"
+                    )
+                    raise UnknownJob(f"group {self._group} has no tree {root}; {reasons}")
+        finally:
+            look.is_withdrawn = True
+        return look.obstacle or "its root"
+
+    async def cancel(self, root: str) -> TreeReport:
+        """Mark a tree as cancelled, unless it is done, and start to cancel its members. Raises: as `report`."""
+        report = await self._report_now(root)
+        if report.outcome == "done" or report.is_cancelled:
+            return report
+
+        parts = self.ledger.parts_of(root)
+        queue = next(iter([*parts, *self.endings.unread.queues_with(root), *self._queues()]))
+        self.follow(queue)
+        self.ledger.change(queue, root, is_cancelled=True, ended_ms=None)
+        if not parts:
+            self.endings.unsure.add(root)
+        self._note_changed(root, may_have_grown=True)
+        return await self._report_now(root)

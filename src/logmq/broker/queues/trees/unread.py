@@ -1,0 +1,172 @@
+"""Finds the members of trees among the messages that the queues of a group have stored, but not read.
+
+A backlog is searched as bytes, and only once. For each chunk that has members, their numbers by tree stay in memory
+until the queue has read the chunk. So a long backlog holds open only the trees that are in it. Nothing is stored.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, deque
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.messages.reading import damaged_range
+from logmq.broker.queues.messages.scanning import members_in
+from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.partition_state import PartitionState
+from logmq.broker.queues.state.values import Range
+from logmq.errors import Damaged, OffsetOutOfRange, UnknownTopic
+from logmq.limits import READ_SIZE
+from logmq.model import Format, TopicPartition
+
+
+class _Chunk(NamedTuple):
+    """Messages that were unread when they were searched."""
+
+    span: Range
+    counts: Counter[str]
+    """Their members, by root."""
+    damage: str = ""
+    """If they cannot be read, the reason. They may then have members of any tree."""
+
+
+class _Search:
+    """The search in one partition."""
+
+    def __init__(self, version: int) -> None:
+        self.version = version
+        self.end = 0
+        """The messages from here on are neither searched nor pending."""
+        self.pending = deque[Range]()
+        self.chunks: list[_Chunk] = []
+
+
+class UnreadMembers:
+    """The members in the backlogs of one group, as of the last search. Not thread-safe."""
+
+    def __init__(self) -> None:
+        self.counts = Counter[str]()
+        """By root. Members that were read since the last search still count."""
+        self.damage = ""
+        """Describes unread messages that cannot be searched, if there are any."""
+        self._searches: dict[tuple[Queue, int], _Search] = {}
+        self._lock = asyncio.Lock()
+
+    async def search(self, queues: Sequence[Queue]) -> None:
+        """Take all messages into account that were acknowledged before this call. Raises: LogMQError."""
+        partitions = {(queue, one.index): one for queue in queues for one in _partitions_of(queue)}
+        if not partitions:
+            return
+        logs = queues[0].context.logs
+        if logs.has_sync_interval:
+            await logs.sync_acknowledged(partitions.values())
+        await logs.refresh_bounds(partitions.values())
+
+        async with self._lock:
+            for (queue, index), partition in partitions.items():
+                await self._search_partition(queue, index, logs.records.bounds(partition).high_watermark)
+            self.damage = max([one.damage for search in self._searches.values() for one in search.chunks], default="")
+
+    async def count_before(self, queue: Queue, ends: Mapping[int, int]) -> Counter[str]:
+        """The unread members of a queue before these offsets, by root. Call `search` first. Raises: LogMQError."""
+        counts = Counter[str]()
+        for index, end in ends.items():
+            for chunk in list(self._searches[queue, index].chunks) if (queue, index) in self._searches else ():
+                if chunk.span.end <= end:
+                    counts += chunk.counts
+                elif chunk.span.start < end:
+                    counts += (await _read_chunk(queue, index, Range(chunk.span.start, end))).counts
+        return counts
+
+    def queues_with(self, root: str) -> list[Queue]:
+        """The queues that have unread members of a tree."""
+        searches = self._searches.items() if root in self.counts else ()
+        return [queue for (queue, _), search in searches if any(root in chunk.counts for chunk in search.chunks)]
+
+    def forget(self, queue: Queue) -> Counter[str]:
+        """Stop counting the members in a queue that was closed, and return their numbers by root."""
+        counts = Counter[str]()
+        for key in [key for key in self._searches if key[0] is queue]:
+            for chunk in self._searches.pop(key).chunks:
+                counts.update(self._uncounted(chunk).counts)
+        return counts
+
+    async def _search_partition(self, queue: Queue, index: int, end: int) -> None:
+        """Search the new messages of a partition, and again what is left of the chunks that were partly read."""
+        queue.topic()  # a closed queue has forgotten its cursors
+        jobs = queue.state.partitions[index]
+        if (queue, index) not in self._searches and jobs.cursor >= end and not jobs.gaps:
+            return
+        search = self._searches.setdefault((queue, index), _Search(queue.state.version))
+        self._drop_outdated(search, jobs, queue.state.version)
+        if search.end < end:
+            search.pending.append(Range(search.end, end))
+            search.end = end
+
+        while search.pending:
+            if (span := _first_unread(jobs, search.pending[0])) is None:
+                search.pending.popleft()
+                continue
+            chunk = await _read_chunk(queue, index, span)
+            queue.topic()
+            search.pending[0] = Range(chunk.span.end, search.pending[0].end)
+            if chunk.counts or chunk.damage:
+                search.chunks.append(chunk)
+                self.counts.update(chunk.counts)
+            await asyncio.sleep(0)
+
+    def _drop_outdated(self, search: _Search, jobs: PartitionState, version: int) -> None:
+        """Have those chunks searched again that were unreadable, or of which the queue has read any message."""
+        if search.version != version:  # the cursor may have been moved back
+            search.version = version
+            search.end = 0
+            search.pending.clear()
+
+        kept = []
+        for chunk in search.chunks:
+            is_unread = chunk.span.start >= jobs.cursor or _first_unread(jobs, chunk.span) == chunk.span
+            if search.end and is_unread and not chunk.damage:
+                kept.append(chunk)
+            elif search.end:
+                search.pending.append(self._uncounted(chunk).span)
+            else:
+                self._uncounted(chunk)
+        search.chunks = kept
+
+    def _uncounted(self, chunk: _Chunk) -> _Chunk:
+        """Take a chunk's members out of `counts`, and return the chunk."""
+        for root, count in chunk.counts.items():
+            self.counts[root] -= count
+            if not self.counts[root]:
+                del self.counts[root]
+        return chunk
+
+
+def _partitions_of(queue: Queue) -> list[TopicPartition]:
+    """The partitions in which a queue may have members. A plain topic has no headers."""
+    with suppress(UnknownTopic):  # the queue is about to be deleted, or its files are missing
+        if (topic := queue.topic()).format is not Format.PLAIN:
+            return list(topic.partitions())
+    return []
+
+
+def _first_unread(jobs: PartitionState, span: Range) -> Range | None:
+    """The first part of a range that the queue has not read, if any."""
+    parts = (Range(max(start, span.start), min(end, span.end)) for start, end in (*jobs.gaps, (jobs.cursor, NEVER)))
+    return next((part for part in parts if part.start < part.end), None)
+
+
+async def _read_chunk(queue: Queue, index: int, span: Range) -> _Chunk:
+    """Search the first messages of a range, also those of open transactions. Raises: Unavailable, UnknownTopic."""
+    try:
+        window = await queue.context.reader.read(queue.topic(), index, span.start, READ_SIZE, uncommitted=True)
+    except Damaged as error:
+        return _Chunk(Range(span.start, min(span.end, damaged_range(error, span.start).end)), Counter(), str(error))
+    except OffsetOutOfRange as error:
+        return _Chunk(Range(span.start, max(span.start + 1, error.log_start_offset)), Counter())
+
+    searched = Range(span.start, min(span.end, max(span.start + 1, window.chunk.next_offset)))
+    return _Chunk(searched, await members_in(window, searched))

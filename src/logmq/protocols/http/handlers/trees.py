@@ -1,0 +1,99 @@
+"""Trees of jobs: their counts, and cancelling and retrying all their members."""
+
+from __future__ import annotations
+
+from starlette.requests import Request
+from starlette.responses import Response
+
+from logmq.errors import InvalidJobId, UnknownJob
+from logmq.protocols.http.access.sessions import access_of
+from logmq.protocols.http.calls.auditing import about
+from logmq.protocols.http.context import context_of
+from logmq.protocols.http.handlers.queues import request_id_of
+from logmq.protocols.http.problems import Fault
+from logmq.protocols.http.requests.bodies import answer_json, query_of
+from logmq.protocols.http.requests.long_poll import cancel_on_disconnect
+from logmq.security.access import Operation, ResourceType
+from logmq.wire.http.queues import JobCount
+from logmq.wire.http.trees import TreeAnswer, TreeQuery
+from logmq.wire.job_records import as_uuid
+from logmq.wire.trees import TreeReport
+
+
+async def describe_tree(request: Request) -> Response:
+    """Count the members of a tree by state. With a timeout, wait until the tree has ended."""
+    timeout_ms = query_of(request, TreeQuery).timeout_ms
+    group, root = _tree_of(request)
+    async with cancel_on_disconnect(context_of(request), request.receive):
+        if timeout_ms:
+            await _check_rights(request, group, root)
+        report = await _permitted_report(request, group, root, timeout_ms)
+    access_of(request).require(Operation.DESCRIBE, ResourceType.GROUP, group)  # it may have been revoked meanwhile
+    return answer_json(_answer(report))
+
+
+async def cancel_tree(request: Request) -> Response:
+    """Cancel all members of a tree in the background, also running and later ones. A tree that is done stays done."""
+    group, root = _tree_of(request)
+    about(request, f"{group}/{root}")
+    await _check_rights(request, group, root)
+    return answer_json(_answer(await context_of(request).broker.queues.trees.cancel(group, root)))
+
+
+async def retry_tree(request: Request) -> Response:
+    """Retry all failed members of a tree, and then the jobs that have failed because they ran after the tree."""
+    group, root = _tree_of(request)
+    about(request, f"{group}/{root}")
+    await _check_rights(request, group, root)
+    trees = context_of(request).broker.queues.trees
+    return answer_json(JobCount(await trees.retry(group, root, request_id_of(request, root))))
+
+
+def _tree_of(request: Request) -> tuple[str, str]:
+    """The group and the root in the request's path. Raises: Fault."""
+    if (root := as_uuid(text := request.path_params["root"])) is None:
+        raise Fault(InvalidJobId(text, "the uuid of the root of a tree"), "root")
+    return request.path_params["group"], root
+
+
+async def _check_rights(request: Request, group: str, root: str) -> None:
+    """Check that the client may read all queues of a tree. Raises: as `_permitted_report`."""
+    if access_of(request).limited:
+        await _permitted_report(request, group, root)
+
+
+async def _permitted_report(request: Request, group: str, root: str, wait_ms: int = 0) -> TreeReport:
+    """A tree whose queues the client may all read. Raises: UnknownGroup, UnknownJob, NotAuthorized."""
+    unseen = f"group {group} has no tree {root} in the queues that you may see"
+    try:
+        report = await context_of(request).broker.queues.trees.report(group, root, wait_ms)
+    except UnknownJob:
+        if access_of(request).limited:
+            raise UnknownJob(unseen) from None
+        raise
+
+    access = access_of(request)  # rights may have been revoked during the wait
+    if not all(access.may(Operation.DESCRIBE, ResourceType.TOPIC, topic) for topic in report.topics):
+        raise UnknownJob(unseen)  # a refusal would name the topic
+    for topic in report.topics:
+        access.require(Operation.READ, ResourceType.TOPIC, topic)
+    return report
+
+
+def _answer(report: TreeReport) -> TreeAnswer:
+    counts = report.counts
+    return TreeAnswer(
+        root=report.root,
+        state=report.outcome or ("cancelling" if report.is_cancelled else "running"),
+        total=counts.total,
+        pending=counts.pending,
+        running=counts.running,
+        done=counts.done,
+        failed=counts.failed,
+        cancelled=counts.cancelled,
+        expired=counts.expired,
+        exact=report.is_exact,
+        waits_for=report.waits_for,
+        ended_ms=report.ended_ms,
+        topics=report.topics,
+    )

@@ -1,0 +1,127 @@
+"""Trees in HTTP, in the command line and in searches."""
+
+from __future__ import annotations
+
+import json
+
+import httpx
+import pytest
+from tests.unit.cli.logmq_command import logmq as command
+
+
+@pytest.fixture
+def output_of(mq, capsys):
+    def run(*words, code=0):
+        assert command("task", *words, "--server", mq.address) == code
+        return capsys.readouterr()
+
+    return run
+
+
+@pytest.fixture
+def divide(mq):
+    return mq.task(name="divide", max_attempts=1)(lambda number: 1 // number)
+
+
+@pytest.fixture
+def new_tree(mq, divide):
+    """A function that makes a tree with a member that is done, a failed one and a delayed one, besides its root."""
+
+    @mq.task(name="parent")
+    def parent() -> list[str]:
+        return [job.uuid for job in (divide.enqueue(1), divide.enqueue(0), divide.using(delay=3600).enqueue(1))]
+
+    def new():
+        root = parent.using(tree=True).enqueue()
+        mq.work(timeout=0)
+        return root.uuid, *root.result(0)
+
+    return new
+
+
+def test_http_shows_retries_and_cancels_a_tree(mq, new_tree):
+    root, done, _, _ = new_tree()
+    with httpx.Client(base_url=f"http://{mq.address}/groups/tasks", verify=False, timeout=90) as http:
+        assert http.get(f"/trees/{root}").json() == {
+            "root": root, "state": "running", "total": 4, "pending": 1, "running": 0, "done": 2, "failed": 1,
+            "cancelled": 0, "expired": 0, "exact": True, "waits_for": None, "ended_ms": None,
+            "topics": ["tasks.queue.default"],
+        }  # fmt: skip
+        member = http.get(f"/jobs/{done}").json()
+        assert (member["tree"], member["enqueued_by"], member["ended"]["tree"]) == (root, root, root)
+
+        retry = {"headers": {"Idempotency-Key": "once"}}
+        assert http.post(f"/trees/{root}/retry", **retry).json() == {"count": 1}
+        mq.work(timeout=0)
+        assert http.post(f"/trees/{root}/retry", **retry).json() == {"count": 1}
+        assert http.get(f"/trees/{root}").json()["failed"] == 1  # the repeated request has changed nothing
+
+        assert http.post(f"/trees/{root}/cancel").json()["state"] in {"cancelling", "cancelled"}
+        assert http.get(f"/trees/{root}?timeout_ms=60000").json()["state"] == "cancelled"
+        assert [http.get(f"/trees/{name}").status_code for name in (done, "0-17")] == [404, 400]
+
+
+def test_the_command_shows_retries_and_cancels_a_tree(mq, new_tree, output_of):
+    root, done, _, _ = new_tree()
+    shown = output_of("tree", root)
+    assert [line.split() for line in shown.out.splitlines()][:2] == [
+        ["STATE", "TOTAL", "PENDING", "RUNNING", "DONE", "FAILED", "CANCELLED", "EXPIRED"],
+        ["running", "4", "1", "0", "2", "1", "0", "0"],
+    ]
+    assert f"--tree {root} --state failed" in shown.out + shown.err
+    assert f"tree: {root}\nenqueued by: {root}\n" in output_of("job", done).out
+    assert "has not ended within 0 s" in output_of("tree", root, "--wait", "--timeout=0", code=124).err
+
+    retried = output_of("tree", root, "--retry", "--format=json")
+    assert (json.loads(retried.out)["pending"], retried.err) == (2, "retried 1 job\n")
+    assert output_of("tree", root, "--cancel", "--wait", code=5).out.splitlines()[1].split()[0] == "cancelled"
+    assert "has no tree" in output_of("tree", done, code=1).err
+    output_of("tree", root, "--cancel", "--retry", code=2)
+
+
+def test_the_exit_code_of_a_wait_is_the_outcome_of_the_tree(mq, divide, output_of):
+    done, failed = [divide.using(tree=True).enqueue(number).uuid for number in (1, 0)]
+    mq.work(timeout=0)
+    output_of("tree", done, "--wait")
+    output_of("tree", failed, "--wait", code=4)
+    assert "nothing was cancelled" in output_of("tree", done, "--cancel").err
+
+
+def test_a_search_finds_the_members_in_every_state(mq, new_tree, divide, output_of):
+    root, done, failed, delayed = members = new_tree()
+    new_tree()
+    mq.enqueue_many([divide.bind(1)] * 300)  # so many that the search skips them by their bytes
+    mq.work(timeout=0)
+    mq.enqueue_many([divide.bind(root)] * 300)
+
+    assert sorted(job.uuid for job in mq.search_jobs(tree=root)) == sorted(members)
+    assert [job.uuid for job in mq.search_jobs(tree=mq.job(root), state="failed")] == [failed]
+    assert [job.uuid for job in mq.search_jobs(tree=root.upper(), state="delayed")] == [delayed]
+    found = output_of("jobs", "--tree", root, "--task=divide", "--state=done", "--format=json").out
+    assert [job["uuid"] for job in json.loads(found)] == [done]
+    with pytest.raises(ValueError, match="tree takes the root of a tree or its uuid"):
+        mq.search_jobs(tree="0-17")
+
+
+def test_changes_can_select_the_members(mq, new_tree, output_of):
+    first, second = new_tree(), new_tree()
+
+    def states(tree):
+        return [mq.job(uuid).status().state for uuid in tree[2:]]
+
+    assert mq.cancel_jobs(tree=first[0]) == 1
+    assert mq.retry_jobs(tree=first[0]) == 1
+    assert (states(first), states(second)) == (["ready", "cancelled"], ["failed", "delayed"])
+    output_of("retry", "--tree", second[0], "--yes")
+    assert states(second) == ["ready", "delayed"]
+    output_of("cancel", "--tree", second[0], "--yes")
+    assert (states(first), states(second)) == (["ready", "cancelled"], ["cancelled", "cancelled"])
+
+
+def test_the_copy_of_a_root_starts_a_tree_and_that_of_a_member_is_in_none(mq, new_tree):
+    root, done, _, _ = new_tree()
+    url = f"http://{mq.address}/groups/tasks/queues/tasks.queue.default/jobs/{{}}/rerun"
+    new_root, copy = [httpx.post(url.format(uuid), verify=False, timeout=90).json()["uuid"] for uuid in (root, done)]
+    mq.work(timeout=0)
+    assert [mq.tree(uuid).status().total for uuid in (root, new_root)] == [4, 4]
+    assert mq.job(copy).status().tree is None

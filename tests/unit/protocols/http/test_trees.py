@@ -1,0 +1,48 @@
+"""The rights that the calls about a tree need for its queues, and their lines in the audit log; on the real broker."""
+
+from __future__ import annotations
+
+import logging
+from pathlib import Path
+
+import pytest
+from tests.unit.protocols.http.secured_site import opened
+
+from logmq.records.job_headers import TREE
+from logmq.wire.job_records import new_uuid
+
+ROOT = new_uuid(1_700_000_000_000)
+PATH = f"/groups/shop/trees/{ROOT}"
+CALLS = [("GET", PATH), ("POST", f"{PATH}/retry"), ("POST", f"{PATH}/cancel"), ("GET", f"{PATH}?timeout_ms=60000")]
+
+
+async def test_a_client_needs_the_right_to_read_every_queue_with_members(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with opened(tmp_path) as site, site.client("root") as root, site.client("alice") as alice:
+        for topic, uuid in (("shop.queue.default", ROOT), ("shop.queue.payroll", new_uuid(1_700_000_000_000))):
+            record = {"value": f'{{"task":"a","id":"{uuid}"}}', "headers": {TREE: ROOT}}
+            assert (await root.post(f"/topics/{topic}/records", json={"records": [record]})).is_success
+            assert (await root.put(f"/groups/shop/queues/{topic}")).is_success
+
+        async def statuses() -> set[int]:
+            return {(await alice.request(*call)).status_code for call in CALLS}
+
+        await site.allow("allow alice read group:shop", "allow alice read topic:shop.queue.default")
+        assert await statuses() == {404}
+        other = new_uuid(1_700_000_000_000)
+        hidden, missing = await alice.get(PATH), await alice.get(PATH.replace(ROOT, other))
+        assert hidden.text == missing.text.replace(other, ROOT)
+
+        await site.allow("allow alice describe topic:shop.queue.payroll")
+        assert await statuses() == {403}
+        assert (await root.get(PATH)).json()["state"] == "running"
+
+        await site.allow("allow alice read topic:shop.queue.payroll")
+        caplog.set_level(logging.INFO, "logmq.audit")
+        caplog.clear()
+        assert await statuses() == {200}
+        assert [(one.getMessage(), vars(one)["target"]) for one in caplog.records if one.name == "logmq.audit"] == [
+            ("tree.retry", f"shop/{ROOT}"),
+            ("tree.cancel", f"shop/{ROOT}"),
+        ]

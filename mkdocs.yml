@@ -31,6 +31,7 @@ nav:
       - docs/jobs/timing.md
       - docs/jobs/order-and-limits.md
       - docs/jobs/many-customers.md
+      - docs/jobs/trees.md
       - docs/jobs/outbox.md
       - docs/jobs/testing.md
       - docs/jobs/production.md
@@ -85,7 +86,6 @@ nav:
   - Changelog: CHANGELOG.md
   - Development:
       - Architecture: ARCHITECTURE.md
-      - Design decisions: docs/adr/README.md
       - Running the benchmarks: bench/README.md
       - Further benchmarks: bench/results/README.md
       - Contributing: CONTRIBUTING.md
@@ -93,7 +93,7 @@ nav:
       - console/README.md
       - Reporting a vulnerability: SECURITY.md
 not_in_nav: |
-  /docs/adr/0*.md
+  /docs/adr/*.md
   /tests/*/**/README.md
 
 theme:

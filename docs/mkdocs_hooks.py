@@ -2,6 +2,7 @@
 
 The site has the layout of the repository, so relative links work in both. What a git host shows without a page of its
 own, a source file or a directory listing, becomes a generated page. `generated.py` adds the lists of the reference.
+The design decisions are for maintainers, so they are built only for the links that lead to them, and are not searched.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ PAGES = ["*.md", "docs/**/*.md", "deploy/*.md", "bench/**/*.md", "console/README
 ASSETS = ["docs/site.css", "docs/images/*"]
 LOGO = ROOT / "console" / "src" / "logo.svg"
 
+_NOT_SEARCHED = "---\nsearch: {exclude: true}\n---\n"
 _LINK_TARGET = re.compile(r"(?<=\]\()[\w./-]+(?=[)#])")
 _TABLE_ROW = re.compile(r"^\|.*", re.MULTILINE)
 _CODE_SPAN = re.compile(r"`[^`]*`")
@@ -33,6 +35,8 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
     site.append(File.generated(config, "logo.svg", abs_src_path=str(LOGO)))
     for page in site.documentation_pages():
         page.content_string = with_lists(_unescape_pipes(_link_to_pages(page, site, config)))
+        if page.src_uri.startswith("docs/adr/"):
+            page.content_string = _NOT_SEARCHED + page.content_string
     set_exclusions(site, config)
     return site
 
@@ -63,4 +67,4 @@ def _unescape_pipes(text: str) -> str:
 def _source_page(path: str) -> str:
     code = (ROOT / path).read_text(encoding="utf-8")
     language = Path(path).suffix.removeprefix(".")
-    return f"---\nsearch: {{exclude: true}}\n---\n# {path}\n\n````{language}\n{code}````\n"
+    return f"{_NOT_SEARCHED}# {path}\n\n````{language}\n{code}````\n"

@@ -12,6 +12,7 @@ from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from math import isfinite
+from types import NoneType
 from typing import Any, NamedTuple
 from uuid import UUID
 
@@ -26,6 +27,7 @@ _MAPPINGS = (dict, Mapping)  # the first test is much faster
 _COLLECTIONS = (list, tuple, set, frozenset, deque)
 _WHOLE_AS_TEXT = frozenset({UUID, Decimal, bytes, date, datetime, time, timedelta})
 """The text of these classes has all of their information, while that of their subclasses may lack some."""
+_ALWAYS_WHOLE = _WHOLE_AS_TEXT | {str, int, bool, NoneType}
 
 _short = reprlib.Repr()
 _short.maxstring = _short.maxother = 80
@@ -67,9 +69,32 @@ def find_loss(sent: Any, decoded: Any, as_json: Callable[[object], Any]) -> Loss
     if pairs is None:
         return Loss("", sent, decoded)
     for key, before, after in pairs:
+        if type(before) is type(after) and type(before) in SCALARS and before == after:  # saves most parts two calls
+            continue
         if (loss := find_loss(before, after, as_json)) is not None:
             return loss._replace(path=step.format(native(key)) + loss.path)
     return None
+
+
+def is_plain(container: Any) -> bool:
+    """Whether the classes in a dict, a list or a tuple show that its JSON is complete, if it is read without a type.
+
+    This is several times faster than `find_loss`, which has to decide if it returns False.
+    """
+    parts = container
+    if type(container) is dict:
+        for name in container:
+            if type(name) is not str:  # 1 and "1" would become the same name
+                return False
+        parts = container.values()
+
+    for part in parts:
+        kind = type(part)
+        if kind in _ALWAYS_WHOLE or (kind is float and isfinite(part)):
+            continue
+        if kind not in (dict, list, tuple) or not is_plain(part):
+            return False
+    return True
 
 
 def is_equal(sent: object, decoded: object) -> bool:

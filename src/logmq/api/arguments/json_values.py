@@ -17,7 +17,7 @@ import msgspec
 from msgspec import inspect
 
 from logmq.api.arguments.conversions import Conversions
-from logmq.api.arguments.json_losses import Loss, fields_of, find_loss, is_secret
+from logmq.api.arguments.json_losses import Loss, fields_of, find_loss, is_plain, is_secret
 from logmq.api.arguments.plans import PlanCache, generic_origin
 from logmq.values.arguments import checked, native
 
@@ -26,6 +26,8 @@ Decoder = Callable[[bytes], Any]
 
 _INVALID = (ValueError, msgspec.DecodeError)
 """What decoders raise for a value that does not fit their type. pydantic raises a kind of ValueError."""
+_TYPES_OF_ANY_DICT = (dict, dict[str, Any], Any)
+"""The types that leave the parts of a JSON object as they are."""
 
 
 class UnencodableError(TypeError):
@@ -47,7 +49,8 @@ def json_conversions(kind: Any, name: str) -> Conversions:
     """The conversions for a type, which refuse what would lose information. Raises: TypeError."""
     decode = json_decoder(kind, name)
     checks = ValueChecks(kind, name)
-    return Conversions(checks.required, checks.accepted, _encode, decode, checks.refuse_loss)
+    exact_type = dict if checks.required is object else checks.required  # any class will do, and most values are dicts
+    return Conversions(exact_type, checks.accepted, _encode, decode, checks.refuse_loss)
 
 
 class ValueChecks:
@@ -56,6 +59,7 @@ class ValueChecks:
     def __init__(self, kind: Any, name: str) -> None:
         is_class = isinstance(kind, type) and get_origin(kind) is None and not is_typed_dict(kind)
         self._name = name
+        self._takes_any_dict = kind in _TYPES_OF_ANY_DICT
         self.required = generic_origin(kind) if is_class and kind not in (Any, float) else object
         self.members = get_args(kind) if get_origin(kind) in (Union, UnionType) else ()
 
@@ -76,6 +80,8 @@ class ValueChecks:
         except ValueError:  # NumPy compares arrays element by element
             pass
 
+        if self._takes_any_dict and type(value) is dict and is_plain(value):  # such as one with times or UUIDs
+            return
         loss = find_loss(value, decoded, as_json)
         if type(value) in self.members and type(value) is not type(decoded) and fields_of(value) is not None:
             loss = Loss("", value, decoded)  # in a union, the class is information too

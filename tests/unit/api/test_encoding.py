@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from logmq.api.arguments.settings import seeds_of
 from logmq.api.arguments.values import ValueCodec
 from logmq.api.kafka.batches import ClientProducer, RecordOrigin, decode_batches, encode_batch
-from logmq.api.kafka.key_hashes import partitions_of
+from logmq.api.kafka.key_hashes import PartitionCache, partitions_of
 from logmq.api.record import time_of
 from logmq.errors import Damaged, UnreadableBatch
 from logmq.records.records import BatchRecord, batch_of, decode, encode
@@ -19,6 +19,8 @@ SOURCE = RecordOrigin("orders", 0, 0)
 FIELDS = st.none() | st.binary(max_size=8) | st.sampled_from([63, 64, 8191, 8192, 20_000]).map(bytes)
 HEADERS = st.lists(st.tuples(st.text(max_size=3), FIELDS), max_size=2).map(tuple)
 RECORDS = st.lists(st.tuples(FIELDS, FIELDS, HEADERS, st.integers(0, 100) | st.integers(0, 2**50)), min_size=1)
+REPEATED_TIMES = [(None, b"", (), time) for time in (9, 9, 10, 10, 73, 137, 10, 8, 8, 9)]
+"""Deltas of one byte return after those of two. The deltas 64 and 128 have the same first byte."""
 
 
 @given(st.lists(st.binary(max_size=41)), st.integers(1, 10_000), st.sampled_from(list(PARTITIONERS)))
@@ -29,7 +31,35 @@ def test_keys_hashed_together_have_their_own_partitions(some: list[bytes], count
     assert list(partitions_of(keys, count, key_hash)) == [PARTITIONERS[key_hash](key, count) for key in keys]
 
 
+@given(
+    st.lists(st.tuples(st.integers(0, 300), st.integers(0, 300), st.sampled_from([1, 10_000])), max_size=5),
+    st.integers(1, 10_000),
+    st.sampled_from(["murmur2", "crc32"]),
+)
+def test_remembered_keys_have_their_own_partitions(calls, count: int, key_hash) -> None:
+    """The keys of the calls overlap, and long keys fill the cache."""
+    cache = PartitionCache(count, key_hash)
+    for first, key_count, size in calls:
+        keys = [(b"%d" % number).ljust(size) for number in range(first, first + key_count)] * 2
+        assert list(cache.partitions_of(keys)) == list(partitions_of(keys, count, key_hash))
+
+
+def test_a_full_cache_takes_no_more_keys() -> None:
+    cache = PartitionCache(4, "crc32")
+    for call in range(100):
+        cache.partitions_of([b"%d-%d" % (call, number) for number in range(1000)])
+    assert len(cache._partitions) <= 25_000
+
+
+@pytest.mark.parametrize("count", [2, 63, 64, 65, 8192, 8193, 20_000])
+def test_the_records_of_a_batch_have_consecutive_offsets(count: int) -> None:
+    body = ValueCodec("orders", bytes, lambda: 0).outgoing(None, 0, b"value", None, None, None, None).body
+    batch = encode_batch([body] * count, [0] * count, ClientProducer(1, 0), 0, transactional=False)
+    assert [one.offset for one in decode(batch, 2**30)] == list(range(count))
+
+
 @given(RECORDS)
+@example(REPEATED_TIMES)
 def test_the_broker_decodes_what_the_client_encodes(records) -> None:
     codec = ValueCodec("orders", bytes, lambda: 0)
     bodies = [codec.outgoing(None, 0, value, key, headers, None, None).body for key, value, headers, _ in records]
@@ -38,6 +68,7 @@ def test_the_broker_decodes_what_the_client_encodes(records) -> None:
 
 
 @given(RECORDS, st.sampled_from([1, 63, 64, 8191, 8192]))
+@example(REPEATED_TIMES, 1)
 def test_the_client_decodes_what_the_broker_encodes(records, gap: int) -> None:
     stored = [
         BatchRecord(5 + gap * n, time, key, value, headers) for n, (key, value, headers, time) in enumerate(records)

@@ -6,6 +6,7 @@ Every message passes through here, so both directions avoid a Python call per re
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import cache
 from typing import Any, NamedTuple
 
 from logmq.api.record import Record
@@ -37,6 +38,9 @@ _LEVELS = {Compression.ZSTD: 1}
 """On JSON events this is a sixth faster than the default level, and as small."""
 _FIRST_HEAD = b"\x00\x00\x00"
 """The attributes, the time delta and the offset delta of a batch's first record."""
+_LOW = tuple((byte & 0x7F) >> 1 for byte in range(256))
+_HIGH = tuple(byte << 6 for byte in range(128))
+"""What the first and the second byte add to a varint that is not negative. A lookup is faster than a shift."""
 NULL = b"\x01"
 """The length of a key or value that is absent."""
 
@@ -52,6 +56,12 @@ class _Varints(dict[int, bytes]):
 
 
 VARINTS = _Varints()
+
+
+@cache
+def _first_varints(bit_count: int) -> tuple[bytes, ...]:
+    """The encodings of all numbers with up to so many bits, in their order."""
+    return tuple(map(VARINTS.__getitem__, range(1 << bit_count)))
 
 
 class ClientProducer(NamedTuple):
@@ -70,14 +80,13 @@ def encode_batch(
     if count == 1:
         pieces = [VARINTS[len(_FIRST_HEAD) + len(bodies[0])], _FIRST_HEAD, bodies[0]]
     else:
-        after_size = {time_ms: b"\x00" + VARINTS[time_ms - first_ms] for time_ms in set(times_ms)}  # attributes, time
-        records = [
-            after_size[time_ms] + VARINTS[delta] + body
-            for time_ms, delta, body in zip(times_ms, range(count), bodies, strict=True)
-        ]
-        pieces = [b""] * (2 * count)
-        pieces[0::2] = map(VARINTS.__getitem__, map(len, records))
-        pieces[1::2] = records
+        pieces = []
+        last_ms = None
+        for time_ms, offset_delta, body in zip(times_ms, _first_varints(count.bit_length()), bodies, strict=False):
+            if time_ms != last_ms:
+                last_ms = time_ms
+                head = b"\x00" + VARINTS[time_ms - first_ms]  # the attributes and the time delta
+            pieces += VARINTS[len(head) + len(offset_delta) + len(body)], head, offset_delta, body
     return batch_of(
         body=b"".join(pieces),
         base_offset=0,
@@ -199,21 +208,27 @@ def _records_in(body: bytes, header: BatchHeader, source: RecordOrigin) -> list[
     base_ms = header.base_timestamp_ms
     records: list[Record[Any]] = []
     at = 0
+    time_byte = -1  # the last time delta, if that had one byte
+    time_ms = base_ms
     for _ in range(header.record_count):
         while body[at] >= 0x80:  # the record's size
             at += 1
-        if (number := body[at + 2]) < 0x80 and not number & 1:  # after the attributes
-            time_ms = base_ms + (number >> 1)
+        if (number := body[at + 2]) == time_byte:  # after the attributes
+            at += 3
+        elif number < 0x80 and not number & 1:
+            time_byte = number
+            time_ms = base_ms + _LOW[number]
             at += 3
         else:
+            time_byte = -1
             number, at = varint_at(body, at + 2)
             time_ms = base_ms + number
 
         if (number := body[at]) < 0x80:
-            offset = base_offset + (number >> 1)
+            offset = base_offset + _LOW[number]
             at += 1
         elif (high := body[at + 1]) < 0x80:
-            offset = base_offset + (number >> 1) + (high - 1) * 64
+            offset = base_offset + (_LOW[number] + _HIGH[high])
             at += 2
         else:
             number, at = varint_at(body, at)
@@ -224,7 +239,7 @@ def _records_in(body: bytes, header: BatchHeader, source: RecordOrigin) -> list[
             at += 1
         else:
             if number < 0x80:
-                number >>= 1
+                number = _LOW[number]
                 at += 1
             else:
                 number, at = varint_at(body, at)
@@ -235,10 +250,10 @@ def _records_in(body: bytes, header: BatchHeader, source: RecordOrigin) -> list[
             at += 1
         else:
             if number < 0x80:
-                number >>= 1
+                number = _LOW[number]
                 at += 1
             elif (high := body[at + 1]) < 0x80:
-                number = (number >> 1) + (high - 1) * 64
+                number = _LOW[number] + _HIGH[high]
                 at += 2
             else:
                 number, at = varint_at(body, at)

@@ -119,8 +119,8 @@ class PartitionQueue:
                 numbering.restart(producer)
 
             bodies = [one.body for one in self.unsent[: self.count_max]]
-            count = 1
-            if len(bodies) > 1:
+            count = len(bodies)
+            if count > 1 and sum(map(len, bodies)) > size_max:
                 total_sizes = list(accumulate(map(len, bodies)))
                 count = max(1, bisect_right(total_sizes, size_max))  # a message above the limit goes alone
             self.batch = self.unsent[:count]

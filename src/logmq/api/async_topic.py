@@ -8,6 +8,7 @@ from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, I
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, suppress
 from datetime import datetime, tzinfo
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, overload
 
 from logmq.api import hooks
@@ -178,14 +179,13 @@ class AsyncTopic(TopicHandle[T]):
                         await pending.add_all(items, None, key_of, call.headers, partition)
                     elif isinstance(items, AsyncIterable):
                         async for item in items:
-                            _, must_wait = pending.add((item,), None, key_of, call.headers, None, partition)
+                            must_wait = pending.add((item,), None, key_of, call.headers, None, partition)
                             if must_wait:
                                 await pending.drain()
                     else:
-                        for item in items:
-                            _, must_wait = pending.add((item,), None, key_of, call.headers, None, partition)
-                            if must_wait:
-                                await pending.drain()
+                        remaining = chain(items)  # calls `__iter__` only once, which may rewind
+                        while pending.add(remaining, None, key_of, call.headers, None, partition):
+                            await pending.drain()
             return call.returning(pending.taken_count)
 
     def buffered(self) -> AsyncBuffer[T]:
@@ -568,12 +568,12 @@ class AsyncBuffer(Generic[T]):
         if delay is not None or due is not None or dedup_id is not None or priority is not None:  # saves a call
             headers = with_job_headers(headers, delay, due, dedup_id, priority)
         if hooks.for_messages is None:
-            _, must_wait = self._pending.add((value,), key, None, headers, timestamp, partition)
+            must_wait = self._pending.add((value,), key, None, headers, timestamp, partition)
             if must_wait:
                 await self._pending.drain()
             return
         with hooks.sending(hooks.SendCall(self._topic, headers, value, is_deferred=True)) as call:
-            _, must_wait = self._pending.add((value,), key, None, call.headers, timestamp, partition)
+            must_wait = self._pending.add((value,), key, None, call.headers, timestamp, partition)
             if must_wait:
                 await self._pending.drain()
 

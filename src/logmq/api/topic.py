@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, suppress
 from datetime import datetime, tzinfo
 from functools import partial
 from itertools import chain, repeat, starmap
-from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, cast, overload
 
 from logmq.api import hooks
 from logmq.api.arguments.conditions import ANY, Last, condition_of
@@ -170,10 +170,9 @@ class Topic(TopicHandle[T]):
                         if must_wait:
                             runner.call(pending.drain())
                 else:
-                    for item in items:
-                        _, must_wait = pending.add((item,), None, key_of, call.headers, None, partition)
-                        if must_wait:
-                            runner.call(pending.drain())
+                    remaining = chain(items)  # calls `__iter__` only once, which may rewind
+                    while pending.add(remaining, None, key_of, call.headers, None, partition):
+                        runner.call(pending.drain())
             return call.returning(pending.taken_count)
 
     def buffered(self) -> Buffer[T]:
@@ -573,12 +572,12 @@ class Buffer(Generic[T]):
         if delay is not None or due is not None or dedup_id is not None or priority is not None:  # saves a call
             headers = with_job_headers(headers, delay, due, dedup_id, priority)
         if hooks.for_messages is None:
-            _, must_wait = self._pending.add((value,), key, None, headers, timestamp, partition)
+            must_wait = self._pending.add((value,), key, None, headers, timestamp, partition)
             if must_wait:
                 self._runner.call(self._pending.drain())
             return
         with hooks.sending(hooks.SendCall(self._topic, headers, value, is_deferred=True)) as call:
-            _, must_wait = self._pending.add((value,), key, None, call.headers, timestamp, partition)
+            must_wait = self._pending.add((value,), key, None, call.headers, timestamp, partition)
             if must_wait:
                 self._runner.call(self._pending.drain())
 
@@ -614,11 +613,12 @@ class Subscription(FeedReader[T]):
         self._runner = runner
 
     def __iter__(self) -> Iterator[Record[T]]:
-        return self._looping(self)
+        next_record = partial(self._next_nowait, self.__next__)  # saves most messages the call of `__next__`
+        return cast("Iterator[Record[T]]", self._looping(next_record))
 
-    def _looping(self, items: Iterator[R]) -> Iterator[R]:
+    def _looping(self, next_item: partial[R]) -> Iterator[R]:
         # `iter` with a sentinel would call `Record.__eq__` for each message. `chain` lets go of the loop at its end.
-        return chain(starmap(self._for_loop(partial(items.__next__)), repeat(())))
+        return chain(starmap(self._for_loop(next_item), repeat(())))
 
     def __next__(self) -> Record[T]:
         while (record := self._next_nowait()) is None:
@@ -686,7 +686,7 @@ class _Batches(Iterator[list[Record[T]]]):
         self._filling = filling
 
     def __iter__(self) -> Iterator[list[Record[T]]]:
-        return self._subscription._looping(self)
+        return self._subscription._looping(partial(self.__next__))
 
     def __next__(self) -> list[Record[T]]:
         size, wait_s = self._filling

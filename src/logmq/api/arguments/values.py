@@ -5,7 +5,7 @@ An argument of the wrong type raises TypeError. Nothing is converted silently, e
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
@@ -83,29 +83,30 @@ class ValueCodec:
         self, owner: object, now_ms: int, value: Any, key: Any, headers: Any, timestamp: Any, partition: Any
     ) -> Outgoing:
         """Check and encode the arguments of `send`. `now_ms` is the default time. Raises: TypeError, ValueError."""
-        messages, _, error = self.chunk(owner, now_ms, (value,), key, None, headers, timestamp, partition)
-        if error is not None:
-            raise error
+        messages: list[Outgoing] = []
+        self.chunk(owner, now_ms, (value,), key, None, headers, timestamp, partition, messages.append, 0)
         return messages[0]
 
     def chunk(
         self,
         owner: object,
         now_ms: int,
-        values: Sequence[Any],
+        values: Iterable[Any],
         key: Any,
         key_of: Callable[[Any], Any] | None,
         headers: Any,
         timestamp: Any,
         partition: Any,
-        size_max: int = 0,
-    ) -> tuple[list[Outgoing], int, Exception | None]:
-        """Check and encode the first of these values, until their messages take more than `size_max` bytes of memory.
+        keep: Callable[[Outgoing], bool | None],
+        size_max: int,
+    ) -> tuple[int, bool]:
+        """Check and encode values, and pass each message to `keep` before taking the next value.
 
-        `key_of` returns a value's key in place of `key`. The other arguments are those of `send`, for all values.
+        `key_of` returns a value's key in place of `key`. The arguments after it are those of `send`, for all values.
+        It stops early if `keep` returns True, or if the messages take more than `size_max` bytes of memory.
 
-        Returns the messages, their memory, and the error of the value after them if that value is the reason to stop.
-        Raises: TypeError, ValueError, if an argument for all values is wrong.
+        Returns the memory of the messages, and whether it has stopped early.
+        Raises: TypeError, ValueError, and the errors of `values` and `key_of`.
         """
         encoded_headers = _NO_HEADERS
         optional_size = 0
@@ -123,11 +124,9 @@ class ValueCodec:
         conversions = self._conversions
         exact_type = conversions.exact_type
         write, read, refuse_loss = conversions.write, conversions.read, conversions.refuse_loss
-        messages: list[Outgoing] = []
         size = 0
-        failure: Exception | None = None
-        try:
-            for value in values:
+        for value in values:
+            try:
                 raw_key = key if key_of is None else key_of(value)
                 if type(raw_key) is str:
                     raw_key = raw_key.encode("utf-8", "surrogateescape")
@@ -141,22 +140,23 @@ class ValueCodec:
                     if refuse_loss is not None:
                         refuse_loss(value, data, read)
                     value_size = VARINTS[len(data)]
+            except RecursionError:
+                raise TypeError(TOO_DEEP) from None
 
-                if raw_key is None:
-                    body = b"".join((NULL, value_size, data, encoded_headers))
-                    droppable_size = 0 if value is None else optional_size
-                    message = Outgoing(
-                        owner, 0, None, body, time_ms, partition, has_time, in_job, droppable_size, exclusive_key
-                    )
-                else:
-                    body = b"".join((VARINTS[len(raw_key)], raw_key, value_size, data, encoded_headers))
-                    message = Outgoing(owner, 0, raw_key, body, time_ms, partition, has_time, in_job)
-                messages.append(message)
-                if (size := size + len(body) + _OVERHEAD_SIZE) > size_max:
-                    break
-        except Exception as error:
-            failure = TypeError(TOO_DEEP) if isinstance(error, RecursionError) else error
-        return messages, size, failure
+            if raw_key is None:
+                body = b"".join((NULL, value_size, data, encoded_headers))
+                droppable_size = 0 if value is None else optional_size
+                message = Outgoing(
+                    owner, 0, None, body, time_ms, partition, has_time, in_job, droppable_size, exclusive_key
+                )
+            else:
+                body = b"".join((VARINTS[len(raw_key)], raw_key, value_size, data, encoded_headers))
+                message = Outgoing(owner, 0, raw_key, body, time_ms, partition, has_time, in_job)
+
+            size += len(body) + _OVERHEAD_SIZE
+            if keep(message) or size > size_max:
+                return size, True
+        return size, False
 
     def encode(self, value: Any) -> bytes:
         """A value of the topic's type as bytes. Raises: TypeError, ValueError."""

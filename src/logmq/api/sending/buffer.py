@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from operator import attrgetter
 from typing import Any
@@ -16,7 +16,7 @@ from logmq.client.errors import OutcomeUnknown, SendError
 from logmq.limits import KIB, MIB
 from logmq.runtime.clock import SYSTEM_CLOCK
 
-_CHUNK_SIZE = 256 * KIB
+_CHUNK_SIZE = 512 * KIB
 """The caller hands its messages to the sender when they have this size, or after `_LINGER_S`."""
 _LINGER_S = 0.005
 _TICK_S = 0.0005
@@ -73,42 +73,27 @@ class SendBuffer:
 
     def add(
         self,
-        values: Sequence[Any],
+        values: Iterable[Any],
         key: Any,
         key_of: Callable[[Any], Any] | None,
         headers: Any,
         timestamp: Any,
         partition: Any,
-    ) -> tuple[int, bool]:
-        """Take the first of these values, as many as fit. The arguments are those of `ValueCodec.chunk`.
+    ) -> bool:
+        """Take values one by one, as many as fit. The arguments are those of `ValueCodec.chunk`.
 
-        Returns the number of values that were taken, and whether the caller must wait for `drain` before it goes on.
+        Each message is on its way before the next value is asked for, so `values` may be slow.
+
+        Returns False if the values have ended, and True if the caller must wait for `drain` before it goes on.
         Raises: SendError; the error of a wrong value, after the values before that value have been taken.
         """
         if self.error is not None:
             raise self.error
-        if (now_s := SYSTEM_CLOCK.monotonic()) >= self._next_tick_s:
-            self._time_ms = self._now_ms()
-            self._next_tick_s = now_s + _TICK_S
-        messages, size, error = self._chunk(
-            self, self._time_ms, values, key, key_of, headers, timestamp, partition, self._chunk_left
+        size, must_wait = self._chunk(
+            self, 0, values, key, key_of, headers, timestamp, partition, self._keep, self._chunk_left
         )
-
-        if messages:
-            # In this order, either closing finds the messages, or this finds that the client is closing.
-            self._added.extend(messages)
-            self._unfinished.add(self)
-            if not self._is_lingering:
-                self._is_lingering = True
-                try:
-                    self._call_soon(self._linger)
-                except BaseException:  # the client is closed, which the next message must find out too
-                    self._is_lingering = False
-                    raise
-            self._chunk_left -= size
-        if error is not None:
-            raise error
-        return len(messages), self._chunk_left < 0 or self._sender.is_closing
+        self._chunk_left -= size
+        return must_wait
 
     def add_from(
         self,
@@ -119,12 +104,24 @@ class SendBuffer:
         headers: Any,
         partition: Any,
     ) -> tuple[int, bool]:
-        """Take a chunk of the values from the index `start` on. Raises: as `add`.
+        """Take a chunk of the values from the index `start` on, which is faster than `add`. Raises: as `add`.
 
         Returns the index of the next value, and whether the caller must wait for `drain` before it goes on.
         """
-        count, must_wait = self.add(values[start : start + _CHUNK_COUNT_MAX], key, key_of, headers, None, partition)
-        return start + count, must_wait
+        if self.error is not None:
+            raise self.error
+        chunk = values[start : start + _CHUNK_COUNT_MAX]
+        messages: list[Outgoing] = []
+        try:
+            size, _ = self._chunk(
+                self, self._now_ms(), chunk, key, key_of, headers, None, partition, messages.append, self._chunk_left
+            )
+        finally:
+            if messages:
+                self._added.extend(messages)
+                self._announce()
+        self._chunk_left -= size
+        return start + len(messages), self._chunk_left < 0 or self._sender.is_closing
 
     async def add_all(
         self, values: Sequence[Any], key: Any, key_of: Callable[[Any], Any] | None, headers: Any, partition: Any
@@ -179,6 +176,32 @@ class SendBuffer:
         if self._unanswered_count:
             self.is_withdrawn = True
             self._sender.drop_withdrawn()
+
+    def _keep(self, message: Outgoing) -> bool:
+        """Add one message with the present time. Returns whether the caller must wait for `drain`."""
+        if not message.has_chosen_time:
+            if (now_s := SYSTEM_CLOCK.monotonic()) >= self._next_tick_s:
+                self._time_ms = self._now_ms()
+                self._next_tick_s = now_s + _TICK_S
+            message.timestamp_ms = self._time_ms
+        self._added.append(message)
+        self._announce()
+        return self._chunk_left < 0 or self._sender.is_closing
+
+    def _announce(self) -> None:
+        """Make sure that the messages that were just added get sent, even if no more follow.
+
+        The caller looks at `is_closing` afterwards. In this order, either closing finds the messages, or the caller
+        finds that the client is closing.
+        """
+        self._unfinished.add(self)
+        if not self._is_lingering:
+            self._is_lingering = True
+            try:
+                self._call_soon(self._linger)
+            except BaseException:  # the client is closed, which the next message must find out too
+                self._is_lingering = False
+                raise
 
     def _linger(self) -> None:
         asyncio.get_running_loop().call_later(_LINGER_S, self._stop_lingering)

@@ -321,12 +321,15 @@ class FeedReader(ABC, Generic[T]):
         else:
             await self._feed.close()
 
-    def _next_nowait(self) -> Record[T] | None:
-        """The next record; None if the feed must be asked for more. The program is done with the last one."""
+    def _next_nowait(self, otherwise: Callable[[], Record[T]] | None = None) -> Record[T] | None:
+        """The next record. The program is done with the last one.
+
+        If the feed must be asked for more, this returns None, or the result of `otherwise`.
+        """
         cursor = self._cursor
         cursor.finished = cursor.handed
         if not cursor.records or cursor.is_stopped:
-            return None
+            return None if otherwise is None else otherwise()
         record = cursor.records.popleft()
         cursor.handed = record.next_offset
         if (decode := self._decode) is not None and (raw := record.value) is not None:

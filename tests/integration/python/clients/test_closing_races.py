@@ -74,7 +74,7 @@ def test_a_buffered_send_raises_or_is_stored_whenever_the_client_closes(broker, 
             if not is_first:
                 buffer.send(b"earlier")
                 buffer.flush()
-            closing = interrupted(SendBuffer.add, lambda number, at=instruction: number == at and client.close())
+            closing = interrupted(SendBuffer, lambda number, at=instruction: number == at and client.close())
             with suppress(logmq.ClientClosed), closing as numbers:
                 buffer.send(b"%d" % instruction)
                 accepted.add(b"%d" % instruction)

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from itertools import count
+from itertools import chain, count, repeat
 
 import pydantic
 import pytest
 from tests.support.waiting import until
 
 import logmq
+from logmq.runtime.clock import SYSTEM_CLOCK
+from logmq.wire.partitioner import partition_of
 
 BAD_AT = 1500
 """In the middle of the second chunk."""
@@ -111,6 +113,68 @@ def test_a_generator_may_change_its_one_object_and_wait_for_its_messages(mq, log
 
     assert topic.send_many(events(), key=lambda event: str(event["id"])) == 3
     assert [(one.key, one.value["id"]) for one in topic.read()] == [("0", 0), ("1", 1), ("2", 2)]
+
+
+def test_a_message_of_a_slow_generator_has_the_time_at_which_it_was_yielded(mq, logmq_topic):
+    yielded_ms = []
+
+    def values():
+        for _ in range(3):
+            due_ms = SYSTEM_CLOCK.now_ms() + 2
+            until(lambda: SYSTEM_CLOCK.now_ms() >= due_ms)  # noqa: B023 - it is called at once
+            yielded_ms.append(due_ms)
+            yield b"value"
+
+    topic = mq.topic(logmq_topic)
+    topic.send_many(values())
+    assert all(one.timestamp_ms >= due_ms for one, due_ms in zip(topic.read(), yielded_ms, strict=True))
+
+
+def test_the_error_of_a_generator_is_not_taken_for_that_of_a_value(mq, logmq_topic):
+    def values():
+        yield {"id": 1}
+        raise RecursionError("its own")
+
+    error, stored = outcome_of(mq.topic(logmq_topic, dict), values())
+    assert error == (RecursionError, "its own", ["send_many stored the first 1 messages before this error"])
+    assert stored == [(None, {"id": 1})]
+
+
+class Rewinding:
+    """An iterator that goes back to its start when a loop begins. Its values fill several chunks."""
+
+    loop_count = 0
+
+    def __iter__(self):
+        self.loop_count += 1
+        assert self.loop_count == 1
+        self._values = repeat(bytes(100_000), 20)
+        return self
+
+    def __next__(self):
+        return next(self._values)
+
+
+def test_an_iterable_is_started_only_once(mq, logmq_topic):
+    assert mq.topic(logmq_topic).send_many(Rewinding()) == 20
+
+
+async def test_an_async_topic_starts_an_iterable_only_once(logmq_broker, logmq_topic):
+    async with logmq.AsyncClient(logmq_broker.address) as client:
+        assert await client.topic(logmq_topic).send_many(Rewinding()) == 20
+
+
+def test_an_endless_iterator_is_left_after_a_refusal(mq, logmq_topic):
+    with pytest.raises(logmq.SendError) as raised:
+        mq.topic(logmq_topic).send_many(chain([b"stored", bytes(2_000_000)], repeat(b"later")))
+    assert set(raised.value.stored) == {0}
+
+
+def test_each_key_of_many_chunks_is_in_its_partition(mq, logmq_topic):
+    mq.create_topic(f"{logmq_topic}-5", 5)
+    topic = mq.topic(f"{logmq_topic}-5", int)
+    topic.send_many(range(10_000), key=lambda number: str(number % 700))
+    assert [one.partition == partition_of(one.raw_key, 5) for one in topic.read()] == [True] * 10_000
 
 
 def test_large_values_behind_small_ones_are_not_encoded_all_at_once(mq, logmq_topic):

@@ -37,6 +37,26 @@ async def test_a_cancellation_outlasts_the_timeout(simulation):
     assert simulation.now_s - began_s > 10
 
 
+@on_both_engines
+async def test_a_cancellation_that_no_longer_advances_times_out(simulation):
+    mq = await backlog(simulation, timeout=5)
+    simulation.slow_down_storage(0.3)
+    cancelling = asyncio.create_task(mq.cancel_jobs("mail"))
+    await asyncio.sleep(3)
+    await simulation.stall_storage(8)
+    with pytest.raises(logmq.OutcomeUnknown):
+        cancelling.result()
+
+
+@on_one_broker
+async def test_a_search_without_matches_outlasts_the_timeout(simulation):
+    mq = await backlog(simulation, timeout=5)
+    simulation.keep_brokers_busy(1.2)
+    began_s = simulation.now_s
+    assert await mq.cancel_jobs(argument=("tenant", 8)) == 0
+    assert simulation.now_s - began_s > 10
+
+
 @on_one_broker
 async def test_all_jobs_are_found_first_and_the_change_survives_its_client(simulation):
     mq = await backlog(simulation)

@@ -90,6 +90,8 @@ class ChangeProgress:
     found_count: int = 0
     changed_count: int = 0
     is_finding: bool = True
+    step_count: int = 0
+    """Rises for as long as the work advances, even if no job matches."""
 
 
 class JobSearch:
@@ -139,7 +141,7 @@ class JobSearch:
         time_ms = await self._time_ms(group)
         states = sorted({*wanted.states, *other_states})
         counted = replace(wanted, states=states, skips_records=True, failed_by_ms=time_ms)
-        cursor = await self._first_cursor(group, topics, counted)
+        cursor = await self._first_cursor(group, topics, counted, progress)
 
         by_state = Counter[str]()
         matches = Matches()
@@ -150,6 +152,7 @@ class JobSearch:
                 by_state.update([job.state for job in jobs])
                 chosen = [job for job in jobs if wanted.has_state(job.state)]
                 progress.found_count += len(chosen)
+                progress.step_count += 1
                 if mark is not None:
                     await self._add_cancelled(matches, group, topic, chosen)
 
@@ -194,6 +197,7 @@ class JobSearch:
             for topic, ids in matches.steps(JOBS_PER_STEP):
                 count = await self._change(group, topic, ids, held_as, is_retry, is_fresh, is_out_of_order)
                 progress.changed_count += count
+                progress.step_count += 1
         except JobOvertaken as error:
             if not progress.changed_count:
                 raise
@@ -274,9 +278,14 @@ class JobSearch:
         """By the clock that gives failures their times."""
         return self._context.clock.now_ms()
 
-    async def _first_cursor(self, group: str, topics: Sequence[str], wanted: JobSelection) -> str:
+    async def _first_cursor(
+        self, group: str, topics: Sequence[str], wanted: JobSelection, progress: ChangeProgress
+    ) -> str:
         """Where the logs of these queues end now, however many there are."""
-        first_pages = [await self._page(group, [topic], wanted, "", 0, False) for topic in topics]
+        first_pages = []
+        for topic in topics:
+            first_pages.append(await self._page(group, [topic], wanted, "", 0, False))
+            progress.step_count += 1
         return "".join([page.next or "" for page in first_pages])
 
     async def _pages(self, group: str, topic: str, wanted: JobSelection, start: str) -> AsyncIterator[list[FoundJob]]:
@@ -313,12 +322,13 @@ class JobSearch:
     ) -> Matches:
         """Find the jobs to change. Raises: InvalidJobRequest if they are more than a dry run has seen."""
         wanted = replace(wanted, skips_records=True, failed_by_ms=None if seen is None else seen.time_ms)
-        cursor = await self._first_cursor(group, topics, wanted) if seen is None else seen.cursor
+        cursor = await self._first_cursor(group, topics, wanted, progress) if seen is None else seen.cursor
         matches = Matches()
         for topic, part in product(topics, _parts_of(cursor)):
             matches.begin_search(topic)
             async for jobs in self._pages(group, topic, wanted, part):
                 progress.found_count += len(jobs)
+                progress.step_count += 1
                 if is_retry:
                     matches.add(jobs, _failed_unstarted(jobs))
                 else:

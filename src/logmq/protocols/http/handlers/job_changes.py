@@ -5,6 +5,7 @@
     event: end         data: {"count": 90000}
     event: problem     data: a problem document
 
+Progress is reported only while the work advances, so a client times out if the work is stuck.
 A change continues if the client disconnects, and a dry run stops.
 """
 
@@ -46,10 +47,13 @@ async def answer_change(
 async def _events(
     changing: asyncio.Task[ChangedJobs], progress: ChangeProgress, *, is_dry_run: bool
 ) -> AsyncIterator[bytes]:
+    reported_count = None
     try:
         while not changing.done():
-            report = ChangedJobs(progress.changed_count, found=progress.found_count, is_finding=progress.is_finding)
-            yield event_of("progress", report)
+            if progress.step_count != reported_count:
+                reported_count = progress.step_count
+                report = ChangedJobs(progress.changed_count, found=progress.found_count, is_finding=progress.is_finding)
+                yield event_of("progress", report)
             await asyncio.wait([changing], timeout=_PROGRESS_INTERVAL_S)
         yield event_of("end", changing.result())
     except LogMQError as error:

@@ -23,7 +23,7 @@ child again, which covers the copies too.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Collection, Iterator, Sequence
 from functools import partial
 from heapq import merge
 from itertools import islice
@@ -195,13 +195,13 @@ class ParentKeeper:
         if not expired_before_ms:
             return
         have_all_ended = True
-        roots = {root for served in self._queues for root in served.queue.state.trees.by_root}
+        trees = [parts for served in self._queues if (parts := served.queue.state.trees.by_root)]
         awaited_roots = set[str]()
         try:
             async for uuids in self._parents_in_steps():
-                awaited_roots.update(roots.intersection(uuids))
+                awaited_roots.update([uuid for parts in trees for uuid in uuids if uuid in parts])
                 have_all_ended &= await _copy_ends(uuids, expired_before_ms)
-            for uuids in _in_steps(roots - awaited_roots):
+            for uuids in _other_roots_in_steps(trees, awaited_roots):
                 await _copy_ends(uuids, expired_before_ms)
                 await asyncio.sleep(0)
         except LogMQError as error:
@@ -254,6 +254,16 @@ def _versions_of(queues: Sequence[ServedQueue]) -> list[tuple[ServedQueue, int, 
 def _in_steps(uuids: set[str]) -> list[list[str]]:
     ordered = sorted(uuids)
     return [ordered[start : start + _PARENTS_PER_STEP] for start in range(0, len(ordered), _PARENTS_PER_STEP)]
+
+
+def _other_roots_in_steps(trees: Sequence[Collection[str]], known: set[str]) -> Iterator[list[str]]:
+    """Each root that is not among the `known` ones, once. A queue has its trees in the order of their arrival."""
+    seen = set(known)
+    for roots in map(list, trees):
+        for start in range(0, len(roots), _PARENTS_PER_STEP):
+            step = [root for root in roots[start : start + _PARENTS_PER_STEP] if root not in seen]
+            seen.update(step)
+            yield step
 
 
 async def _parents_of_jobs(served: ServedQueue, index: int) -> AsyncIterator[list[str]]:

@@ -15,6 +15,8 @@ from collections.abc import Iterable, Mapping
 from copy import copy
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from logmq.broker.queues.state.changes import MessagesRead, TreesExpired, TreesSet
 from logmq.broker.queues.state.dedup_ids import DedupIds
 from logmq.broker.queues.state.job_list import NEVER, Columns
@@ -73,6 +75,10 @@ class QueueTrees:
         """The root of the tree of which an unfinished job is a member, if any."""
         number = jobs.members.number_of(offset)
         return None if number is None else self.by_number[number].root
+
+    def parts_now(self) -> list[TreePart]:
+        """All parts, as objects that later changes leave alone. Only those of open trees have to be copied."""
+        return [copy(part) if part.ended_ms is None else part for part in self.by_number.values()]
 
     def apply(self, change: TreesSet | TreesExpired) -> None:
         """Apply a change that concerns only trees."""
@@ -161,6 +167,7 @@ class QueueTrees:
     def _changing(self, number: int) -> TreePart:
         """The part whose counts are about to change, which opens its tree."""
         part = self.by_number[number]
-        part.ended_ms = None
+        if part.ended_ms is not None:  # a snapshot may still have this object
+            part = self.by_root[part.root] = self.by_number[number] = replace(part, ended_ms=None)
         self.news.setdefault(part.root, False)
         return part

@@ -64,7 +64,7 @@ def _rows_of_trees(state: QueueState) -> Iterator[Scanned]:
         return iter(())
     number = state.number
     cursor = state.cursor_of(0)
-    parts = list(map(copy, state.trees.by_number.values()))
+    parts = state.trees.parts_now()
     counts = (TreesSet(number, parts[at : at + _TREES_PER_ROW]) for at in range(0, len(parts), _TREES_PER_ROW))
 
     copies = [(root, ids.copies()) for root, ids in state.trees.dedup_ids.items()]

@@ -16,7 +16,6 @@ from tests.simulation.product.jobs.campaign import run_seed
 from tests.simulation.product.jobs.known_faults import known_fault_of
 from tests.simulation.product.jobs.planted_bugs import PLANTED_BUGS, Patch
 from tests.simulation.product.jobs.trees import campaign as trees
-from tests.simulation.product.jobs.trees.known_faults import known_fault_of as known_tree_fault_of
 from tests.simulation.product.jobs.trees.planted_bugs import PLANTED_BUGS as TREE_BUGS
 from tests.simulation.product.jobs.trees.program import TREE_SEEDS
 
@@ -38,7 +37,7 @@ def main() -> int:
         outcome = trees.run_seed(seed) if seed in TREE_SEEDS else run_seed(seed)
         reports = {}
         for violation in outcome.violations:
-            fault = (known_tree_fault_of if seed in TREE_SEEDS else known_fault_of)(violation, outcome.history)
+            fault = None if seed in TREE_SEEDS else known_fault_of(violation, outcome.history)
             if shows_all or fault is None:
                 heading = "" if fault is None else f"Known fault: {fault.name}\n"
                 reports.setdefault((violation.rule, heading), heading + outcome.report(violation))

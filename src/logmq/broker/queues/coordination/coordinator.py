@@ -387,9 +387,9 @@ class QueueCoordinator:
 
     def _close_for_good(self, served: ServedQueue, gate: Gate, error: LogMQError) -> None:
         """Close a queue whose deletion is stored next. Its members of trees count as cancelled."""
-        served.close(error)
         if gate.trees is not None:
             gate.trees.note_deleted(served.queue)
+        served.close(error)
 
     async def _unregister(self, served: ServedQueue) -> None:
         state = served.queue.state

@@ -150,9 +150,12 @@ class Gate(QueueGate):
         return self.trees_in_use().room
 
     async def give_up_unread(self, queue: Queue, ends: Mapping[int, int]) -> None:
-        """Count the members of trees as cancelled that a queue is about to skip, up to these offsets."""
-        if self.trees is not None and self.trees.is_in_use:
-            await self.trees.give_up_unread(queue, ends)
+        """Count the members of trees as cancelled that a queue is about to skip, up to these offsets.
+
+        A queue of tasks may have the group's first root among its unread messages, so its backlog is always searched.
+        """
+        if queue.settings.keeps_records or (self.trees is not None and self.trees.is_in_use):
+            await self.trees_in_use().give_up_unread(queue, ends)
 
     def _note_trees(self, ended: list[str]) -> None:
         """Release the jobs that wait for these trees, and the roots that wait for room."""

@@ -145,6 +145,14 @@ class Block(Struct, frozen=True, array_like=True, gc=False):
     """Parts of the two ranges in which it has no keys. See key_ranges.py."""
 
 
+class PartitionEnd(NamedTuple):
+    """Where a partition has ended at some time."""
+
+    topic_id: int
+    partition: int
+    offset: int
+
+
 class TreePart(Struct, array_like=True, gc=False):
     """What one queue knows about a tree. The tree is the sum of its parts in all queues of the group."""
 
@@ -167,7 +175,12 @@ class TreePart(Struct, array_like=True, gc=False):
     rows_since_ms: int | None = None
     """When a run first said that it had added members to an outbox, since the tree has last ended."""
     may_lack_members: bool = False
-    """Whether the broker has lost data after that time. The lost messages may have come from rows that are deleted."""
+    """Whether members were sent to a deleted queue, or the broker has lost data after `rows_since_ms`.
+
+    The lost messages may have come from rows that are deleted.
+    """
+    inherited_ends: tuple[PartitionEnd, ...] = ()
+    """The part includes the members that deleted queues had before these ends."""
 
 
 class ParkingKey(NamedTuple):

@@ -6,7 +6,8 @@
     2. a look that began afterwards shows no member in the outboxes that the runs have used
     3. a search that began after that shows no member among the unread messages
 
-Any change of the tree's members starts this again.
+Any change of the tree's members starts this again. Members that were sent to a deleted queue may never run, so they
+do not hold their tree open, but make it fail.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.trees.expiry import Expiry
 from logmq.broker.queues.trees.ledger import Ledger
 from logmq.broker.queues.trees.looks import Look, Looks
+from logmq.broker.queues.trees.strays import Strays
 from logmq.broker.queues.trees.unread import UnreadMembers
 from logmq.errors import LogMQError
 from logmq.limits import QUEUE_RETRY_S
@@ -62,6 +64,7 @@ class Endings:
         """The trees that may have had runs of which a crash has left no trace, so that any outbox may have members."""
         self.looks = Looks(group, context)
         self.unread = UnreadMembers()
+        self.strays = Strays(group, context)
         self._queues = queues
         self._ledger = ledger
         self._clock = context.clock
@@ -175,12 +178,13 @@ class Endings:
         inactive = [root for root in roots if root not in self.active]
         periods = {root: self._quiet.get(root) for root in inactive}  # None for a tree that has ended before
         periods = {root: quiet for root, quiet in periods.items() if quiet is None or quiet.obstacle is None}
+        strays = await self.strays.among(periods, queues)
         await self.unread.search(queues)
 
         unchanged = [root for root, quiet in periods.items() if self._is_unchanged(root, quiet)]
         held = {root: None for root in unchanged if self._is_held(root)}
         self._held |= held
-        self._end([root for root in unchanged if root not in held])
+        self._end([root for root in unchanged if root not in held], strays)
 
     def _is_unchanged(self, root: str, quiet: _Quiet | None) -> bool:
         """Whether a tree is known, and none of its members has changed since this period began."""
@@ -190,13 +194,16 @@ class Endings:
         """Whether unread messages are members of a tree, or may be members of a tree that has not ended yet."""
         return root in self.unread.counts or (bool(self.unread.damage) and self._ledger.ended_ms(root) is None)
 
-    def _end(self, roots: list[str]) -> None:
+    def _end(self, roots: list[str], strays: set[str]) -> None:
+        """Store that these trees have ended. Those among `strays` have members that no queue will read."""
         for root in roots:
             self._quiet.pop(root, None)
             self.unsure.discard(root)
 
         now_ms = self._clock.now_ms()
         new = [root for root in roots if self._ledger.ended_ms(root) is None]
+        for root in filter(strays.__contains__, new):
+            self._ledger.mark_incomplete(root)
         self._ledger.end(new, now_ms, self._logs.epochs.loss.time_ms)
         for root in new:
             self._expiry.add(root, now_ms)

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.state.changes import TreesSet
-from logmq.broker.queues.state.values import TreePart
+from logmq.broker.queues.state.values import PartitionEnd, TreePart
 from logmq.wire.trees import TreeCounts, TreeOutcome
 
 _PARTS_PER_ROW = 500
@@ -36,7 +36,7 @@ class Ledger:
         return any(part.is_cancelled for part in self.parts_of(root).values())
 
     def may_lack_members(self, root: str) -> bool:
-        """Whether members of a tree may have been lost without a trace, on their way from an outbox."""
+        """Whether members of a tree may have been lost on their way from an outbox, or sent to a deleted queue."""
         return any(part.may_lack_members for part in self.parts_of(root).values())
 
     def ended_ms(self, root: str) -> int | None:
@@ -85,18 +85,22 @@ class Ledger:
         for queue, parts in by_queue.items():
             _store(queue, parts)
 
+    def mark_incomplete(self, root: str) -> None:
+        """Store that a known tree may lack members."""
+        self.change(next(iter(self.parts_of(root))), root, may_lack_members=True)
+
     def add_cancelled(self, queue: Queue, counts: Mapping[str, int]) -> None:
         """Count members as cancelled that a queue will never read. `counts` has their numbers by root."""
         parts = [(_part_in(queue, root), count) for root, count in counts.items()]
         _store(queue, [replace(part, cancelled=part.cancelled + count, ended_ms=None) for part, count in parts])
 
-    def inherit(self, heir: Queue, deleted: Queue, unread: Counter[str]) -> list[str]:
+    def inherit(self, heir: Queue, deleted: Queue, unread: Counter[str], ends: list[PartitionEnd]) -> list[str]:
         """Add the parts of a deleted queue to those of another queue, and return their roots.
 
-        The members that the deleted queue held or had not read count as cancelled.
+        The members that the deleted queue held or had not read count as cancelled. They are those before `ends`.
         """
         roots = list(dict.fromkeys([*deleted.state.trees.by_root, *unread]))
-        _store(heir, [_joined(_part_in(heir, root), _part_in(deleted, root), unread[root]) for root in roots])
+        _store(heir, [_joined(_part_in(heir, root), _part_in(deleted, root), unread[root], ends) for root in roots])
         return roots
 
 
@@ -110,7 +114,7 @@ def _store(queue: Queue, parts: list[TreePart]) -> None:
         queue.apply(TreesSet(queue.state.number, parts[start : start + _PARTS_PER_ROW]))
 
 
-def _joined(own: TreePart, deleted: TreePart, unread_count: int) -> TreePart:
+def _joined(own: TreePart, deleted: TreePart, unread_count: int, ends: list[PartitionEnd]) -> TreePart:
     """The sum of a queue's own part of a tree and the part in a deleted queue."""
     lost_count = deleted.unfinished + deleted.dead + unread_count
     is_unchanged = not lost_count and (own.ended_ms is not None or not own.number)
@@ -125,6 +129,7 @@ def _joined(own: TreePart, deleted: TreePart, unread_count: int) -> TreePart:
         outboxes=own.outboxes | deleted.outboxes,
         rows_since_ms=min(filter(None, [own.rows_since_ms, deleted.rows_since_ms]), default=None),
         may_lack_members=own.may_lack_members or deleted.may_lack_members,
+        inherited_ends=(*own.inherited_ends, *deleted.inherited_ends, *ends),
         ended_ms=deleted.ended_ms if is_unchanged else None,
     )
 

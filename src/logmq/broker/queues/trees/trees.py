@@ -66,6 +66,8 @@ class Trees:
         """Take up the trees that these queues had when they were loaded."""
         for queue in queues:
             self.follow(queue)
+            parts = queue.state.trees.by_root.values()
+            self.endings.strays.skip({end for part in parts for end in part.inherited_ends})
         self.since_ms = 0
         for root in dict.fromkeys([root for queue in queues for root in queue.state.trees.by_root]):
             if (ended_ms := self.ledger.ended_ms(root)) is not None:
@@ -164,16 +166,19 @@ class Trees:
             await self.endings.unread.search([queue] if self.is_in_use else [])
 
     def note_deleted(self, queue: Queue) -> None:
-        """Let another queue of the group take over the counts of a queue that has just been closed for good.
+        """Let another queue of the group take over the counts of a queue that is about to be closed for good.
 
         Ordering: before the deletion is stored, so that no crash lets a tree end as done without those members.
         """
+        ends = self.endings.unread.ends_of(queue)
+        self.endings.strays.skip(ends)
         unread = self.endings.unread.forget(queue)
         self.ledger.queues.pop(queue, None)
-        if (heir := next(iter(self._queues()), None)) is None or not (unread or queue.state.trees.by_root):
+        heir = next((other for other in self._queues() if other is not queue), None)
+        if heir is None or not (unread or queue.state.trees.by_root):
             return
         self.follow(heir)
-        for root in self.ledger.inherit(heir, queue, unread):
+        for root in self.ledger.inherit(heir, queue, unread, ends):
             if self.ledger.ended_ms(root) is None:
                 self.endings.unsure.add(root)
                 self._note_changed(root)

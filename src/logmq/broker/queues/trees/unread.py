@@ -12,18 +12,19 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
+from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.messages.reading import damaged_range
 from logmq.broker.queues.messages.scanning import members_in
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.partition_state import PartitionState
-from logmq.broker.queues.state.values import Range
+from logmq.broker.queues.state.values import PartitionEnd, Range
 from logmq.errors import Damaged, OffsetOutOfRange, UnknownTopic
 from logmq.limits import READ_SIZE
-from logmq.model import Format, TopicPartition
+from logmq.model import Format, TopicMetadata, TopicPartition
 
 
-class _Chunk(NamedTuple):
+class Chunk(NamedTuple):
     """Messages that were unread when they were searched."""
 
     span: Range
@@ -41,7 +42,7 @@ class _Search:
         self.end = 0
         """The messages from here on are neither searched nor pending."""
         self.pending = deque[Range]()
-        self.chunks: list[_Chunk] = []
+        self.chunks: list[Chunk] = []
 
 
 class UnreadMembers:
@@ -78,7 +79,8 @@ class UnreadMembers:
                 if chunk.span.end <= end:
                     counts += chunk.counts
                 elif chunk.span.start < end:
-                    counts += (await _read_chunk(queue, index, Range(chunk.span.start, end))).counts
+                    first = await read_chunk(queue.context, queue.topic(), index, Range(chunk.span.start, end))
+                    counts += first.counts
         return counts
 
     def queues_with(self, root: str) -> list[Queue]:
@@ -86,8 +88,17 @@ class UnreadMembers:
         searches = self._searches.items() if root in self.counts else ()
         return [queue for (queue, _), search in searches if any(root in chunk.counts for chunk in search.chunks)]
 
+    def ends_of(self, queue: Queue) -> list[PartitionEnd]:
+        """Up to where the members in an open queue have been read or found."""
+        ends = []
+        for index, jobs in queue.state.partitions.items():
+            search = self._searches.get((queue, index))
+            searched = 0 if search is None else min([search.end, *[span.start for span in search.pending]])
+            ends.append(PartitionEnd(queue.state.topic_id, index, max(jobs.cursor, searched)))
+        return ends
+
     def forget(self, queue: Queue) -> Counter[str]:
-        """Stop counting the members in a queue that was closed, and return their numbers by root."""
+        """Stop counting the members in a queue that is being deleted, and return their numbers by root."""
         counts = Counter[str]()
         for key in [key for key in self._searches if key[0] is queue]:
             for chunk in self._searches.pop(key).chunks:
@@ -110,7 +121,7 @@ class UnreadMembers:
             if (span := _first_unread(jobs, search.pending[0])) is None:
                 search.pending.popleft()
                 continue
-            chunk = await _read_chunk(queue, index, span)
+            chunk = await read_chunk(queue.context, queue.topic(), index, span)
             queue.topic()
             search.pending[0] = Range(chunk.span.end, search.pending[0].end)
             if chunk.counts or chunk.damage:
@@ -136,7 +147,7 @@ class UnreadMembers:
                 self._uncounted(chunk)
         search.chunks = kept
 
-    def _uncounted(self, chunk: _Chunk) -> _Chunk:
+    def _uncounted(self, chunk: Chunk) -> Chunk:
         """Take a chunk's members out of `counts`, and return the chunk."""
         for root, count in chunk.counts.items():
             self.counts[root] -= count
@@ -159,14 +170,14 @@ def _first_unread(jobs: PartitionState, span: Range) -> Range | None:
     return next((part for part in parts if part.start < part.end), None)
 
 
-async def _read_chunk(queue: Queue, index: int, span: Range) -> _Chunk:
+async def read_chunk(context: QueueContext, topic: TopicMetadata, index: int, span: Range) -> Chunk:
     """Search the first messages of a range, also those of open transactions. Raises: Unavailable, UnknownTopic."""
     try:
-        window = await queue.context.reader.read(queue.topic(), index, span.start, READ_SIZE, uncommitted=True)
+        window = await context.reader.read(topic, index, span.start, READ_SIZE, uncommitted=True)
     except Damaged as error:
-        return _Chunk(Range(span.start, min(span.end, damaged_range(error, span.start).end)), Counter(), str(error))
+        return Chunk(Range(span.start, min(span.end, damaged_range(error, span.start).end)), Counter(), str(error))
     except OffsetOutOfRange as error:
-        return _Chunk(Range(span.start, max(span.start + 1, error.log_start_offset)), Counter())
+        return Chunk(Range(span.start, max(span.start + 1, error.log_start_offset)), Counter())
 
     searched = Range(span.start, min(span.end, max(span.start + 1, window.chunk.next_offset)))
-    return _Chunk(searched, await members_in(window, searched))
+    return Chunk(searched, await members_in(window, searched))

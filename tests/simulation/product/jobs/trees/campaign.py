@@ -10,7 +10,6 @@ operating.py     the operator
 history.py       what all these have done and seen
 model.py         the rules that a history has to follow; facts.py works out when a tree can have ended
 planted_bugs.py  the bugs that the model has to find, with their scenarios
-known_faults.py  the violations that the product still has
 """
 
 from __future__ import annotations

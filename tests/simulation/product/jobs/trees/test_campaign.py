@@ -3,26 +3,17 @@
 from __future__ import annotations
 
 import pytest
-from tests.simulation.product.jobs.campaign import Outcome
 from tests.simulation.product.jobs.planted_bugs import PlantedBug
+from tests.simulation.product.jobs.program import Step
 from tests.simulation.product.jobs.trees.campaign import run_seed
-from tests.simulation.product.jobs.trees.known_faults import KNOWN_FAULTS, known_fault_of
-from tests.simulation.product.jobs.trees.planted_bugs import PLANTED_BUGS
-from tests.simulation.product.jobs.trees.program import TREE_SEEDS
+from tests.simulation.product.jobs.trees.planted_bugs import PLANTED_BUGS, SHORT_READ_AHEAD, Scenario
+from tests.simulation.product.jobs.trees.program import TREE_SEEDS, Node
 from tests.simulation.seeds import at_length, fresh
 
 _COMMAND = "python -m tests.simulation.product.jobs"
 _CI_COUNT = 25
 _FRESH_COUNT = 40
 _LONG_COUNT = 2_000
-
-
-def check(seed: int) -> Outcome:
-    outcome = run_seed(seed)
-    for violation in outcome.violations:
-        if known_fault_of(violation, outcome.history) is None:
-            pytest.fail(f"{outcome.report(violation)}\nTo run it again: {_COMMAND} {seed}", pytrace=False)
-    return outcome
 
 
 @pytest.mark.parametrize(
@@ -35,7 +26,9 @@ def check(seed: int) -> Outcome:
     ],
 )
 def test_trees_follow_the_model(number: int) -> None:
-    check(TREE_SEEDS[number])
+    outcome = run_seed(seed := TREE_SEEDS[number])
+    if outcome.violations:
+        pytest.fail(f"{outcome.report(outcome.violations[0])}\nTo run it again: {_COMMAND} {seed}", pytrace=False)
 
 
 @pytest.mark.parametrize("seed", [pytest.param(0, marks=pytest.mark.slow), *at_length(range(1, 10))])
@@ -51,8 +44,7 @@ def test_the_model_finds_a_planted_bug(bug: PlantedBug, seed: int, monkeypatch: 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", KNOWN_FAULTS, ids=lambda fault: fault.name)
-def test_a_known_fault_still_exists(fault) -> None:
-    outcome = fault.scenario.run()
-    found = [known_fault_of(violation, outcome.history) for violation in outcome.violations]
-    assert fault in found, f"if {fault.name} is fixed, delete it"
+def test_the_first_root_counts_as_cancelled_if_it_is_purged_unread() -> None:
+    long_backlog = SHORT_READ_AHEAD | {"logmq.broker.queues.tools.changing.JOBS_CANCELLED_WITH_RECORDS_MAX": 1}
+    outcome = Scenario([Node("green")], operator=[Step(1, "purge")] * 8, backlog_count=6, patches=long_backlog).run()
+    assert not outcome.violations, outcome.report(outcome.violations[0])

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 
 import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_both_engines_slowly, on_one_broker
 from tests.unit.broker.queues.trees.forest import LAST, OTHER, ROOT, SECOND_ROOT, STEP, Forest, call, numbers, uuid
 
 from logmq.broker.queues.intake import intake
+from logmq.broker.queues.state.changes import TreesSet
+from logmq.broker.queues.state.trees import QueueTrees, Tally
+from logmq.broker.queues.state.values import TreePart
 from logmq.broker.queues.storing import state_log
 from logmq.broker.queues.tools import changing, tree_retries
 from logmq.errors import InvalidJobRequest, UnknownJob
@@ -168,6 +172,31 @@ async def test_members_that_are_removed_count_as_cancelled_even_if_unread(
     assert await forest.run(LAST) == []
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+@on_both_engines_slowly
+async def test_a_member_that_is_sent_to_a_deleted_queue_fails_only_its_own_tree(
+    rig: Rig, restarts: bool, stored_form: None
+) -> None:
+    retired = f"{GROUP}.queue.retired"
+    forest = await Forest.on(rig)
+    await rig.create(retired)
+    await rig.broker.queues.open(GROUP, retired)
+    for number, root in enumerate([ROOT, SECOND_ROOT]):
+        await forest.add(root, root=root)
+        await forest.add(number, root=root, topic=retired)
+    await forest.run(retired)
+
+    await rig.broker.queues.delete(GROUP, retired)
+    await forest.add(7, topic=retired)
+    if restarts:
+        await rig.restart()
+    await forest.run()
+
+    assert await forest.state() == ("failed", TreeCounts(done=2))
+    assert not (await forest.report()).is_exact
+    assert await forest.state(SECOND_ROOT) == ("done", TreeCounts(done=2))
+
+
 # -- cancelling --------------------------------------------------------------------------------------------------------
 
 
@@ -277,3 +306,13 @@ async def test_a_last_step_does_not_take_the_root_of_an_expired_tree_for_the_tre
     step = await forest.job(STEP)
     assert step.state is JobState.DEAD
     assert "no longer known" in step.error
+
+
+@pytest.mark.parametrize("ended_ms", [None, 5])
+def test_the_parts_for_a_snapshot_stay_as_they_were(ended_ms: int | None) -> None:
+    trees = QueueTrees()
+    trees.apply(TreesSet(1, [TreePart("root", dead=1, ended_ms=ended_ms)]))
+    parts = trees.parts_now()
+    trees.count_retried(Tally(Counter(), Counter([1])))
+    assert parts == [TreePart("root", 1, dead=1, ended_ms=ended_ms)]
+    assert trees.parts_now() == [trees.by_root["root"]] == [TreePart("root", 1, unfinished=1)]

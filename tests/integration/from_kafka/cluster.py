@@ -101,6 +101,7 @@ class Cluster:
     def commit(self, group: str, topic: str, offsets: Mapping[int, int]) -> None:
         with self.consumer(group) as consumer:
             committed = [TopicPartition(topic, index, offset, leader_epoch=3) for index, offset in offsets.items()]
+            consumer.committed(committed, timeout=60)  # unlike a commit, this waits until a new coordinator is ready
             consumer.commit(offsets=committed, asynchronous=False)
 
     # -- looking -------------------------------------------------------------------------------------------------------

@@ -153,14 +153,15 @@ class Topics:
         async with self.changing:
             topics = {topic.name: topic for topic in await self._meta.topics()}
             await self.codecs.reload(topics.values())
+            if topics == self.by_name:
+                return
             gone = {name for name, topic in self.by_name.items() if not _is_same(topic, topics.get(name))}
-            if topics != self.by_name:
-                for topic in topics.values():
-                    self._announce_growth(topic)
-                self.by_name = topics
-                self._index()
-                self.version += 1
-                self.conversions.resume(topics.values())
+            for topic in topics.values():
+                self._announce_growth(topic)
+            self.by_name = topics
+            self._index()
+            self.version += 1
+            self.conversions.resume(topics.values())
         if gone:
             call_each(self._gone_listeners, gone)
 

@@ -235,3 +235,19 @@ def test_brokers_that_delete_all_superusers_at_the_same_time_leave_one(seed: int
         assert (list(await metas[0].entries(KIND)), outcomes.count(None)) == (refused, 2)
 
     run(delete())
+
+
+def test_a_poll_decodes_only_the_topics_that_have_changed() -> None:
+    async def poll() -> None:
+        world = World()
+        writer, reader = meta(world, "writer"), meta(world, "reader")
+        for name in ("altered", "kept"):
+            await writer.create_topic(name, Format.BATCH, 1, {})
+        _, kept = await reader.topics()
+
+        await writer.add_partitions("altered", 2)
+        altered, still_kept = await reader.topics()
+        assert altered.partition_count == 2
+        assert still_kept is kept
+
+    run(poll())

@@ -22,7 +22,7 @@ import json
 from base64 import urlsafe_b64encode
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
@@ -74,6 +74,19 @@ _NO_ENTRIES: Mapping[str, str | None] = {}
 T = TypeVar("T")
 
 
+class _PolledTopic(NamedTuple):
+    """A topic as a poll has found it. Its text is decoded only once, since each change causes a poll of all topics."""
+
+    text: bytes
+    fields: Fields
+    metadata: TopicMetadata
+
+    @property
+    def is_dropping(self) -> bool:
+        """Whether its drop has begun."""
+        return bool(self.fields.get("dropping"))
+
+
 class ClusterMeta:
     """The cluster's topics in the state of the last poll; users, rules and the like as entries."""
 
@@ -105,8 +118,9 @@ class ClusterMeta:
         """The version that was last read or written."""
         self._foreign_version = 0
         """The last version that this broker has read without having written it."""
-        self._has_drops = False
-        self._known: dict[str, Fields] = {}
+        self._known: dict[str, _PolledTopic] = {}
+        self._there: list[TopicMetadata] = []
+        """The known topics that are not being dropped."""
         self._on_change: Callable[[], None] = _nothing
         self._on_drop: Callable[[], None] = _nothing
         self._on_silence: Callable[[str], None] | None = None
@@ -146,12 +160,22 @@ class ClusterMeta:
                 return False
             topics = await self._kv.under(TOPICS)
             await self._read_counters()  # so that the catalog learns of a newer version before it is used
-            self._known = {key.removeprefix(TOPICS): json.loads(one.value) for key, one in sorted(topics.items())}
-            self._has_drops = any(fields.get("dropping") for fields in self._known.values())
+            polled_topics = [self._decoded(key.removeprefix(TOPICS), topics[key].value) for key in sorted(topics)]
+            self._known = {topic.metadata.name: topic for topic in polled_topics}
+            self._there = [topic.metadata for topic in polled_topics if not topic.is_dropping]
             self._version = version
             self._polled = counters
             self._on_change()
             return True
+
+    def _decoded(self, name: str, text: bytes) -> _PolledTopic:
+        if (known := self._known.get(name)) is not None and known.text == text:
+            return known
+        fields = json.loads(text)
+        return _PolledTopic(text, fields, self._topic(name, fields))
+
+    def _polled_fields(self, name: str) -> Fields | None:
+        return self._known[name].fields if name in self._known else None
 
     async def _read_counters(self) -> StoredValue | None:
         """Needs the lock. Raises: ServiceTimeout, also if etcd has gone back to an older version."""
@@ -177,15 +201,12 @@ class ClusterMeta:
 
     def specs(self) -> list[LogSpec]:
         """The logs of all topics at the last poll."""
-        return [spec for topic in self._there() for spec in specs_with_copies(topic)]
-
-    def _there(self) -> list[TopicMetadata]:
-        return [self._topic(name, fields) for name, fields in self._known.items() if not fields.get("dropping")]
+        return [spec for topic in self._there for spec in specs_with_copies(topic)]
 
     async def topics(self) -> list[TopicMetadata]:
         """Refresh, and return all topics except those that are being dropped. Raises: Unavailable."""
         await self.refresh()
-        return self._there()
+        return list(self._there)
 
     async def dropping(self) -> list[TopicMetadata]:
         """Refresh, and return the topics whose drop has begun but not finished. Raises: Unavailable."""
@@ -194,15 +215,11 @@ class ClusterMeta:
 
     def has_drops(self) -> bool:
         """Whether topics were being dropped at the last poll."""
-        return self._has_drops
+        return len(self._there) < len(self._known)
 
     def drops(self) -> list[tuple[TopicMetadata, set[int]]]:
         """Topics that were being dropped at the last poll, with the lanes that may still hold their logs."""
-        return [
-            (self._topic(name, fields), set(fields["lanes"]))
-            for name, fields in self._known.items()
-            if fields.get("dropping")
-        ]
+        return [(topic.metadata, set(topic.fields["lanes"])) for topic in self._known.values() if topic.is_dropping]
 
     async def strike(self, topic: TopicMetadata, lanes: Collection[int]) -> None:
         """Record that these lanes no longer hold logs of a topic that is being dropped. Raises: Unavailable."""
@@ -331,7 +348,7 @@ class ClusterMeta:
     ) -> TopicMetadata:
         """Record that these partitions use their new logs. Once all do, it is a batch topic. Raises: UnknownTopic."""
         done = set(indexes)
-        if done.isdisjoint(self._known.get(topic.name, {}).get("unconverted", ())):
+        if done.isdisjoint((self._polled_fields(topic.name) or {}).get("unconverted", ())):
             return topic
 
         def finish(_: Fields, fields: Fields | None) -> Fields:
@@ -355,7 +372,7 @@ class ClusterMeta:
         Each leader switches its logs by itself, so it is never certain that no partition uses its copy.
         """
         await self.refresh()
-        return self._topic(name, _known(name, self._known.get(name)))
+        return self._topic(name, _known(name, self._polled_fields(name)))
 
     async def begin_drop(self, name: str) -> TopicMetadata:
         """Mark a topic as being dropped, and note the lanes that have its logs. Raises: UnknownTopic."""

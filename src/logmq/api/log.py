@@ -534,6 +534,9 @@ class Log(ABC):
         The default is `"ready"`, `"delayed"` and `"waiting"`, or `"failed"` with the filter `release` or `failure`.
         The other state is `"running"`. Jobs that wait in an outbox of this client are first moved to their queues.
         Raises `TimedOut` if that is not possible.
+
+        The broker first finds all the jobs. Until then, interrupting the call changes no job; afterwards, the broker
+        goes on.
         """
         return self._administer(
             lambda admin: task_admin(self, admin, group, queue).change("cancel", task, states, filters)

@@ -76,6 +76,16 @@ async def test_all_jobs_are_found_first_and_the_change_survives_its_client(simul
     assert await mq.cancel_jobs("mail", dry_run=True) == 0
 
 
+@on_both_engines
+async def test_a_caller_that_gives_up_while_jobs_are_being_found_changes_nothing(simulation):
+    mq = await backlog(simulation)
+    simulation.keep_brokers_busy(0.05)
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(mq.cancel_jobs("mail"), 1)
+    await asyncio.sleep(120)
+    assert await mq.cancel_jobs("mail", dry_run=True) == JOB_COUNT
+
+
 @on_one_broker
 async def test_a_broker_that_crashes_halfway_leaves_the_outcome_unknown(simulation):
     mq = await backlog(simulation)

@@ -181,7 +181,11 @@ def _change(server: Address, change: _Change, yes: bool) -> _Changed | None:
 
 def _change_many(server: Address, change: _Change) -> _Changed:
     sample = sample_of_search(server, change) if isinstance(change, calls.TaskToRetry) else []
-    return _Changed(_send(server, change).count, sample)
+    try:
+        return _Changed(_send(server, change).count, sample)
+    except KeyboardInterrupt:
+        click.echo("interrupted; unless the broker was still finding the jobs, it changes all of them", err=True)
+        raise
 
 
 def _confirm(change: _Change, count: int) -> None:

@@ -6,7 +6,7 @@
     event: problem     data: a problem document
 
 Progress is reported only while the work advances, so a client times out if the work is stuck.
-A change continues if the client disconnects, and a dry run stops.
+If the client disconnects while jobs are being found, nothing is changed. Once all are found, the change goes on.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _PROGRESS_INTERVAL_S = 0.2
 
 
 async def answer_change(
-    request: Request, change: Coroutine[Any, Any, ChangedJobs], progress: ChangeProgress, *, is_dry_run: bool
+    request: Request, change: Coroutine[Any, Any, ChangedJobs], progress: ChangeProgress
 ) -> Response:
     """Run a change, and answer with its result or with its progress. An early error gets its own HTTP status."""
     if negotiate_type(request, (JSON, EVENTS)) == JSON:
@@ -41,12 +41,10 @@ async def answer_change(
     await asyncio.wait([changing], timeout=_PROGRESS_INTERVAL_S)
     if changing.done():
         return answer_events([event_of("end", changing.result())])
-    return answer_events(_events(changing, progress, is_dry_run=is_dry_run))
+    return answer_events(_events(changing, progress))
 
 
-async def _events(
-    changing: asyncio.Task[ChangedJobs], progress: ChangeProgress, *, is_dry_run: bool
-) -> AsyncIterator[bytes]:
+async def _events(changing: asyncio.Task[ChangedJobs], progress: ChangeProgress) -> AsyncIterator[bytes]:
     reported_count = None
     try:
         while not changing.done():
@@ -59,5 +57,5 @@ async def _events(
     except LogMQError as error:
         yield event_of("problem", problem_of(error))
     finally:
-        if is_dry_run:
+        if progress.is_finding:
             changing.cancel()

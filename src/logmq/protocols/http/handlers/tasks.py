@@ -288,7 +288,7 @@ async def _change(request: Request, body: TaskToRetry | TaskToCancel, action: st
         audit_change(request, action)
         return changed
 
-    return await answer_change(request, run(), progress, is_dry_run=body.dry_run)
+    return await answer_change(request, run(), progress)
 
 
 async def _changed(

@@ -34,7 +34,7 @@ class Strays:
             self._ends[topic_id, index] = max(offset, self._ends.get((topic_id, index), 0))
 
     async def among(self, roots: Iterable[str], queues: Sequence[Queue]) -> set[str]:
-        """Those of these trees that have members in the topics of none of the group's `queues`. Raises: LogMQError."""
+        """Return the roots whose trees have members that none of the group's `queues` reads. Raises: LogMQError."""
         topics = self._context.logs.topics
         names = {name for name in topics.names() if is_task_queue(self._group, name)}
         names.difference_update([queue.state.topic for queue in queues])

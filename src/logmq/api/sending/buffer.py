@@ -16,7 +16,7 @@ from logmq.client.errors import OutcomeUnknown, SendError
 from logmq.limits import KIB, MIB
 from logmq.runtime.clock import SYSTEM_CLOCK
 
-_CHUNK_SIZE = 512 * KIB
+_CHUNK_SIZE = 256 * KIB
 """The caller hands its messages to the sender when they have this size, or after `_LINGER_S`."""
 _LINGER_S = 0.005
 _TICK_S = 0.0005

@@ -12,6 +12,7 @@ which are only in memory. See `queues/core/holds.py`.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Collection, Container, Iterator, Mapping
 
 import msgspec
@@ -56,6 +57,10 @@ def automatic_topics(group: str, topic: str, entry: Registration) -> set[str]:
     return {results_topic(group, topic), automatic_letter_topic(group, topic, is_unique=entry.has_unique_name)}
 
 
+def _is_native(entry: Registration | None) -> bool:
+    return entry is not None and not entry.kafka_only
+
+
 class QueueRegistry:
     """The entries of all queues, by group and by topic. Only `held_from` is thread-safe."""
 
@@ -63,10 +68,14 @@ class QueueRegistry:
         self._meta = meta
         self._by_group: dict[str, dict[str, Registration]] = {}
         self._by_topic: dict[str, dict[str, Registration]] = {}
-        self._written: dict[tuple[str, str], set[str]] = {}
+        self._written: dict[tuple[str, str], tuple[str, ...]] = {}
         """By group and topic, the topics in which a queue may have results or dead letters."""
-        self._writers: dict[str, dict[str, set[str]]] = {}
-        """By topic and group, the topics of the queues that may have results or dead letters there."""
+        self._writers: dict[str, dict[str, int]] = {}
+        """By topic and group, how many queues may have results or dead letters there."""
+        self._native_counts = Counter[str]()
+        """By group, how many of its queues are not `kafka_only`."""
+        self._reset_topics: set[str] = set()
+        """What `pop_reset_topics` returns next."""
         self._released: dict[str, dict[str, Mapping[int, int]]] = {}
         """The release points, by group, topic and partition."""
         self._changed: dict[str, int] = {}
@@ -78,6 +87,8 @@ class QueueRegistry:
         self._changing = asyncio.Lock()
         self.version = 0
         """Grows with every change."""
+        self.altered_version = 0
+        """Grows with every change, except for a new entry that leaves the defaults of its group as they are."""
         self._listeners: list[Callable[[], None]] = []
 
     def on_change(self, listener: Callable[[], None]) -> None:
@@ -90,7 +101,7 @@ class QueueRegistry:
 
     def __len__(self) -> int:
         """The number of queues."""
-        return sum(map(len, self._by_group.values()))
+        return len(self._written)
 
     def of_group(self, group: str) -> Mapping[str, Registration]:
         """The queues of a group, by topic."""
@@ -106,7 +117,7 @@ class QueueRegistry:
 
     def is_kafka_only(self, group: str) -> bool:
         """Whether the group has Kafka's defaults. True for a group without queues."""
-        return all(one.kafka_only for one in self.of_group(group).values())
+        return not self._native_counts[group]
 
     def is_limited(self, group: str, topic: str) -> bool:
         """Whether only readers of its topic have used a queue, so that its holds on retention are limited."""
@@ -151,8 +162,15 @@ class QueueRegistry:
         self._enter(group, topic, registration)
 
     def _enter(self, group: str, topic: str, registration: Registration | None) -> None:
-        if self.of_group(group).get(topic) == registration:
+        old = self.of_group(group).get(topic)
+        if old == registration:
             return
+
+        was_kafka_only = group in self._by_group and self.is_kafka_only(group)
+        self._native_counts[group] += _is_native(registration) - _is_native(old)
+        if old is not None or (was_kafka_only and not self.is_kafka_only(group)):
+            self.altered_version += 1
+
         self._note_written(group, topic, registration)
         self._secrets.clear()
         self.version += 1
@@ -166,23 +184,25 @@ class QueueRegistry:
             self._limits.pop(topic, None)
         if group not in self._by_group:
             self._released.pop(group, None)
-            del self._changed[group]
+            del self._changed[group], self._native_counts[group]
         call_each(self._listeners)
 
     def _note_written(self, group: str, topic: str, entry: Registration | None) -> None:
         """Note which topics a queue writes to, and set the release points of all its topics back to 0."""
-        before = self._written.pop((group, topic), set())
+        before = set(self._written.pop((group, topic), ()))
         written = set() if entry is None else automatic_topics(group, topic, entry).union(entry.letters)
         if written:
-            self._written[group, topic] = written
+            self._written[group, topic] = tuple(sorted(written))
         for name in (topic, *before, *written):
             self._released.get(group, {}).pop(name, None)
+            self._reset_topics.add(name)
 
         for name in sorted(written - before):
-            self._writers.setdefault(name, {}).setdefault(group, set()).add(topic)
+            by_group = self._writers.setdefault(name, {})
+            by_group[group] = by_group.get(group, 0) + 1
         for name in before - written:
             by_group = self._writers[name]
-            by_group[group].remove(topic)
+            by_group[group] -= 1
             if not by_group[group]:
                 del by_group[group]
             if not by_group:
@@ -194,12 +214,17 @@ class QueueRegistry:
         """The names of all topics that have an owner. Some of those topics may not exist."""
         return list(self._by_topic | self._writers)
 
+    def pop_reset_topics(self) -> Collection[str]:
+        """The topics for which the entry of an owner has changed since the last call. Some of them may not exist."""
+        topics, self._reset_topics = self._reset_topics, set()
+        return topics
+
     def owners_of(self, topic: str) -> list[str]:
         """The groups that have jobs, results or dead letters in a topic."""
         return list(self._by_topic.get(topic, {}) | self._writers.get(topic, {}))
 
     def written_by(self, group: str, topic: str) -> Collection[str]:
-        """The topics in which a queue may have results or dead letters."""
+        """The topics in which a queue may have results or dead letters, in the order of their names."""
         return self._written.get((group, topic), ())
 
     def writes_to(self, group: str, topic: str) -> bool:

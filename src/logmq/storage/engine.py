@@ -248,8 +248,8 @@ class PendingWork(Struct, frozen=True):
     """What unfinished jobs will store when they end."""
 
     size: int = 0
-    job_sizes: Mapping[str, int] = {}
-    """By topic, the bytes that each new message adds to `size`."""
+    job_size_in: Callable[[str], int] = lambda _topic: 0
+    """Returns the bytes that each new message in a topic adds to `size`."""
     outcome_topics: Container[str] = frozenset()
     """The topics in which workers store outcomes themselves."""
 

@@ -17,7 +17,8 @@ from typing import Any, NamedTuple
 import pytest
 from tests.simulation.cluster.world import Link
 from tests.simulation.network import End
-from tests.simulation.product.simulation import Simulation, simulate
+from tests.simulation.product.simulation import Simulation, on_one_broker, simulate
+from tests.simulation.product.test_idle_queues import REST_S
 
 import logmq
 
@@ -255,3 +256,25 @@ def test_only_what_the_table_allows_grows(name: str, broker_count: int, tmp_path
             grown.append((phase, over))
             print("  most of all:", dict((large[phase].calls - small[phase].calls).most_common(16)))
     assert not grown
+
+
+async def create_queues(simulation: Simulation, numbers: range, pause_s: float = 0) -> None:
+    """Create task queues, each with its topic."""
+    for number in numbers:
+        topic = f"tasks.queue.other{number}"
+        assert (await simulation.http("POST", "/topics", {"name": topic})).status == 201
+        assert (await simulation.http("PUT", f"/groups/tasks/queues/{topic}")).status == 200
+        await asyncio.sleep(pause_s)
+
+
+@on_one_broker
+async def test_a_new_queue_costs_the_same_beside_many_others(simulation: Simulation) -> None:
+    async def calls_for(numbers: range) -> int:
+        await asyncio.sleep(REST_S)
+        cost = await cost_of(simulation, lambda: create_queues(simulation, numbers, pause_s=0.1))
+        return cost.counts[BROKER]
+
+    await create_queues(simulation, range(20))
+    beside_few = await calls_for(range(20, 50))
+    await create_queues(simulation, range(50, 200))
+    assert await calls_for(range(200, 230)) < SAME * beside_few

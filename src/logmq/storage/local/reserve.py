@@ -133,11 +133,9 @@ class Reserve:
 
         `waiting_size` bytes of earlier calls have yet to be written.
         """
-        job_sizes = self._work.job_sizes
         work_size = 0
         for append in appends:
-            if append.partition.topic in job_sizes:
-                work_size += job_sizes[append.partition.topic] * append.offset_count
+            work_size += self._work.job_size_in(append.partition.topic) * append.offset_count
         self._unmeasured_size -= size + work_size
         if self._unmeasured_size >= 0:
             self._is_work_outdated = True

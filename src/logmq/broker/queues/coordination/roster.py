@@ -109,11 +109,11 @@ class Roster:
             self._active.pop(served, None)
 
     def to_tidy(self) -> list[ServedQueue]:
-        """The queues whose periodic work is due. A rest also ends when settings, queues or the queue's topic change."""
+        """The queues whose periodic work is due. A rest also ends when settings, entries or its topic change."""
         context = self._context
         self._round_ms = context.clock.now_ms()
         now_s = context.clock.monotonic()
-        settings_version = context.group_settings.version + context.registry.version
+        settings_version = context.group_settings.version + context.registry.altered_version
         if settings_version != self._settings_version:
             self._end_rests(list(self._resting))
         elif now_s >= self._first_end_s or context.logs.topics.version != self._topics_version:

@@ -32,7 +32,7 @@ _QUEUES_PER_TURN = 500
 _PAUSE_SHARE = 1 / 6
 """The pause between two updates of the release points, as a share of the interval between two checks of retention."""
 _FIRST_UPDATES_S = 5.0
-"""For this long after a change of the queues, as at the start, each call asks for the release points."""
+"""For this long after a change of a queue's entry, as at the start, each call asks for the points of its topics."""
 
 PointsByOwner: TypeAlias = dict[str, dict[str, dict[int, int]]]
 """Release points by topic, group and partition."""
@@ -98,18 +98,23 @@ class Holds:
         self._ask = ask
         self._asking = asyncio.Lock()
         """Held until an answer is noted, so that an earlier answer cannot replace a later one."""
-        self._version = -1
-        self._changed_s = 0.0
-        """When `update_all` first saw this version of the registry."""
+        self._changed_s: dict[str, float] = {}
+        """The topics whose owners have changed lately, each with the time at which `update_all` saw that."""
         self._due_s = 0.0
         self._limits_due_s = 0.0
         self._silent_since_s: dict[str, float] = {}
         """The groups whose coordinators did not answer the last time, by the clock of locks."""
 
     async def update_all(self) -> None:
-        """Ask for the release points of all owned topics if that is due. To be called every second or so."""
-        if not self._is_due():
+        """Ask for the release points of the owned topics for which that is due. To be called every second or so."""
+        now_s = self._context.clock.monotonic()
+        self._changed_s = {name: at_s for name, at_s in self._changed_s.items() if now_s < at_s + _FIRST_UPDATES_S}
+        self._changed_s |= dict.fromkeys(sorted(self._registry.pop_reset_topics()), now_s)
+        if now_s < self._due_s:
+            await self.update(self._changed_s)
             return
+
+        self._due_s = now_s + self._config.retention_check_interval_ms / 1000 * _PAUSE_SHARE
         topics = self._deletable(self._registry.owned_topics())
         self._registry.forget_releases(except_for={topic.name for topic in topics})
         self._note_silence(await self._update(topics))
@@ -119,16 +124,6 @@ class Holds:
             async for topic in in_turns(topics):
                 if any(entry.is_limited for entry in self._registry.of_topic(topic.name).values()):
                     self._registry.set_limits(topic, await self._limits_of(topic))
-
-    def _is_due(self) -> bool:
-        now_s = self._context.clock.monotonic()
-        if self._version != self._registry.version:
-            self._version = self._registry.version
-            self._changed_s = now_s
-        if now_s < self._due_s and now_s >= self._changed_s + _FIRST_UPDATES_S:
-            return False
-        self._due_s = now_s + self._config.retention_check_interval_ms / 1000 * _PAUSE_SHARE
-        return True
 
     async def update(self, names: Collection[str]) -> None:
         """Ask for the release points of these topics."""

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from contextlib import suppress
+from functools import cache
 
 from logmq.broker.queues.coordination.coordinator import QueueCoordinator
 from logmq.broker.queues.core.context import QueueContext
@@ -59,56 +59,58 @@ class OutcomeTopics:
 
 
 class PendingWorkEstimate:
-    """Estimates that space. What one job of each queue needs is worked out only after a change. Not thread-safe."""
+    """Estimates that space. What one job needs is worked out on demand, and kept until a change. Not thread-safe."""
 
     def __init__(self, context: QueueContext) -> None:
         self._context = context
         self._basis: object = None
         """All that the other fields follow from."""
-        self._by_queue: dict[tuple[str, str], int] = {}
-        """By group and topic, what one job needs."""
-        self._by_topic = Counter[str]()
+        self._of_queue = cache(self._job_size_of)
+        self._in_topic = cache(self._job_size_in)
         self._outcome_topics = OutcomeTopics(context.logs.topics)
 
     def of(self, coordinators: Collection[QueueCoordinator]) -> PendingWork:
         """What the queues of these coordinators need."""
         context = self._context
-        basis = context.registry.version, context.group_settings.version, context.logs.topics.version, len(coordinators)
+        basis = context.registry.version, context.group_settings.version, context.logs.topics.version
         if basis != self._basis:
             self._basis = basis
-            self._find_job_sizes([served for coordinator in coordinators for served in coordinator])
+            self._of_queue.cache_clear()
+            self._in_topic.cache_clear()
+            self._outcome_topics = self._find_outcome_topics()
 
         size = 0
         for served in [served for coordinator in coordinators for served in coordinator.active()]:
-            if job_size := self._by_queue.get((served.queue.state.group, served.queue.state.topic)):
+            if job_size := self._of_queue(served.queue.state.group, served.queue.state.topic):
                 with suppress(LogMQError):  # the queue or its topic is being deleted
                     size += job_size * _unfinished_count(served)
-        return PendingWork(size, self._by_topic, self._outcome_topics)
+        return PendingWork(size, self._in_topic, self._outcome_topics)
 
-    def _find_job_sizes(self, queues: Iterable[ServedQueue]) -> None:
-        """Jobs without records need nothing, as snapshots replace their rows in the state log."""
-        context = self._context
-        self._by_queue = {}
-        self._by_topic = Counter()
-        self._outcome_topics = OutcomeTopics(context.logs.topics)
-        for served in queues:
-            group = served.queue.state.group
-            name = served.queue.state.topic
-            if context.registry.is_limited(group, name):
-                continue  # the right to read a topic must not be enough to keep others from writing
+    def _find_outcome_topics(self) -> OutcomeTopics:
+        registry = self._context.registry
+        topics = OutcomeTopics(self._context.logs.topics)
+        for group in registry:
+            if any(is_task_queue(group, name) and not one.is_limited for name, one in registry.of_group(group).items()):
+                topics.add_namespace(group)
+        return topics
 
-            job_size = _RECORD_SIZE if context.settings_of(group, name).keeps_records else 0
-            if is_task_queue(group, name):
-                self._outcome_topics.add_namespace(group)
-                if self._outcome_topics.has_backend(group):
-                    job_size += _BACKEND_RESULT_SIZE
-            if not job_size:
-                continue
+    def _job_size_of(self, group: str, topic: str) -> int:
+        """What one job of a queue needs. Jobs without records need nothing, as snapshots replace their rows."""
+        if self._context.registry.is_limited(group, topic):
+            return 0  # the right to read a topic must not be enough to keep others from writing
 
-            self._by_queue[group, name] = job_size
-            with suppress(LogMQError):  # the queue or its topic is being deleted
-                if served.queue.topic().format is Format.BATCH:  # the offsets of others count bytes
-                    self._by_topic[name] += job_size
+        job_size = _RECORD_SIZE if self._context.settings_of(group, topic).keeps_records else 0
+        if is_task_queue(group, topic) and self._outcome_topics.has_backend(group):
+            job_size += _BACKEND_RESULT_SIZE
+        return job_size
+
+    def _job_size_in(self, name: str) -> int:
+        """What the jobs of one message need, in all the queues of its topic."""
+        topic = self._context.logs.topics.by_name.get(name)
+        if topic is None or topic.format is not Format.BATCH:  # the offsets of others count bytes
+            return 0
+        entries = self._context.registry.of_topic(name)
+        return sum([self._of_queue(group, name) for group, entry in entries.items() if entry.topic_id == topic.id])
 
 
 def _unfinished_count(served: ServedQueue) -> int:

@@ -113,6 +113,9 @@ class Queues:
         self.failures = FailureReports(self.coordinators, self._context)
         self.trees = TreeOperations(self.coordinators, self.preconditions, self._context)
         self._settings: dict[tuple[str, str], QueueSettings] = {}
+        """By group and topic."""
+        self._shared_settings: dict[tuple[str, bool], QueueSettings] = {}
+        """For the queues without limits of their own, by group and by whether they are task queues."""
         self._settings_version = -1
         self._tidying = Chore("the periodic work of queues", self._tidy_forever, store.metrics.problems)
         self._is_stopped = False
@@ -197,20 +200,28 @@ class Queues:
     def settings_of(self, group: str, topic: str = "") -> QueueSettings:
         """Return the settings in force for a group, or with `topic` for one of its queues.
 
-        For a group that has queues, the same object is returned until a setting or the list of queues changes.
+        For a group that has queues, the same object is returned until a setting or the entry of a queue changes.
         """
-        own = self._context.group_settings
-        if (version := own.version + self._registry.version) != self._settings_version:
+        if (version := self._context.group_settings.version + self._registry.altered_version) != self._settings_version:
             self._settings_version = version
             self._settings = {}
-        settings = self._settings.get((group, topic))
-        if settings is None:
-            values = for_queue(own.own(group), topic)
-            settings = queue_settings(values, self._context.config, kafka_only=self._registry.is_kafka_only(group))
-            if settings.records == "auto" and is_task_queue(group, topic) and not self._registry.is_kafka_only(group):
-                settings = replace(settings, records="true", records_only_tasks=True)
-            if self._registry.of_group(group):
-                self._settings[group, topic] = settings
+            self._shared_settings = {}
+        return self._settings.get((group, topic)) or self._find_settings(group, topic)
+
+    def _find_settings(self, group: str, topic: str) -> QueueSettings:
+        """Work out the settings of a queue, and remember them if its group has queues."""
+        of_group = self._context.group_settings.own(group)
+        values = for_queue(of_group, topic)
+        has_tasks = is_task_queue(group, topic)
+        kafka_only = self._registry.is_kafka_only(group)
+        settings = queue_settings(values, self._context.config, kafka_only=kafka_only)
+        if settings.records == "auto" and has_tasks and not kafka_only:
+            settings = replace(settings, records="true", records_only_tasks=True)
+
+        if self._registry.of_group(group):
+            if values == of_group:
+                settings = self._shared_settings.setdefault((group, has_tasks), settings)
+            self._settings[group, topic] = settings
         return settings
 
     # -- creating queues -----------------------------------------------------------------------------------------------

@@ -150,7 +150,7 @@ class ReleasePoints:
         """The partitions of those of the queue's dead-letter topics from which anything is ever deleted."""
         state = self._queue.state
         partitions: list[TopicPartition] = []
-        for name in sorted(self._queue.context.registry.written_by(state.group, state.topic)):
+        for name in self._queue.context.registry.written_by(state.group, state.topic):
             topic = self._logs.topics.by_name.get(name)
             if name != self._results_topic and topic is not None and may_delete(topic):
                 partitions += topic.partitions()

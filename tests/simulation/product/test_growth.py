@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import cProfile
+import gc
+import tracemalloc
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
@@ -64,6 +66,8 @@ TABLE = {
 SAME = 1.25
 """A count stays the same if it grows by less than this, since timers and batches fall differently in each run."""
 WORK_COUNT = 10
+EMPTY_QUEUE_SIZE_MAX = 38_000
+"""The bytes that `logmq.broker` may allocate for a queue without jobs. docs/reference/limits.md has the whole size."""
 DAY_S = 86_400
 
 _SOURCE = Path(logmq.__file__).parent
@@ -278,3 +282,22 @@ async def test_a_new_queue_costs_the_same_beside_many_others(simulation: Simulat
     beside_few = await calls_for(range(20, 50))
     await create_queues(simulation, range(50, 200))
     assert await calls_for(range(200, 230)) < SAME * beside_few
+
+
+@on_one_broker
+async def test_an_empty_queue_takes_little_memory(simulation: Simulation) -> None:
+    await create_queues(simulation, range(5))  # this imports modules and fills caches
+    await asyncio.sleep(REST_S)
+
+    tracemalloc.start()
+    try:
+        await create_queues(simulation, range(5, 55))
+        await asyncio.sleep(REST_S)
+        gc.collect()
+        snapshot = tracemalloc.take_snapshot()
+    finally:
+        tracemalloc.stop()
+
+    lines = snapshot.filter_traces([tracemalloc.Filter(True, f"{_SOURCE / 'broker'}/*")]).statistics("lineno")
+    print(*lines[:20], sep="\n")
+    assert sum(line.size for line in lines) / 50 < EMPTY_QUEUE_SIZE_MAX

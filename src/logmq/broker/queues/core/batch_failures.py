@@ -54,7 +54,7 @@ class BatchFailures:
         """The locks up to this one have run side by side with the call that last made the pause longer."""
         self._probed: set[int] = set()
         """The partitions whose last call was a probe."""
-        self._successes = Counter[int]()
+        self._successes: Counter[int] = Counter()
         """By partition, the calls with limited jobs that have succeeded since the last failure."""
 
     # -- the pace ------------------------------------------------------------------------------------------------------

@@ -18,12 +18,19 @@ class Chore:
     The work itself handles the errors that it expects. Not thread-safe.
     """
 
-    def __init__(self, name: str, work: Callable[[], Awaitable[None]], problems: Problems) -> None:
-        """`name` says what the work does, as in "moving results"."""
-        self._name = name
+    __slots__ = ("_activity", "_owner", "_problems", "_task", "_work")
+
+    def __init__(self, activity: str, work: Callable[[], Awaitable[None]], problems: Problems, owner: str = "") -> None:
+        """`activity` says what the work does, as in "moving results", and `owner` for whom."""
+        self._activity = activity
+        self._owner = owner
         self._work = work
         self._problems = problems
         self._task: asyncio.Task[None] | None = None
+
+    @property
+    def _name(self) -> str:
+        return f"{self._activity} for {self._owner}" if self._owner else self._activity
 
     @property
     def is_running(self) -> bool:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from logmq.broker.queues.core.cancelled_jobs import CancelledJobs
 from logmq.broker.queues.core.chains import Chains
-from logmq.broker.queues.core.counts import counters_of
+from logmq.broker.queues.core.counts import Counting
 from logmq.broker.queues.core.limit_numbers import LimitNumbers
 from logmq.broker.queues.core.owner import StateOwner
 from logmq.broker.queues.core.recorder import Recorder
@@ -59,7 +59,7 @@ class Outcomes:
         chains: Chains,
         numbers: LimitNumbers,
     ) -> None:
-        self.counters = counters_of(owner)
+        self.counters = Counting(owner).counters
         self.records = Recorder(state, owner, clock, lambda: settings().keeps_records)
         self.cancelled = CancelledJobs(state, owner, clock, lambda: settings().result_retention_ms)
         self.payers: dict[JobId, str] = {}

@@ -26,22 +26,22 @@ class StateOwner:
         self.counts = defaultdict[type, int](int)
         """How many changes of each kind were applied since the queue was loaded."""
         self._log = log
-        self._before: defaultdict[type, list[Callable[[Any], object]]] = defaultdict(list)
-        self._after: defaultdict[type, list[Callable[[Any], object]]] = defaultdict(list)
+        self._before: defaultdict[type, tuple[Callable[[Any], object], ...]] = defaultdict(tuple)
+        self._after: defaultdict[type, tuple[Callable[[Any], object], ...]] = defaultdict(tuple)
 
     def before(self, kind: type[C], listener: Callable[[C], object]) -> None:
         """Call `listener` just before each change of this kind is applied, while the old state can still be read.
 
         The listener may apply changes of its own, but only to other jobs than those in the change.
         """
-        self._before[kind].append(listener)
+        self._before[kind] += (listener,)
 
     def after(self, kind: type[C], listener: Callable[[C], object]) -> None:
         """Call `listener` just after each change of this kind has been applied.
 
         Changes that the listener applies are stored with the same commit.
         """
-        self._after[kind].append(listener)
+        self._after[kind] += (listener,)
 
     def note_activity(self) -> None:
         """Wake the queue up if it is asleep. `apply` does so itself, but new messages and due times change nothing."""

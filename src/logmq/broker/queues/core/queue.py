@@ -11,7 +11,7 @@ import itertools
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from functools import partial
-from types import MappingProxyType
+from math import inf
 from typing import Any, Protocol
 
 from msgspec.structs import replace
@@ -96,6 +96,7 @@ _LOCK_WEIGHT = 10
 _PACING_WEIGHT = 4
 """Pacing a job takes as long as making this many jobs ready."""
 _SUSPECT_ATTEMPTS = 2
+_NO_WORKER = WorkerProfile()
 _LASTING_PROBLEMS = frozenset(
     {"damage", "dead letters", "lost letters", "results", "conditions", "parents", "duplicates"}
 )
@@ -240,16 +241,53 @@ class QueueGate(Protocol):
 class Queue:
     """Hands out the jobs of one queue and tracks their locks. Not thread-safe."""
 
-    has_worker = False
-    """Whether a worker has asked for jobs lately. serving/attendance.py sets it."""
-    awaits_topic = False
-    """Whether its topic was missing when it was loaded, without having been deleted."""
-    unread_ends: Mapping[int, int] = MappingProxyType({})
-    """Where partitions with unread messages ended when it was loaded. A crash may have undone runs of those jobs."""
-    last_taker = WorkerProfile()
-    """The worker that has last asked for jobs with a take, as all workers of an ordered queue do."""
+    # With more than 30 attributes, Python would give each instance a dictionary of 1.6 kB.
+    __slots__ = (
+        "_checked_topic",
+        "_chores",
+        "_clock",
+        "_due_ms",
+        "_expiry_s",
+        "_is_promoting",
+        "_lock_clock",
+        "_name",
+        "_rate",
+        "_result_size_max",
+        "_timer",
+        "_timer_s",
+        "_token",
+        "_undelivered",
+        "apply",
+        "awaits_topic",
+        "batches",
+        "cancelled",
+        "chains",
+        "closed",
+        "context",
+        "counters",
+        "followers",
+        "gate",
+        "has_worker",
+        "job_waiters",
+        "last_taker",
+        "log",
+        "outcomes",
+        "owner",
+        "parking",
+        "problems",
+        "progress",
+        "records",
+        "registered",
+        "runs",
+        "served_turn",
+        "settings",
+        "state",
+        "take_count",
+        "unread_ends",
+        "waiters",
+    )
 
-    def __init__(self, state: QueueState, log: StateLog, context: QueueContext, gate: QueueGate) -> None:
+    def __init__(self, state: QueueState, log: StateLog, context: QueueContext, gate: QueueGate) -> None:  # noqa: PLR0915 - it only sets fields
         """Start to serve a queue whose state has been created or loaded."""
         self.state = state
         self.log = log
@@ -275,13 +313,22 @@ class Queue:
         self.waiters: dict[Demand, None] = {}
         """The workers that wait and have credit, in the order in which they are served. Only polls while it sleeps."""
         self.registered: RegisteredDemands = {}
+        self.has_worker = False
+        """Whether a worker has asked for jobs lately. serving/attendance.py sets it."""
+        self.awaits_topic = False
+        """Whether its topic was missing when it was loaded, without having been deleted."""
+        self.unread_ends: Mapping[int, int] = {}
+        """Where partitions with unread messages ended at the load. A crash may have undone runs of those jobs."""
+        self.last_taker = _NO_WORKER
+        """The worker that has last asked for jobs with a take, as all workers of an ordered queue do."""
         self.take_count = 0
         """The takes that are in progress, whether or not they wait."""
         self.served_turn = 0
         """When it last handed out ready jobs. A worker of several queues is served first from that with the lowest."""
+        self._name = f"the queue of group {state.group} on topic {state.topic}"
         self._chores: list[Chore] = []
         self.progress = QueueProgress(context.progress_budget)
-        self.job_waiters = KeyedWaiters[JobId, None]()
+        self.job_waiters: KeyedWaiters[JobId, None] = KeyedWaiters()
         """The requests that wait until a job is finished or dead."""
         self.closed: LogMQError | None = None
         self._clock = context.clock
@@ -290,7 +337,7 @@ class Queue:
         self._checked_topic: TopicMetadata | None = None
         self._token = RANDOM.randrange(TOKEN_MIN, 1 << 39)
         self._due_ms = 0
-        self._expiry_s = float("inf")
+        self._expiry_s = inf
         """Nothing is due, and no lock expires, before these times."""
         self._undelivered: dict[Lock, dict[int, int]] = {}
         """The locks whose jobs are being read or stored, each with its `_deadlines_of`. Their time has yet to begin."""
@@ -298,7 +345,7 @@ class Queue:
         """Whether more jobs are due than one turn of the loop has made ready."""
         self._rate: StartRate | None = None
         self._timer: asyncio.TimerHandle | None = None
-        self._timer_s = float("inf")
+        self._timer_s = inf
         self._resume()
 
     def _resume(self) -> None:
@@ -383,18 +430,16 @@ class Queue:
             self.problems[kind] = message
             _log.error("%s", message, extra={"group": self.state.group, "topic": self.state.topic})
         if kind in _LASTING_PROBLEMS or (kind == "topic" and self.awaits_topic):
-            name = f"the queue of group {self.state.group} on topic {self.state.topic}"
             self.context.logs.store.metrics.problems.report(
                 ProblemKind.QUEUE,
-                f"{name}: {message}",
-                f"{name}: {kind}",
+                f"{self._name}: {message}",
+                f"{self._name}: {kind}",
                 lasts=lambda: self.closed is None and kind in self.problems,
             )
 
     def chore(self, name: str, work: Callable[[], Awaitable[None]]) -> Chore:
         """Create a piece of background work, which the caller starts, and which is cancelled when the queue closes."""
-        name = f"{name} for the queue of group {self.state.group} on topic {self.state.topic}"
-        self._chores.append(Chore(name, work, self.context.logs.store.metrics.problems))
+        self._chores.append(Chore(name, work, self.context.logs.store.metrics.problems, self._name))
         return self._chores[-1]
 
     # -- reacting to changes -------------------------------------------------------------------------------------------
@@ -409,10 +454,13 @@ class Queue:
         owner.after(Finished, self._note_ended)
         owner.after(Failed, self._note_ended)
         owner.after(Buried, self._rejoin_revived)
-        owner.after(Purged, lambda _: self._forget_order())
-        owner.after(Sought, lambda _: self._forget_order())
-        owner.after(Purged, lambda _: self.parking.refusals.forget_jobs())
-        owner.after(Sought, lambda _: self.parking.refusals.forget_jobs())
+        owner.after(Purged, self._note_dropped)
+        owner.after(Sought, self._note_dropped)
+
+    def _note_dropped(self, _change: Purged | Sought) -> None:
+        """Forget what was derived from jobs that may be gone."""
+        self._forget_order()
+        self.parking.refusals.forget_jobs()
 
     def _note_read(self, change: MessagesRead) -> None:
         """Block newly read jobs that wait for their keys, and watch the due times and deadlines of new jobs."""
@@ -510,7 +558,7 @@ class Queue:
 
         If a rate limit or a filling batch may be holding jobs back, this also wakes the workers.
         """
-        self._timer, self._timer_s = None, float("inf")
+        self._timer, self._timer_s = None, inf
         self.advance()
         delay_s = self._expiry_s - self._lock_clock.monotonic()
         if self._due_ms != NEVER:
@@ -570,7 +618,7 @@ class Queue:
         now_s = self._lock_clock.monotonic()
         now_ms = self._clock.now_ms()
         locks = [lock for lock in self.state.locks() if lock not in self._undelivered]
-        next_s = min([lock.expires_s for lock in locks if lock.expires_s > now_s], default=float("inf"))
+        next_s = min([lock.expires_s for lock in locks if lock.expires_s > now_s], default=inf)
         self._expiry_s = max(next_s, now_s + _SWEEP_PAUSE_S)
         budget = JOBS_PER_STEP
         for lock in [lock for lock in locks if lock.expires_s <= now_s]:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections import Counter
 from contextlib import suppress
-from functools import cache, partial
 from itertools import chain
 
 from logmq.broker.queues.core.queue import Queue
@@ -23,6 +22,19 @@ _FRAME_SIZE = 100
 """Assumed for a plain topic until some of it has been read."""
 
 
+class _Partitions(dict[int, TopicPartition]):
+    """The partitions of a topic by index. Each is made only once, since every job needs it several times."""
+
+    __slots__ = ("_topic",)
+
+    def __init__(self, topic: str) -> None:
+        self._topic = topic
+
+    def __missing__(self, index: int) -> TopicPartition:
+        self[index] = TopicPartition(self._topic, index)
+        return self[index]
+
+
 class Backlog:
     """The unread messages of one queue. Not thread-safe."""
 
@@ -31,13 +43,12 @@ class Backlog:
         self._logs = queue.context.logs
         self._densities: dict[int, float] = {}
         """The unread messages per offset, for the partitions in which that has been measured."""
-        self.partition = cache(partial(TopicPartition, queue.state.topic))
-        """Returns the partition with an index. Each job needs it several times."""
+        self.partitions = _Partitions(queue.state.topic)
 
     def bounds(self, index: int) -> Bounds | None:
         """The bounds of a partition; None if another broker leads it and has not been asked yet."""
         try:
-            return self._logs.records.bounds(self.partition(index))
+            return self._logs.records.bounds(self.partitions[index])
         except NotLeader:
             return None
 

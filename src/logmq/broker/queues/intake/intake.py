@@ -470,7 +470,7 @@ class Intake:
                 elif self._logs.alone:
                     await self._queue.context.ends.watch(self._queue.topic(), self._receive)
                 else:  # other brokers may lead the partitions, and a lock has to be stored before its jobs are sent
-                    cursors = {self.backlog.partition(index): self._position(index) for index in indexes}
+                    cursors = {self.backlog.partitions[index]: self._position(index) for index in indexes}
                     await self._logs.records.wait_any(cursors, None, uncommitted=uncommitted)
         except TimeoutError:
             return False
@@ -653,7 +653,7 @@ class Intake:
 
     def _planned(self, index: int) -> PlannedRead:
         """The next read of a partition, which the prefetcher may start in advance."""
-        return PlannedRead(self.backlog.partition(index), self._position(index), READ_SIZE)
+        return PlannedRead(self.backlog.partitions[index], self._position(index), READ_SIZE)
 
     async def _read_chunk(self, topic: TopicMetadata, index: int, unread: Range, may_stop: Callable[[], bool]) -> None:
         """Read the first chunk of an unread range, and enter its messages as jobs.

@@ -11,7 +11,7 @@ import asyncio
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Iterable, Sequence
 from functools import lru_cache
-from itertools import count, islice
+from itertools import count, filterfalse, islice
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -74,7 +74,7 @@ class FailedJobs:
     def _index_kinds(self) -> None:
         self._numbers = {(kind.chain.id, kind.release): number for number, kind in self._kinds.items()}
         self._kind_counts = Counter((kind.cause.task, kind.release) for kind in self._kinds.values())
-        self._free_numbers = (number for number in count() if number not in self._kinds)
+        self._free_numbers = filterfalse(self._kinds.__contains__, count())
 
     def get(self, id: JobId) -> tuple[Kind, int] | None:
         """The kind and the time of the last failure of a dead or retrying job, if they are known yet."""

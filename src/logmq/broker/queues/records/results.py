@@ -101,7 +101,8 @@ class Results:
         self._share = Share(self._logs.transit.answers)
         """For the unmoved results, so that all queues together hand out fewer jobs while there are many."""
         self._moving = asyncio.Lock()
-        self._has_moved = asyncio.Event()
+        self._has_moved: asyncio.Event | None = None
+        """Exists only while somebody waits for the next move."""
         self._unreported: OrderedDict[bytes, Enqueued] = OrderedDict()
         """What the messages of acknowledged jobs say, by the keys that the reports of their runs will have."""
         self._listeners: list[Callable[[list[str]], object]] = []
@@ -436,7 +437,7 @@ class Results:
         with suppress(TimeoutError):
             async with asyncio.timeout(_MOVE_WAIT_S):
                 while newest is not None and self._state.unmoved_results.get(newest.key) is newest:
-                    self._has_moved.clear()
+                    self._has_moved = self._has_moved or asyncio.Event()
                     await self._has_moved.wait()
 
     def _start(self, _change: object = None) -> None:
@@ -489,7 +490,9 @@ class Results:
         if not has_more:
             self._queue.records.copies.clear()
         self.move_count += 1
-        self._has_moved.set()
+        if self._has_moved is not None:
+            self._has_moved.set()
+            self._has_moved = None
         await self.summaries.tidy()
         if self._index is not None and self._index.is_block_full:
             with suppress(LogMQError):  # the next lookup tries again

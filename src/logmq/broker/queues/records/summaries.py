@@ -56,7 +56,7 @@ class Summaries:
         self._failures_end = 0
         """How far the gaps have been read for failed jobs."""
         self._next_move = {_identity(id, one.time_ms, one.key) for one in next_move for id in jobs_of(one)}
-        self._seen: list[set[int]] = [set(), set()]
+        self._seen: list[set[int]] = []
         """The identities of the last records that were counted, in two generations."""
         self._tidied_ms = queue.context.clock.now_ms()
 
@@ -138,7 +138,7 @@ class Summaries:
                 await self._count_gaps(deadline_s)
         if not self.is_counting:
             self._next_move = set()
-            self._seen = [set(), set()]
+            self._seen = []
 
     async def _count_gaps(self, deadline_s: float) -> None:
         for gap in self._summary.coverage.gaps:
@@ -150,6 +150,7 @@ class Summaries:
 
     def _count_earlier(self, ends: list[StoredEnd], offset: int) -> None:
         """Count the records of a gap before an offset. A move may have been repeated."""
+        self._seen = self._seen or [set(), set()]
         older, newer = self._seen
         new = []
         for end in ends:

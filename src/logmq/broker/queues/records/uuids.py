@@ -17,6 +17,7 @@ from logmq.broker.queues.records.results import Results
 from logmq.broker.queues.state.values import JobKeys
 from logmq.errors import Damaged, LogMQError, NotLeader
 from logmq.limits import JOB_INDEX_BLOCK_COUNT
+from logmq.model import TopicPartition
 from logmq.records.records import BatchRecord
 from logmq.wire.job_records import identity_of
 from logmq.wire.jobs import JobId
@@ -96,7 +97,8 @@ class Uuids:
 
     def _lasting_backlog(self) -> list[tuple[JobIndex, int]]:
         """The indexes of the topic that have been far behind for a while, each with its first unfinished job."""
-        logs = [(self._index_of(partition), start) for partition, start in self._starts().items()]
+        starts = self._starts().items()
+        logs = [(self._index_of(partition), start) for partition, start in starts if self._is_long(partition, start)]
         behind = [(index, start) for index, start in logs if index.lag(start) > _LAG_MAX]
         now_s = self._queue.context.clock.monotonic()
         if not behind:
@@ -106,6 +108,11 @@ class Uuids:
         elif now_s >= self._backlog_since_s + _BACKLOG_AGE_S:
             return behind
         return []
+
+    def _is_long(self, index: int, start: int) -> bool:
+        """Whether a partition has enough messages from `start` on to be worth an index."""
+        partition = TopicPartition(self._queue.state.topic, index)
+        return self._queue.context.logs.records.bounds(partition).last_stable_offset - start > _LAG_MAX
 
     async def _catch_up(self) -> None:
         with suppress(LogMQError):  # the next round tries again

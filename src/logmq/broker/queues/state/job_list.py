@@ -20,7 +20,7 @@ from collections.abc import Iterable, Iterator, Sequence, Set
 from heapq import heappop, heappush
 from itertools import count
 from operator import attrgetter
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 NEVER = (1 << 63) - 1
 
@@ -30,6 +30,9 @@ Entry: TypeAlias = tuple[int, int, int]
 _BLOCK_COUNT = 512
 _PACKED_BLOCKS = 16
 _ENTRY_SIZE = 18
+_NO_BLOCKS: list[Any] = []
+"""Shared by the lists that have never had a job, as most of a partition's thirty lists. It is never changed."""
+_HEAP_NUMBERS = count()
 
 
 class Columns:
@@ -145,9 +148,9 @@ class JobList:
 
     def __init__(self) -> None:
         self.count = 0
-        self._blocks: list[Columns] = []
+        self._blocks: list[Columns] = _NO_BLOCKS
         """None of them is empty."""
-        self._firsts: list[int] = []
+        self._firsts: list[int] = _NO_BLOCKS
         """For each block, an offset that is above those of the previous block and not above its own."""
         self._frozen: dict[Columns, Columns] | None = None
         """The blocks that `packed` has yet to return, each with itself or with a copy from before it was changed."""
@@ -327,8 +330,8 @@ class JobList:
             return
 
         # While workers keep up, new jobs find the list empty. They become its only block without being copied.
-        self._blocks.append(jobs)
-        self._firsts.append(jobs.offsets[0])
+        self._blocks = [jobs]
+        self._firsts = [jobs.offsets[0]]
         self._added(0, jobs.values)
 
     def update(self, jobs: Columns) -> None:
@@ -354,7 +357,10 @@ class JobList:
         """The number of the block for a new job, and its index there."""
         blocks = self._blocks
         firsts = self._firsts
-        if not blocks or (offset > blocks[-1].offsets[-1] and len(blocks[-1].offsets) >= _BLOCK_COUNT):
+        if not blocks:
+            blocks = self._blocks = [Columns()]
+            firsts = self._firsts = [offset]
+        elif offset > blocks[-1].offsets[-1] and len(blocks[-1].offsets) >= _BLOCK_COUNT:
             blocks.append(Columns())
             firsts.append(offset)
         elif offset < firsts[0]:
@@ -466,18 +472,17 @@ def _pieces(frozen: dict[Columns, Columns]) -> Iterator[bytes]:
 class DueList(JobList):
     """A list whose values are due times. A heap of its blocks finds the due jobs without looking at the others."""
 
-    __slots__ = ("_heap", "_numbers")
+    __slots__ = ("_heap",)
 
     def __init__(self) -> None:
         super().__init__()
         self._heap: list[tuple[int, int, Columns]] = []
         """Blocks by their `wake`. An item whose time is not its block's `wake` any more is ignored."""
-        self._numbers = count()
 
     def _lower(self, block: Columns, value: int) -> None:
         if value < block.wake:
             block.wake = value
-            heappush(self._heap, (value, next(self._numbers), block))
+            heappush(self._heap, (value, next(_HEAP_NUMBERS), block))
 
     def wake_ms(self) -> int:
         """A time that is not later than any due time; NEVER if the list is empty."""

@@ -23,6 +23,7 @@ from tests.simulation.product.simulation import Simulation, on_one_broker, simul
 from tests.simulation.product.test_idle_queues import REST_S
 
 import logmq
+from logmq.api.admin.set_up import QUEUE_TOPIC_SETTINGS
 
 REQUESTS = "requests"
 """Those of clients, between brokers, and to a cluster's services. Their responses count too."""
@@ -266,7 +267,8 @@ async def create_queues(simulation: Simulation, numbers: range, pause_s: float =
     """Create task queues, each with its topic."""
     for number in numbers:
         topic = f"tasks.queue.other{number}"
-        assert (await simulation.http("POST", "/topics", {"name": topic})).status == 201
+        new_topic = {"name": topic, "settings": dict(QUEUE_TOPIC_SETTINGS)}
+        assert (await simulation.http("POST", "/topics", new_topic)).status == 201
         assert (await simulation.http("PUT", f"/groups/tasks/queues/{topic}")).status == 200
         await asyncio.sleep(pause_s)
 
@@ -301,3 +303,13 @@ async def test_an_empty_queue_takes_little_memory(simulation: Simulation) -> Non
     lines = snapshot.filter_traces([tracemalloc.Filter(True, f"{_SOURCE / 'broker'}/*")]).statistics("lineno")
     print(*lines[:20], sep="\n")
     assert sum(line.size for line in lines) / 50 < EMPTY_QUEUE_SIZE_MAX
+
+
+@on_one_broker
+async def test_nobody_asks_for_the_release_points_of_unused_queues(simulation: Simulation) -> None:
+    await create_queues(simulation, range(5))
+    await asyncio.sleep(REST_S)
+
+    cost = await cost_of(simulation, lambda: asyncio.sleep(60))
+    assert cost.calls["holds.Holds.update_all"]
+    assert not cost.calls["release_points.ReleasePoints.get"]

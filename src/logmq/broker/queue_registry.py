@@ -74,6 +74,8 @@ class QueueRegistry:
         """By topic and group, how many queues may have results or dead letters there."""
         self._native_counts = Counter[str]()
         """By group, how many of its queues are not `kafka_only`."""
+        self._settings_versions: dict[str, int] = {}
+        """By group, the highest `settings_version` that any of its entries has had."""
         self._reset_topics: set[str] = set()
         """What `pop_reset_topics` returns next."""
         self._released: dict[str, dict[str, Mapping[int, int]]] = {}
@@ -118,6 +120,10 @@ class QueueRegistry:
     def is_kafka_only(self, group: str) -> bool:
         """Whether the group has Kafka's defaults. True for a group without queues."""
         return not self._native_counts[group]
+
+    def settings_version_of(self, group: str) -> int:
+        """A version of a group's settings that none of its entries exceeds."""
+        return self._settings_versions.get(group, 0)
 
     def is_limited(self, group: str, topic: str) -> bool:
         """Whether only readers of its topic have used a queue, so that its holds on retention are limited."""
@@ -171,6 +177,8 @@ class QueueRegistry:
         if old is not None or (was_kafka_only and not self.is_kafka_only(group)):
             self.altered_version += 1
 
+        if registration is not None:
+            self._settings_versions[group] = max(self.settings_version_of(group), registration.settings_version)
         self._note_written(group, topic, registration)
         self._secrets.clear()
         self.version += 1
@@ -184,7 +192,7 @@ class QueueRegistry:
             self._limits.pop(topic, None)
         if group not in self._by_group:
             self._released.pop(group, None)
-            del self._changed[group], self._native_counts[group]
+            del self._changed[group], self._native_counts[group], self._settings_versions[group]
         call_each(self._listeners)
 
     def _note_written(self, group: str, topic: str, entry: Registration | None) -> None:

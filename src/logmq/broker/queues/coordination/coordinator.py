@@ -564,8 +564,8 @@ class QueueCoordinator:
         values = dict(self._context.group_settings.own(state.group))
         if not self._logs.alone or (old is not None and (old.values, old.kafka_only) == (values, kafka_only)):
             return None
-        known = [entry.settings_version for entry in self._registry.of_group(state.group).values()]
-        return SettingsCopy(values, kafka_only, self._next_version(max(0 if old is None else old.version, *known, 0)))
+        known = self._registry.settings_version_of(state.group)
+        return SettingsCopy(values, kafka_only, self._next_version(max(0 if old is None else old.version, known)))
 
     # -- retrying and cancelling ---------------------------------------------------------------------------------------
 

@@ -535,8 +535,8 @@ class Log(ABC):
         The other state is `"running"`. Jobs that wait in an outbox of this client are first moved to their queues.
         Raises `TimedOut` if that is not possible.
 
-        The broker first finds all the jobs. Until then, interrupting the call changes no job; afterwards, the broker
-        goes on.
+        The broker first finds the matching jobs, and then cancels them. If you interrupt the call during the search, no
+        job is cancelled. If you interrupt it later, the broker still cancels all the jobs that it has found.
         """
         return self._administer(
             lambda admin: task_admin(self, admin, group, queue).change("cancel", task, states, filters)

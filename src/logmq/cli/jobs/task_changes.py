@@ -184,7 +184,9 @@ def _change_many(server: Address, change: _Change) -> _Changed:
     try:
         return _Changed(_send(server, change).count, sample)
     except KeyboardInterrupt:
-        click.echo("interrupted; unless the broker was still finding the jobs, it changes all of them", err=True)
+        verb = "retries" if isinstance(change, calls.TaskToRetry) else "cancels"
+        outcomes = f"if the broker was still finding the jobs, it {verb} none; otherwise it still {verb} all of them"
+        click.echo(f"interrupted: {outcomes}", err=True)
         raise
 
 

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from logmq.api.arguments.settings import seeds_of
 from logmq.api.arguments.values import ValueCodec
 from logmq.api.kafka.batches import ClientProducer, RecordOrigin, decode_batches, encode_batch
-from logmq.api.kafka.key_hashes import PartitionCache, partitions_of
+from logmq.api.kafka.key_hashes import partitions_of
 from logmq.api.record import time_of
 from logmq.errors import Damaged, UnreadableBatch
 from logmq.records.records import BatchRecord, batch_of, decode, encode
@@ -29,26 +29,6 @@ def test_keys_hashed_together_have_their_own_partitions(some: list[bytes], count
         :1
     ]
     assert list(partitions_of(keys, count, key_hash)) == [PARTITIONERS[key_hash](key, count) for key in keys]
-
-
-@given(
-    st.lists(st.tuples(st.integers(0, 300), st.integers(0, 300), st.sampled_from([1, 10_000])), max_size=5),
-    st.integers(1, 10_000),
-    st.sampled_from(["murmur2", "crc32"]),
-)
-def test_remembered_keys_have_their_own_partitions(calls, count: int, key_hash) -> None:
-    """The keys of the calls overlap, and long keys fill the cache."""
-    cache = PartitionCache(count, key_hash)
-    for first, key_count, size in calls:
-        keys = [(b"%d" % number).ljust(size) for number in range(first, first + key_count)] * 2
-        assert list(cache.partitions_of(keys)) == list(partitions_of(keys, count, key_hash))
-
-
-def test_a_full_cache_takes_no_more_keys() -> None:
-    cache = PartitionCache(4, "crc32")
-    for call in range(100):
-        cache.partitions_of([b"%d-%d" % (call, number) for number in range(1000)])
-    assert len(cache._partitions) <= 25_000
 
 
 @pytest.mark.parametrize("count", [2, 63, 64, 65, 8192, 8193, 20_000])

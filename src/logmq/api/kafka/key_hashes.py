@@ -11,9 +11,7 @@ import struct
 from array import array
 from collections import defaultdict
 from collections.abc import Sequence
-from itertools import filterfalse
 
-from logmq.limits import MIB
 from logmq.model import KeyHash
 from logmq.wire.partitioner import PARTITIONERS
 
@@ -22,35 +20,6 @@ _MULTIPLIER = 0x5BD1E995
 _FIELD_OF_ONE = (1).to_bytes(8, "little")
 _TOGETHER_MIN = 6
 """Fewer keys are hashed faster one by one."""
-_CACHED_COUNT_MIN = 100
-"""Fewer keys at once are not remembered, so that only topics with bulk traffic take memory."""
-_CACHE_SIZE_MAX = 2 * MIB
-_CACHED_KEY_OVERHEAD = 100
-"""The memory for the partitions of one topic's keys, and what each takes besides its bytes."""
-
-
-class PartitionCache:
-    """Remembers the partitions of keys, since a lookup is several times faster than a hash.
-
-    Once it is full it is no longer used: with so many different keys, most lookups would be in vain.
-    """
-
-    def __init__(self, partition_count: int, key_hash: KeyHash) -> None:
-        self.partition_count = partition_count
-        self._key_hash = key_hash
-        self._partitions: dict[bytes, int] = {}
-        self._size = 0
-
-    def partitions_of(self, keys: Sequence[bytes]) -> Sequence[int]:
-        """The partition of each key."""
-        if len(keys) < _CACHED_COUNT_MIN or self._size >= _CACHE_SIZE_MAX:
-            return partitions_of(keys, self.partition_count, self._key_hash)
-
-        known = self._partitions
-        if new := list(set(filterfalse(known.__contains__, keys))):
-            known.update(zip(new, partitions_of(new, self.partition_count, self._key_hash), strict=True))
-            self._size += sum(map(len, new)) + len(new) * _CACHED_KEY_OVERHEAD
-        return list(map(known.__getitem__, keys))
 
 
 def partitions_of(keys: Sequence[bytes], partition_count: int, key_hash: KeyHash) -> Sequence[int]:

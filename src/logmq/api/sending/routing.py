@@ -9,7 +9,7 @@ from typing import NamedTuple, TypeVar
 
 from logmq.api.arguments.values import Outgoing
 from logmq.api.kafka.cluster import ClusterClient, Layout, LayoutWatch
-from logmq.api.kafka.key_hashes import PartitionCache, partitions_of
+from logmq.api.kafka.key_hashes import partitions_of
 from logmq.api.kafka.retry import is_transient
 from logmq.client.address import Address
 from logmq.client.errors import ProtocolViolation
@@ -61,7 +61,6 @@ class Route:
         self._is_guess = is_guess
         self._lookup = _EXPIRED
         self._key_hash: KeyHash = "murmur2"
-        self._hashed = PartitionCache(0, self._key_hash)
         self._has_strays = False
         self._known: dict[bytes, int] = {}
         self._known_size = 0
@@ -197,7 +196,6 @@ class Route:
             self._forget_keys()  # first, so that no other thread takes the old layout for the new version
         self.layout_version = version
         self._key_hash = key_hash
-        self._hashed = PartitionCache(self.partition_count, key_hash)  # the keys in use may have changed too
         self._has_strays = has_strays and not self._is_guess
 
     def _forget_keys(self) -> None:
@@ -244,7 +242,7 @@ class Route:
         count = self.partition_count
         self.turn = default = (self.turn + 1) % count
         keys = [one.key for one in messages if one.key is not None and one.partition is None] if count > 1 else []
-        of_keys = self._looked_up(keys) if self._has_strays else self._by_hash(keys)
+        of_keys = self._looked_up(keys) if self._has_strays else partitions_of(keys, count, self._key_hash)
         placed: dict[int, list[Outgoing]] = defaultdict(list)
         if len(keys) == len(messages):
             for one, partition in zip(messages, of_keys, strict=True):
@@ -261,11 +259,6 @@ class Route:
             else:
                 placed[default].append(one)
         return placed
-
-    def _by_hash(self, keys: list[bytes]) -> Sequence[int]:
-        if self._hashed.partition_count != self.partition_count:
-            self._hashed = PartitionCache(self.partition_count, self._key_hash)
-        return self._hashed.partitions_of(keys)
 
     def _looked_up(self, keys: list[bytes]) -> Sequence[int]:
         partitions = [self._known[key] if key in self._known else self._left_behind[key] for key in keys]

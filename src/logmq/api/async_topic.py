@@ -14,7 +14,15 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, 
 from logmq.api import hooks
 from logmq.api.arguments.conditions import ANY, Last, condition_of
 from logmq.api.arguments.positions import Position
-from logmq.api.arguments.values import Duration, Outgoing, ValueCodec, bytes_of, wait_seconds, with_job_headers
+from logmq.api.arguments.values import (
+    Duration,
+    Outgoing,
+    ValueCodec,
+    bytes_of,
+    fixed_headers,
+    wait_seconds,
+    with_job_headers,
+)
 from logmq.api.reading.feed import NO_FILLING, Filling, ReadPlan, RecordFeed
 from logmq.api.record import Receipt, Record
 from logmq.api.sending import buffer
@@ -173,18 +181,19 @@ class AsyncTopic(TopicHandle[T]):
 
         pending = self._session().buffer(self._codec)
         with hooks.sending(hooks.SendCall(self, headers)) as call:
+            shared = fixed_headers(call.headers)
             with one_call(pending):
                 async with AsyncBuffer(pending, self):
                     if is_plain_sequence(items):
-                        await pending.add_all(items, None, key_of, call.headers, partition)
+                        await pending.add_all(items, None, key_of, shared, partition)
                     elif isinstance(items, AsyncIterable):
                         async for item in items:
-                            must_wait = pending.add((item,), None, key_of, call.headers, None, partition)
+                            must_wait = pending.add((item,), None, key_of, shared, None, partition)
                             if must_wait:
                                 await pending.drain()
                     else:
                         remaining = chain(items)  # calls `__iter__` only once, which may rewind
-                        while pending.add(remaining, None, key_of, call.headers, None, partition):
+                        while pending.add(remaining, None, key_of, shared, None, partition):
                             await pending.drain()
             return call.returning(pending.taken_count)
 

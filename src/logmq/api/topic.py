@@ -13,7 +13,15 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, 
 from logmq.api import hooks
 from logmq.api.arguments.conditions import ANY, Last, condition_of
 from logmq.api.arguments.positions import Position
-from logmq.api.arguments.values import Duration, Outgoing, ValueCodec, bytes_of, wait_seconds, with_job_headers
+from logmq.api.arguments.values import (
+    Duration,
+    Outgoing,
+    ValueCodec,
+    bytes_of,
+    fixed_headers,
+    wait_seconds,
+    with_job_headers,
+)
 from logmq.api.reading.feed import NO_FILLING, Filling, ReadPlan, RecordFeed
 from logmq.api.reading.group_feed import GroupFeed
 from logmq.api.record import Receipt, Record
@@ -162,16 +170,17 @@ class Topic(TopicHandle[T]):
         runner = self._runner()
         pending = runner.session.buffer(self._codec, runner.call_soon)
         with hooks.sending(hooks.SendCall(self, headers)) as call:
+            shared = fixed_headers(call.headers)
             with one_call(pending, runner.call_soon), Buffer(pending, runner, self):
                 if is_plain_sequence(items):
                     start = 0
                     while start < len(items):
-                        start, must_wait = pending.add_from(items, start, None, key_of, call.headers, partition)
+                        start, must_wait = pending.add_from(items, start, None, key_of, shared, partition)
                         if must_wait:
                             runner.call(pending.drain())
                 else:
                     remaining = chain(items)  # calls `__iter__` only once, which may rewind
-                    while pending.add(remaining, None, key_of, call.headers, None, partition):
+                    while pending.add(remaining, None, key_of, shared, None, partition):
                         runner.call(pending.drain())
             return call.returning(pending.taken_count)
 

@@ -250,6 +250,11 @@ def header_bytes(headers: object) -> list[tuple[str, bytes | None]]:
     ]
 
 
+def fixed_headers(headers: object) -> object:
+    """The `headers` argument in a form that the caller's later changes do not affect. Raises: TypeError."""
+    return headers if headers is None or type(headers) is OptionalHeaders else header_bytes(headers)
+
+
 def _line_key(headers: Any, encoded: bytes) -> bytes | None:
     """The exclusive key of a job, or else its key in a limit. The jobs that wait in one line share a partition."""
     if encoded.rfind(_EXCLUSIVE_NAME) < 0 and encoded.rfind(_LIMIT_NAME) < 0:  # saves most messages the next step

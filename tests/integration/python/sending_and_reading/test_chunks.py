@@ -164,6 +164,19 @@ async def test_an_async_topic_starts_an_iterable_only_once(logmq_broker, logmq_t
         assert await client.topic(logmq_topic).send_many(Rewinding()) == 20
 
 
+def test_all_messages_get_the_headers_with_which_the_call_has_begun(mq, logmq_topic):
+    headers = {"number": "first"}
+
+    def values():
+        for number in range(20):
+            headers["number"] = str(number)
+            yield bytes(100_000)
+
+    topic = mq.topic(logmq_topic)
+    topic.send_many(values(), headers=headers)
+    assert [dict(one.headers) for one in topic.read()] == [{"number": "first"}] * 20
+
+
 def test_an_endless_iterator_is_left_after_a_refusal(mq, logmq_topic):
     with pytest.raises(logmq.SendError) as raised:
         mq.topic(logmq_topic).send_many(chain([b"stored", bytes(2_000_000)], repeat(b"later")))

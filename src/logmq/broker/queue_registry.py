@@ -90,7 +90,10 @@ class QueueRegistry:
         self.version = 0
         """Grows with every change."""
         self.altered_version = 0
-        """Grows with every change, except for a new entry that leaves the defaults of its group as they are."""
+        """Grows with every change, except for those that each new queue makes: its entry, and the lifting of its limit.
+
+        A new entry does count if it changes the defaults of its group.
+        """
         self._listeners: list[Callable[[], None]] = []
 
     def on_change(self, listener: Callable[[], None]) -> None:
@@ -174,7 +177,8 @@ class QueueRegistry:
 
         was_kafka_only = group in self._by_group and self.is_kafka_only(group)
         self._native_counts[group] += _is_native(registration) - _is_native(old)
-        if old is not None or (was_kafka_only and not self.is_kafka_only(group)):
+        is_altered = old is not None and msgspec.structs.replace(old, is_limited=False) != registration
+        if is_altered or (was_kafka_only and not self.is_kafka_only(group)):
             self.altered_version += 1
 
         if registration is not None:

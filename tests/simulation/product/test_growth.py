@@ -10,6 +10,7 @@ import asyncio
 import cProfile
 import gc
 import tracemalloc
+from base64 import b64encode
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
@@ -263,26 +264,39 @@ def test_only_what_the_table_allows_grows(name: str, broker_count: int, tmp_path
     assert not grown
 
 
-async def create_queues(simulation: Simulation, numbers: range, pause_s: float = 0) -> None:
+async def create_queues(
+    simulation: Simulation, numbers: range, pause_s: float = 0, headers: dict[str, str] | None = None
+) -> None:
     """Create task queues, each with its topic."""
     for number in numbers:
         topic = f"tasks.queue.other{number}"
         new_topic = {"name": topic, "settings": dict(QUEUE_TOPIC_SETTINGS)}
-        assert (await simulation.http("POST", "/topics", new_topic)).status == 201
-        assert (await simulation.http("PUT", f"/groups/tasks/queues/{topic}")).status == 200
+        assert (await simulation.http("POST", "/topics", new_topic, headers)).status == 201
+        assert (await simulation.http("PUT", f"/groups/tasks/queues/{topic}", None, headers)).status == 200
         await asyncio.sleep(pause_s)
 
 
+async def require_logins(simulation: Simulation) -> dict[str, str]:
+    """Restart the broker with a superuser, and return the headers for that user's requests."""
+    await simulation.http("POST", "/users", {"user": "root", "password": "a long password", "superuser": True})
+    simulation.hosts[0].replace_process(authentication="required")
+    await asyncio.sleep(5)  # and no check of retention, which visits all queues, falls into a measurement
+    return {"Authorization": "Basic " + b64encode(b"root:a long password").decode()}
+
+
+@pytest.mark.parametrize("has_logins", [False, True])
 @on_one_broker
-async def test_a_new_queue_costs_the_same_beside_many_others(simulation: Simulation) -> None:
+async def test_a_new_queue_costs_the_same_beside_many_others(simulation: Simulation, has_logins: bool) -> None:
+    headers = await require_logins(simulation) if has_logins else None
+
     async def calls_for(numbers: range) -> int:
         await asyncio.sleep(REST_S)
-        cost = await cost_of(simulation, lambda: create_queues(simulation, numbers, pause_s=0.1))
+        cost = await cost_of(simulation, lambda: create_queues(simulation, numbers, 0.1, headers))
         return cost.counts[BROKER]
 
-    await create_queues(simulation, range(20))
+    await create_queues(simulation, range(20), headers=headers)
     beside_few = await calls_for(range(20, 50))
-    await create_queues(simulation, range(50, 200))
+    await create_queues(simulation, range(50, 200), headers=headers)
     assert await calls_for(range(200, 230)) < SAME * beside_few
 
 

@@ -375,8 +375,8 @@ class QueueCoordinator:
             try:
                 for served in chosen:
                     gate = self.gate_of(group)
-                    if gate.trees is not None and topic is not None:
-                        await gate.trees.prepare_deletion(served.queue)
+                    if topic is not None:
+                        await gate.prepare_deletion(served.queue)
                     async with served.results.deleting():
                         await self._unregister(served)
                         self._close_for_good(served, gate, UnknownQueue(group, served.queue.state.topic))

@@ -150,12 +150,19 @@ class Gate(QueueGate):
         return self.trees_in_use().room
 
     async def give_up_unread(self, queue: Queue, ends: Mapping[int, int]) -> None:
-        """Count the members of trees as cancelled that a queue is about to skip, up to these offsets.
-
-        A queue of tasks may have the group's first root among its unread messages, so its backlog is always searched.
-        """
-        if queue.settings.keeps_records or (self.trees is not None and self.trees.is_in_use):
+        """Count the members of trees as cancelled that a queue is about to skip, up to these offsets."""
+        if self._may_have_members(queue):
             await self.trees_in_use().give_up_unread(queue, ends)
+
+    async def prepare_deletion(self, queue: Queue) -> None:
+        """Count the unread members of a queue that is about to be deleted, as far as its topic can be read."""
+        if self._may_have_members(queue):
+            with suppress(LogMQError):
+                await self.trees_in_use().endings.unread.search([queue])
+
+    def _may_have_members(self, queue: Queue) -> bool:
+        """Whether a queue's unread messages are worth a search. Among tasks, they may have the group's first root."""
+        return queue.settings.keeps_records or (self.trees is not None and self.trees.is_in_use)
 
     def _note_trees(self, ended: list[str]) -> None:
         """Release the jobs that wait for these trees, and the roots that wait for room."""

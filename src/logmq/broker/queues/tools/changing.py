@@ -137,10 +137,11 @@ async def _purge(served: ServedQueue) -> int:
         count = await _drop_revived(served)
         topic = queue.topic()
         ends = {one.index: intake.backlog.end_of(queue.context.logs.records.bounds(one)) for one in topic.partitions()}
+        unread_counts = {index: intake.backlog.count(topic, index) for index in ends}  # more may arrive in the search
         await queue.gate.give_up_unread(queue, ends)
         for index, end in ends.items():
             jobs = queue.state.partitions[index]
-            purged_count = jobs.waiting_count + intake.backlog.count(topic, index)
+            purged_count = jobs.waiting_count + unread_counts[index]
             count += purged_count
             queue.counters.cancelled += purged_count
             queue.apply(Purged(queue.state.number, index, NEVER))

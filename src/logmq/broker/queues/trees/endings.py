@@ -178,13 +178,22 @@ class Endings:
         inactive = [root for root in roots if root not in self.active]
         periods = {root: self._quiet.get(root) for root in inactive}  # None for a tree that has ended before
         periods = {root: quiet for root, quiet in periods.items() if quiet is None or quiet.obstacle is None}
-        strays = await self.strays.among(periods, queues)
+        await self.strays.search(queues)
+        self._mark_strays()
         await self.unread.search(queues)
 
         unchanged = [root for root, quiet in periods.items() if self._is_unchanged(root, quiet)]
         held = {root: None for root in unchanged if self._is_held(root)}
         self._held |= held
-        self._end([root for root in unchanged if root not in held], strays)
+        self._end([root for root in unchanged if root not in held])
+
+    def _mark_strays(self) -> None:
+        """Store which open trees have members that no queue reads, since those messages may be deleted at any time."""
+        found = self.strays.roots
+        for root in sorted((found & self.active) | (found & self._quiet.keys())):
+            if self._ledger.parts_of(root):
+                self._ledger.mark_incomplete(root)
+                found.remove(root)
 
     def _is_unchanged(self, root: str, quiet: _Quiet | None) -> bool:
         """Whether a tree is known, and none of its members has changed since this period began."""
@@ -194,16 +203,13 @@ class Endings:
         """Whether unread messages are members of a tree, or may be members of a tree that has not ended yet."""
         return root in self.unread.counts or (bool(self.unread.damage) and self._ledger.ended_ms(root) is None)
 
-    def _end(self, roots: list[str], strays: set[str]) -> None:
-        """Store that these trees have ended. Those among `strays` have members that no queue will read."""
+    def _end(self, roots: list[str]) -> None:
         for root in roots:
             self._quiet.pop(root, None)
             self.unsure.discard(root)
 
         now_ms = self._clock.now_ms()
         new = [root for root in roots if self._ledger.ended_ms(root) is None]
-        for root in filter(strays.__contains__, new):
-            self._ledger.mark_incomplete(root)
         self._ledger.end(new, now_ms, self._logs.epochs.loss.time_ms)
         for root in new:
             self._expiry.add(root, now_ms)

@@ -21,31 +21,36 @@ class Strays:
     """The members in those topics of one group's tasks that have no queue. Not thread-safe."""
 
     def __init__(self, group: str, context: QueueContext) -> None:
+        self.roots: set[str] = set()
+        """The trees of the members that were found, for as long as any topic lacks its queue."""
         self._group = group
         self._context = context
         self._ends: dict[tuple[int, int], int] = {}
         """By topic id and partition, the offset from which the messages have yet to be searched."""
-        self._roots: dict[int, set[str]] = {}
-        """By topic id."""
+        self._task_topics: set[str] = set()
+        self._topics_version = -1
+        """The version of the broker's topics from which those names are."""
 
     def skip(self, ends: Iterable[PartitionEnd]) -> None:
         """Leave out the messages before these ends."""
         for topic_id, index, offset in ends:
             self._ends[topic_id, index] = max(offset, self._ends.get((topic_id, index), 0))
 
-    async def among(self, roots: Iterable[str], queues: Sequence[Queue]) -> set[str]:
-        """Return the roots whose trees have members that none of the group's `queues` reads. Raises: LogMQError."""
+    async def search(self, queues: Sequence[Queue]) -> None:
+        """Search the new messages in the topics that none of the group's `queues` reads. Raises: LogMQError."""
         topics = self._context.logs.topics
-        names = {name for name in topics.names() if is_task_queue(self._group, name)}
-        names.difference_update([queue.state.topic for queue in queues])
-        unserved = [topic for topic in map(topics.get, sorted(names)) if topic.format is not Format.PLAIN]
+        if topics.version != self._topics_version:
+            self._topics_version = topics.version
+            self._task_topics = {name for name in topics.names() if is_task_queue(self._group, name)}
 
-        self._roots = {topic.id: self._roots.get(topic.id, set()) for topic in unserved}
-        found = [await self._search(topic, self._roots[topic.id]) for topic in unserved]
-        return {root for root in roots if any(root in some for some in found)}
+        names = self._task_topics.difference([queue.state.topic for queue in queues])
+        if not names:
+            self.roots.clear()
+        for topic in list(map(topics.get, sorted(names))):
+            if topic.format is not Format.PLAIN:
+                await self._search_topic(topic)
 
-    async def _search(self, topic: TopicMetadata, roots: set[str]) -> set[str]:
-        """Add the trees of the members among a topic's new messages to `roots`, and return those."""
+    async def _search_topic(self, topic: TopicMetadata) -> None:
         logs = self._context.logs
         partitions = list(topic.partitions())
         if logs.has_sync_interval:
@@ -56,7 +61,6 @@ class Strays:
             end = logs.records.bounds(partition).high_watermark
             while (start := self._ends.get((topic.id, partition.index), 0)) < end:
                 chunk = await read_chunk(self._context, topic, partition.index, Range(start, end))
-                roots.update(chunk.counts)
+                self.roots.update(chunk.counts)
                 self.skip([PartitionEnd(topic.id, partition.index, chunk.span.end)])
                 await asyncio.sleep(0)
-        return roots

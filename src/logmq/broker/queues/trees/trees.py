@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from functools import partial
 
 from logmq.broker.queues.core.context import QueueContext
@@ -16,7 +15,7 @@ from logmq.broker.queues.trees.endings import Endings
 from logmq.broker.queues.trees.expiry import Expiry
 from logmq.broker.queues.trees.ledger import Ledger
 from logmq.broker.waiting import KeyedWaiters
-from logmq.errors import LogMQError, UnknownJob
+from logmq.errors import UnknownJob
 from logmq.limits import OPEN_TREES_MAX, OUTBOX_REPORT_INTERVAL_S
 from logmq.wire.jobs import JobId
 from logmq.wire.trees import ALL_OUTBOXES, TreeCounts, TreeReport
@@ -159,11 +158,6 @@ class Trees:
             self.ledger.add_cancelled(queue, counts)
             for root in counts:
                 self._note_changed(root)
-
-    async def prepare_deletion(self, queue: Queue) -> None:
-        """Count the unread members of a queue that is about to be deleted, as far as its topic can be read."""
-        with suppress(LogMQError):
-            await self.endings.unread.search([queue] if self.is_in_use else [])
 
     def note_deleted(self, queue: Queue) -> None:
         """Let another queue of the group take over the counts of a queue that is about to be closed for good.

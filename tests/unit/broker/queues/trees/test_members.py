@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from typing import Any
 
 import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_both_engines_slowly, on_one_broker
 from tests.unit.broker.queues.trees.forest import LAST, OTHER, ROOT, SECOND_ROOT, STEP, Forest, call, numbers, uuid
 
 from logmq.broker.queues.intake import intake
+from logmq.broker.queues.messages.scanning import members_in
 from logmq.broker.queues.state.changes import TreesSet
 from logmq.broker.queues.state.trees import QueueTrees, Tally
 from logmq.broker.queues.state.values import TreePart
 from logmq.broker.queues.storing import state_log
 from logmq.broker.queues.tools import changing, tree_retries
+from logmq.broker.queues.trees import unread
 from logmq.errors import InvalidJobRequest, UnknownJob
 from logmq.wire.jobs import JobState, Outcome
 from logmq.wire.trees import TreeCounts
@@ -172,10 +175,42 @@ async def test_members_that_are_removed_count_as_cancelled_even_if_unread(
     assert await forest.run(LAST) == []
 
 
-@pytest.mark.parametrize("restarts", [False, True])
+@on_both_engines_slowly
+async def test_the_first_root_counts_as_cancelled_if_its_queue_is_deleted_unread(
+    rig: Rig, short_read_ahead: None
+) -> None:
+    forest = await Forest.on(rig)
+    for number in range(10):
+        await rig.send(call(number), topic=OTHER)
+    await forest.add(ROOT, topic=OTHER)
+    await rig.broker.queues.delete(GROUP, OTHER)
+    assert await forest.state() == ("failed", TreeCounts(cancelled=1))
+
+
+@on_both_engines_slowly
+async def test_a_purge_does_not_count_the_jobs_that_arrive_during_its_search(
+    rig: Rig, short_read_ahead: None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def search_slowly(*arguments: Any) -> Counter[str]:
+        await asyncio.sleep(0.1)
+        return await members_in(*arguments)
+
+    monkeypatch.setattr(changing, "JOBS_CANCELLED_WITH_RECORDS_MAX", 0)
+    monkeypatch.setattr(unread, "members_in", search_slowly)
+    forest = await Forest.on(rig)
+    for number in range(10):
+        await rig.send(call(number))
+
+    purging = asyncio.create_task(rig.broker.queues.cancel(GROUP, TOPIC, None))
+    await asyncio.sleep(0.05)
+    await rig.send(call(10))
+    assert await purging + len(await forest.run()) == 11
+
+
+@pytest.mark.parametrize("then", ["nothing", "restart", "no topic"])
 @on_both_engines_slowly
 async def test_a_member_that_is_sent_to_a_deleted_queue_fails_only_its_own_tree(
-    rig: Rig, restarts: bool, stored_form: None
+    rig: Rig, then: str, stored_form: None
 ) -> None:
     retired = f"{GROUP}.queue.retired"
     forest = await Forest.on(rig)
@@ -188,8 +223,11 @@ async def test_a_member_that_is_sent_to_a_deleted_queue_fails_only_its_own_tree(
 
     await rig.broker.queues.delete(GROUP, retired)
     await forest.add(7, topic=retired)
-    if restarts:
+    if then == "restart":
         await rig.restart()
+    elif then == "no topic":
+        await asyncio.sleep(3)
+        await rig.broker.topics.drop(retired)
     await forest.run()
 
     assert await forest.state() == ("failed", TreeCounts(done=2))

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import tracemalloc
+from itertools import product
+
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
@@ -29,6 +32,30 @@ def test_keys_hashed_together_have_their_own_partitions(some: list[bytes], count
         :1
     ]
     assert list(partitions_of(keys, count, key_hash)) == [PARTITIONERS[key_hash](key, count) for key in keys]
+
+
+@given(
+    st.lists(st.tuples(st.integers(0, 300), st.integers(0, 300), st.sampled_from([1, 10_000])), max_size=5),
+    st.integers(1, 10_000),
+)
+def test_remembered_keys_have_their_own_partitions(calls, count: int) -> None:
+    """The keys of the calls overlap, and long keys fill the cache."""
+    for first, key_count, size in calls:
+        keys = [(b"%d" % number).ljust(size) for number in range(first, first + key_count)] * 2
+        for layout in (count, count + 1):
+            assert list(partitions_of(keys, layout, "crc32")) == [PARTITIONERS["crc32"](key, layout) for key in keys]
+
+
+@pytest.mark.parametrize(("layout_count", "call_count"), [(1, 100), (10, 15)])
+def test_remembered_keys_take_little_memory(layout_count: int, call_count: int) -> None:
+    tracemalloc.start()
+    try:
+        for count, call in product(range(2, 2 + layout_count), range(call_count)):
+            partitions_of([b"%d-%d" % (call, number) for number in range(1000)], count, "crc32")
+        size, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert size < 4_000_000
 
 
 @pytest.mark.parametrize("count", [2, 63, 64, 65, 8192, 8193, 20_000])

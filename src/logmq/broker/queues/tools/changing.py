@@ -130,7 +130,7 @@ def _drop(served: ServedQueue, index: int, offsets: list[int]) -> None:
 
 
 async def _purge(served: ServedQueue) -> int:
-    """Drop all ready and delayed jobs without naming each, and without reading the backlog."""
+    """Drop all ready and delayed jobs without naming each, and without decoding the backlog."""
     queue = served.queue
     intake = served.intake
     async with intake.lock:

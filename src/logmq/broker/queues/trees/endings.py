@@ -6,8 +6,8 @@
     2. a look that began afterwards shows no member in the outboxes that the runs have used
     3. a search that began after that shows no member among the unread messages
 
-Any change of the tree's members starts this again. Members that were sent to a deleted queue may never run, so they
-do not hold their tree open, but make it fail.
+Any change of the tree's members starts this again. Members in a topic without a queue may never run, so they hold
+their tree open only for some seconds, and then make it fail.
 """
 
 from __future__ import annotations
@@ -138,7 +138,7 @@ class Endings:
 
     def may_have_more(self, root: str) -> bool:
         """Whether a tree may have members that no queue has read."""
-        if root in self.unread.counts or self.unread.damage:
+        if root in self.unread.counts or self.unread.damage or self.strays.is_waiting(root):
             return True
         return self.obstacle(root) is not None if root in self._quiet else bool(self._outboxes_of(root))
 
@@ -148,6 +148,8 @@ class Endings:
             return None
         if root in self.unread.counts:
             return "members that their queue has not read yet"
+        if root in self._quiet and self.strays.is_waiting(root):
+            return "members in a topic that has no queue"
         if root in self._quiet and self.unread.damage:
             return f"messages that cannot be read, and may be members: {self.unread.damage}"
         return self._quiet[root].obstacle if root in self._quiet else None
@@ -183,13 +185,14 @@ class Endings:
         await self.unread.search(queues)
 
         unchanged = [root for root, quiet in periods.items() if self._is_unchanged(root, quiet)]
-        held = {root: None for root in unchanged if self._is_held(root)}
+        has_other_queues = self._queues() != queues  # a new queue may have members that neither search has counted
+        held = {root: None for root in unchanged if has_other_queues or self._is_held(root)}
         self._held |= held
         self._end([root for root in unchanged if root not in held])
 
     def _mark_strays(self) -> None:
         """Store which open trees have members that no queue reads, since those messages may be deleted at any time."""
-        found = self.strays.roots
+        found = self.strays.lost
         for root in sorted((found & self.active) | (found & self._quiet.keys())):
             if self._ledger.parts_of(root):
                 self._ledger.mark_incomplete(root)
@@ -201,7 +204,8 @@ class Endings:
 
     def _is_held(self, root: str) -> bool:
         """Whether unread messages are members of a tree, or may be members of a tree that has not ended yet."""
-        return root in self.unread.counts or (bool(self.unread.damage) and self._ledger.ended_ms(root) is None)
+        is_in_doubt = bool(self.unread.damage) or self.strays.is_waiting(root)
+        return root in self.unread.counts or (is_in_doubt and self._ledger.ended_ms(root) is None)
 
     def _end(self, roots: list[str]) -> None:
         for root in roots:

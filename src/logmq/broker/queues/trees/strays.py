@@ -2,12 +2,16 @@
 
 Deleting a task's queue keeps its topic, and producers that are running go on sending there. Such a topic is searched
 as bytes, once, from where it ended at the deletion. The deleted queue has counted the members before that point.
+
+A send also creates a deleted topic again, and its client creates the queue only afterwards. So members count as lost
+only if no queue has come for them within some seconds.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.queue import Queue
@@ -16,13 +20,24 @@ from logmq.broker.queues.trees.unread import read_chunk
 from logmq.config.groups import is_task_queue
 from logmq.model import Format, TopicMetadata
 
+_PATIENCE_S = 30.0
+
+
+class _Waiting(NamedTuple):
+    """The members in one topic that a queue may still come for."""
+
+    until_s: float
+    roots: set[str]
+
 
 class Strays:
     """The members in those topics of one group's tasks that have no queue. Not thread-safe."""
 
     def __init__(self, group: str, context: QueueContext) -> None:
-        self.roots: set[str] = set()
-        """The trees of the members that were found, for as long as any topic lacks its queue."""
+        self.lost: set[str] = set()
+        """The trees of the members for which no queue has come, for as long as any topic lacks its queue."""
+        self._waiting: dict[int, _Waiting] = {}
+        """By topic id."""
         self._group = group
         self._context = context
         self._ends: dict[tuple[int, int], int] = {}
@@ -36,6 +51,10 @@ class Strays:
         for topic_id, index, offset in ends:
             self._ends[topic_id, index] = max(offset, self._ends.get((topic_id, index), 0))
 
+    def is_waiting(self, root: str) -> bool:
+        """Whether a tree has members that a queue may still come for."""
+        return any(root in waiting.roots for waiting in self._waiting.values())
+
     async def search(self, queues: Sequence[Queue]) -> None:
         """Search the new messages in the topics that none of the group's `queues` reads. Raises: LogMQError."""
         topics = self._context.logs.topics
@@ -45,10 +64,20 @@ class Strays:
 
         names = self._task_topics.difference([queue.state.topic for queue in queues])
         if not names:
-            self.roots.clear()
+            self.lost.clear()
         for topic in list(map(topics.get, sorted(names))):
             if topic.format is not Format.PLAIN:
                 await self._search_topic(topic)
+        if self._waiting:
+            self._end_waits({queue.state.topic_id for queue in queues})
+
+    def _end_waits(self, served_ids: set[int]) -> None:
+        """Leave the members in these topics to their queues, and give up those that have waited for too long."""
+        for topic_id, waiting in list(self._waiting.items()):
+            if topic_id in served_ids:
+                del self._waiting[topic_id]
+            elif waiting.until_s <= self._context.clock.monotonic():
+                self.lost |= self._waiting.pop(topic_id).roots
 
     async def _search_topic(self, topic: TopicMetadata) -> None:
         logs = self._context.logs
@@ -61,6 +90,8 @@ class Strays:
             end = logs.records.bounds(partition).high_watermark
             while (start := self._ends.get((topic.id, partition.index), 0)) < end:
                 chunk = await read_chunk(self._context, topic, partition.index, Range(start, end))
-                self.roots.update(chunk.counts)
+                if chunk.counts:
+                    new = _Waiting(self._context.clock.monotonic() + _PATIENCE_S, set())
+                    self._waiting.setdefault(topic.id, new).roots.update(chunk.counts)
                 self.skip([PartitionEnd(topic.id, partition.index, chunk.span.end)])
                 await asyncio.sleep(0)

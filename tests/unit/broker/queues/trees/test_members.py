@@ -229,10 +229,27 @@ async def test_a_member_that_is_sent_to_a_deleted_queue_fails_only_its_own_tree(
         await asyncio.sleep(3)
         await rig.broker.topics.drop(retired)
     await forest.run()
+    assert await forest.state(SECOND_ROOT) == ("done", TreeCounts(done=2))
 
+    await asyncio.sleep(35)
     assert await forest.state() == ("failed", TreeCounts(done=2))
     assert not (await forest.report()).is_exact
-    assert await forest.state(SECOND_ROOT) == ("done", TreeCounts(done=2))
+
+
+@on_both_engines_slowly
+async def test_a_tree_waits_for_the_queue_that_is_created_just_after_its_first_member(rig: Rig) -> None:
+    recreated = f"{GROUP}.queue.recreated"
+    forest = await Forest.on(rig)
+    await forest.add(ROOT)
+    await rig.create(recreated)
+    await forest.add(1, topic=recreated)
+    await forest.run()
+    report = await forest.report(wait_ms=1000)
+    assert (report.outcome, report.is_exact, report.waits_for) == (None, False, "members in a topic that has no queue")
+
+    await rig.broker.queues.open(GROUP, recreated)
+    assert await forest.run(recreated) == [1]
+    assert await forest.state() == ("done", TreeCounts(done=2))
 
 
 # -- cancelling --------------------------------------------------------------------------------------------------------

@@ -12,7 +12,7 @@ topic would be enough to keep it from ever being erased.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from typing import TypeAlias
 
@@ -115,7 +115,7 @@ class Holds:
             return
 
         self._due_s = now_s + self._config.retention_check_interval_ms / 1000 * _PAUSE_SHARE
-        topics = self._deletable(filter(self._was_written, self._registry.owned_topics()))
+        topics = list(filter(self._was_written, self._deletable(self._registry.owned_topics())))
         self._registry.forget_releases(except_for={topic.name for topic in topics})
         self._note_silence(await self._update(topics))
 
@@ -129,16 +129,14 @@ class Holds:
         """Ask for the release points of these topics."""
         await self._update(self._deletable(names))
 
-    def _was_written(self, name: str) -> bool:
+    def _was_written(self, topic: TopicMetadata) -> bool:
         """Whether a topic may ever have had a record. If not, retention has no use for its release points."""
-        if (topic := self._logs.topics.by_name.get(name)) is None:
-            return False
         try:
             return any(self._store.bounds(one).high_watermark for one in topic.partitions())
         except LogMQError:  # as for a partition that another broker leads
             return True
 
-    def _deletable(self, names: Iterable[str]) -> list[TopicMetadata]:
+    def _deletable(self, names: Collection[str]) -> list[TopicMetadata]:
         """The topics among `names` from which this broker may delete any records."""
         topics = filter(None, map(self._logs.topics.by_name.get, names))
         return [topic for topic in topics if may_delete(topic) and any(map(self._store.leads, topic.partitions()))]

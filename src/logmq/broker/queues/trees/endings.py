@@ -22,6 +22,7 @@ from msgspec import Struct
 from logmq.broker.queues.core.chores import Chore
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.records.key_ranges import rank_of
 from logmq.broker.queues.trees.expiry import Expiry
 from logmq.broker.queues.trees.ledger import Ledger
 from logmq.broker.queues.trees.looks import Look, Looks
@@ -207,8 +208,20 @@ class Endings:
         is_in_doubt = bool(self.unread.damage) or self.strays.is_waiting(root)
         return root in self.unread.counts or (is_in_doubt and self._ledger.ended_ms(root) is None)
 
+    def _may_have_lost_rows(self, root: str) -> bool:
+        """Whether a loss of data may have undone runs of a tree, and with them members that have left an outbox.
+
+        Nothing says which outboxes those runs have used, and a repeated run may skip what its database shows as done.
+        """
+        if root not in self.unsure or rank_of(root) >= self._logs.epochs.loss.time_ms:
+            return False
+        quiet = self._quiet.get(root)
+        return quiet is not None and quiet.look is not None and quiet.look.concerns_outbox
+
     def _end(self, roots: list[str]) -> None:
         for root in roots:
+            if self._may_have_lost_rows(root):
+                self._ledger.mark_incomplete(root)
             self._quiet.pop(root, None)
             self.unsure.discard(root)
 

@@ -30,6 +30,8 @@ class Look(Struct, eq=False):
     on_clear: Callable[[], None]
     obstacle: str | None = "a look at its outboxes"
     """What the tree waits for, in words. None once a look has shown no member."""
+    concerns_outbox: bool = False
+    """Whether an outbox had to answer. If the group has none, the first answer is already no."""
     is_withdrawn: bool = False
 
 
@@ -88,6 +90,9 @@ class Looks:
             obstacles = await self._context.look_for_trees(self._group, [look.question for look in looks])
         except LogMQError as error:
             obstacles = [f"a look at its outboxes, which cannot be asked for: {error}"] * len(looks)
+        else:
+            for look, obstacle in zip(looks, obstacles, strict=True):
+                look.concerns_outbox |= obstacle is not None
 
         now_s = self._context.clock.monotonic()
         for look, obstacle in zip(looks, obstacles, strict=True):

@@ -62,6 +62,7 @@ def run_program(seed: int, program: Program, limits: TinyLimits | None = None) -
         settings, lambda: asyncio.get_running_loop().time(), not limits.has_short_read_ahead, limits.prefetched_max
     )
     history.result_retention_s = program.result_retention_s
+    history.has_outboxes = bool(program.outboxes)
     config = structs.replace(CONFIG, sync=sync_mode(settings.sync_interval_s))
 
     async def main(simulation: Simulation) -> None:

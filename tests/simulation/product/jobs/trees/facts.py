@@ -84,16 +84,25 @@ class Facts:
         stored_s = job.relayed_s if job.call.outbox else job.confirmed_s
         return stored_s < self._restore.backup.began_s
 
+    def is_lost_row_of_open_tree(self, job: Job) -> bool:
+        """Whether a lost member came through an outbox, from a run whose job is unfinished in the backup."""
+        run = job.enqueued_by
+        if self._restore is None or not job.call.outbox or any(one.began_s < job.sent_s for one in job.tree.retries):
+            return False
+        is_unfinished = run.ended_s > self._restore.backup.ended_s and self.holds_lock(run, run.ended_s)
+        return is_unfinished and self._is_in_backup(run.job)
+
     def may_lack_members(self, tree: Tree) -> bool:
-        """Whether the broker has to assume a loss of data after a run has added a member to an outbox.
+        """Whether the broker has to assume a loss of data after a run may have added a member to an outbox.
 
         With a sync interval, the broker cannot tell a kill from a power cut.
         """
-        losses_s = [] if self._restore is None else [self._restore.backup.ended_s]
+        losses_s = [] if self._restore is None else [self._restore.restore.ended_s]
         if self._history.settings.sync_interval_s:
             kills = [fault for fault in self._history.faults if (fault.kind, fault.subject) == ("kill", "broker")]
             losses_s += [kill.ended_s for kill in kills]
-        return any(job.call.outbox and job.sent_s <= loss_s for job in tree.members[1:] for loss_s in losses_s)
+        began_s = tree.root.sent_s - self._history.settings.skew_s
+        return self._history.has_outboxes and any(began_s <= loss_s for loss_s in losses_s)
 
     def cancelled_s(self, tree: Tree) -> float:
         """From when a tree is certainly cancelled."""

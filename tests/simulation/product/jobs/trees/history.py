@@ -99,6 +99,7 @@ class Restore(NamedTuple):
 @dataclass
 class TreeHistory(History):
     result_retention_s: float = inf
+    has_outboxes: bool = False
     trees: list[Tree] = field(default_factory=list)
     restore: Restore | None = None
     surveys: list[Survey] = field(default_factory=list)

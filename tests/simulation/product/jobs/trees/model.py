@@ -230,7 +230,10 @@ def the_outcome_is_right(history: TreeHistory) -> Findings:
 
 @rule
 def a_tree_that_lacks_members_is_not_done(history: TreeHistory) -> Findings:
-    """A restore may lose a member, although the run that has added it ends as done, before or after the restore."""
+    """A restore may lose a member, although the run that has added it ends as done, before or after the restore.
+
+    A run that is repeated does not replace a lost row, since a task may skip what its database shows as done.
+    """
     facts = Facts(history, inf)
     for tree, survey, status in _surveyed(history):
         for job in [job for job in tree.members if job.confirmed_s < inf and job not in survey.states]:
@@ -238,7 +241,8 @@ def a_tree_that_lacks_members_is_not_done(history: TreeHistory) -> Findings:
                 continue
             is_kept = facts.is_kept(run.started_s, run.ended_s) and facts.holds_lock(run, run.ended_s)
             has_survived = history.restore is not None and run.ended_s > history.restore.restore.ended_s
-            if run is run.job.runs[-1] and (is_kept or (has_survived and len(run.job.runs) == 1)):
+            is_last_word = run is run.job.runs[-1] and (is_kept or (has_survived and len(run.job.runs) == 1))
+            if is_last_word or facts.is_lost_row_of_open_tree(job):
                 yield f"{tree} is done without {job}", _story_of(tree, job)
 
 

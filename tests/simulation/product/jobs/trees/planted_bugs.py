@@ -131,6 +131,16 @@ def a_restore_loses_no_row(patch: Patch) -> None:
 
 @planted(
     "a_tree_that_lacks_members_is_not_done",
+    Node(children=(1,), delay_s=4),
+    Node(outbox="main"),
+    faults=[Step(1, "back up"), Step(8, "restore")],
+)
+def a_restore_loses_no_row_of_a_later_run(patch: Patch) -> None:
+    patch.setattr(Endings, "_may_have_lost_rows", lambda *_: False)
+
+
+@planted(
+    "a_tree_that_lacks_members_is_not_done",
     Node(children=(1, 1), pause_s=7),
     Node(),
     faults=[Step(1, "back up"), Step(7, "restore")],

@@ -18,6 +18,13 @@ from confluent_kafka import (
 from confluent_kafka.admin import AdminClient, ConfigResource, NewPartitions, NewTopic, OffsetSpec
 from tests.support.waiting import attempts, until
 
+_COORDINATOR_NOT_READY = {
+    KafkaError.NOT_COORDINATOR,
+    KafkaError.COORDINATOR_NOT_AVAILABLE,
+    KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+}
+"""The errors of a new Kafka, which creates its topic of offsets for the first group."""
+
 
 class Contents(NamedTuple):
     """All that a consumer can learn of a partition."""
@@ -101,8 +108,14 @@ class Cluster:
     def commit(self, group: str, topic: str, offsets: Mapping[int, int]) -> None:
         with self.consumer(group) as consumer:
             committed = [TopicPartition(topic, index, offset, leader_epoch=3) for index, offset in offsets.items()]
-            consumer.committed(committed, timeout=60)  # unlike a commit, this waits until a new coordinator is ready
-            consumer.commit(offsets=committed, asynchronous=False)
+            for _ in attempts(failure="the group has no coordinator"):
+                try:
+                    consumer.commit(offsets=committed, asynchronous=False)
+                except KafkaException as error:
+                    if error.args[0].code() not in _COORDINATOR_NOT_READY:
+                        raise
+                else:
+                    return
 
     # -- looking -------------------------------------------------------------------------------------------------------
 

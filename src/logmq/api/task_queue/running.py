@@ -26,6 +26,7 @@ from logmq.api.task_queue.messages import Call, decode, task_name_in
 from logmq.api.task_queue.middleware import TaskCall, call_in
 from logmq.api.task_queue.returned_jobs import encode_returned
 from logmq.api.task_queue.signature import TaskSignature
+from logmq.api.worker.databases.django.callbacks import job_variables
 from logmq.api.worker.options import WrongHandler
 from logmq.api.worker.rules import JobRules
 from logmq.client.errors import DecodeError
@@ -301,6 +302,8 @@ def _in_context(job: AnyJob, task: Definition) -> Iterator[TaskContext]:
     The job is snoozed if the exception asks for that. An exception outside the task's `retry_on` rules out a retry.
     """
     context = TaskContext(job)
+    if (variables := job_variables.get(None)) is not None:
+        variables[task_context] = context
     token = task_context.set(context)
     try:
         yield context

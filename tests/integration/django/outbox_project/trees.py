@@ -4,10 +4,11 @@ import json
 from functools import partial
 from uuid import uuid4
 
+from asgiref.sync import sync_to_async
 from django.core.management import call_command
 from django.db import transaction
 from django.tasks import default_task_backend, task
-from django.test import TransactionTestCase
+from django.test import TestCase, TransactionTestCase
 from orders import ship, shipped
 
 import logmq.testing
@@ -24,7 +25,9 @@ def order_two():
         transaction.on_commit(partial(ship.enqueue, "after the commit"))
 
 
-class Trees(TransactionTestCase):
+class Members:
+    """These cases hold with and without a transaction around the test."""
+
     def setUp(self):
         self.broker = self.enterContext(logmq.testing.Broker())
         shipped.clear()
@@ -40,17 +43,26 @@ class Trees(TransactionTestCase):
                 self.check_members(*self.application(**setting))
 
     def check_members(self, mq, echo):
-        @mq.task(name="parent")
         def parent():
             with transaction.atomic():
                 echo.enqueue("in the transaction")
                 transaction.on_commit(partial(echo.enqueue, "after the commit"))
 
-        root = parent.using(tree=True).enqueue()
-        self.broker.work_until_done(mq)
-        status = mq.tree(root).status()
-        self.assertEqual((status.state, status.done), ("done", 3))
+        async def async_parent():
+            await sync_to_async(parent)()
 
+        for one in [mq.task(name=function.__name__)(function) for function in (parent, async_parent)]:
+            root = one.using(tree=True).enqueue()
+            self.broker.work_until_done(mq)
+            status = mq.tree(root).status()
+            self.assertEqual((status.state, status.done), ("done", 3), one.name)
+
+
+class MembersInTransaction(Members, TestCase):
+    pass
+
+
+class Trees(Members, TransactionTestCase):
     def test_a_look_finds_exactly_the_trees_that_have_rows(self):
         mq, echo = self.application(OUTBOX="default")
         refused, waiting, imitated, *absent = [str(uuid4()) for _ in range(1000)]

@@ -2,6 +2,7 @@
 
 connections.py   databases and caches, around jobs and after a fork
 lending.py       lets the worker in a `TestCase` use the test's transaction
+callbacks.py     keeps the current task for the `on_commit` callbacks in such a test
 """
 
 from __future__ import annotations

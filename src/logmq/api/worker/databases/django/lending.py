@@ -13,6 +13,8 @@ from typing import Any
 
 from django import db
 
+from logmq.api.worker.databases.django.callbacks import job_variables
+
 _BORROW_TIMEOUT_S = 1.0
 """A job waits so long for the connections. Only a job that has exceeded its time limit keeps them for longer."""
 
@@ -37,12 +39,22 @@ class Loan:
 
     @contextmanager
     def job(self) -> Iterator[None]:
-        """A block for a job. Its `on_commit` callbacks run at the end, and its errors spare the test's transaction."""
-        with self.borrowed(_BORROW_TIMEOUT_S), ExitStack() as stack:
+        """A block for a job, whose errors spare the test's transaction.
+
+        Its `on_commit` callbacks run at the end. They have the task's current job, as they would outside a test.
+        """
+        variables: dict[ContextVar[Any], object] = {}
+        job_variables.set(variables)  # each job has its own context, so this need not be undone
+        with self.borrowed(_BORROW_TIMEOUT_S), ExitStack() as as_task, ExitStack() as stack:
             for connection in list(self.connections.values()):
                 stack.enter_context(_committing(connection))
                 stack.enter_context(_recovering(connection))
-            yield
+            try:
+                yield
+            finally:
+                while variables:
+                    variable, value = variables.popitem()
+                    as_task.callback(variable.reset, variable.set(value))
 
 
 writers: dict[str, Any] = {}

@@ -48,6 +48,19 @@ test("a member leads to the job that has enqueued it, and to its tree", async ()
   await dialog.getByRole("link", { name: "all members" }).waitFor();
 });
 
+test("a last step says that its parent's tree counts too", async () => {
+  const { queue, root } = await plant("last");
+  const record = { value: { task: "summarize", id: crypto.randomUUID(), args: [] }, headers: { "logmq-job-after": root } };
+  await broker.call("POST", `/topics/${queue.topic}/records`, { records: [record] });
+  const view = await openConsole({ url: broker.url });
+  await view.goto(`#/queues/last/${queue.topic}/ready?job=0-5`);
+
+  const parents = view.page.getByRole("region", { name: "Parents" });
+  await expect.poll(() => parents.innerText()).toContain("1, of which 1 done, not counting trees");
+  await parents.getByRole("link", { name: "its whole tree" }).click();
+  await view.page.getByRole("region", { name: "Tree" }).getByText("2 of 4 ended").waitFor();
+});
+
 test("a tree can be retried and cancelled, which spares other jobs", async () => {
   const { queue, page } = await plant("buttons");
   const view = await openConsole({ url: broker.url });

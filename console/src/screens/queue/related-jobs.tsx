@@ -9,6 +9,7 @@ import { isUuid, splitAtUuids } from "../../logic/jobs";
 import { useResource } from "../../resource";
 import { Button } from "../../ui/controls";
 import { Badge, Problem, Waiting } from "../../ui/page";
+import { tasksLink } from "../tasks/links";
 import { queueLink } from "./queue-table";
 import { StateBadge } from "./state-badge";
 
@@ -34,6 +35,9 @@ export function WithJobLinks({ queue, text }: { queue: QueueName; text: string }
 
 const isDone = ({ job }: Parent) => job?.state === "done";
 
+/** Whether a parent is a root, and the child runs after the root's whole tree. */
+const standsForTree = ({ uuid, job }: Parent, child: Job) => job?.tree === uuid && child.tree !== uuid;
+
 export function Parents({ queue, job }: { queue: QueueName; job: Job }) {
   /** How many parents come before each page, up to the one that is shown. */
   const starts = useSignal([0]);
@@ -52,13 +56,13 @@ export function Parents({ queue, job }: { queue: QueueName; job: Job }) {
       <header class="part-head">
         <h3>Parents</h3>
         <span class="quiet">
-          {range}, of which {count(done.length)} done
+          {range}, of which {count(done.length)} done{done.some((parent) => standsForTree(parent, job)) && ", not counting trees"}
         </span>
       </header>
       {error.value !== null && <Problem error={error.value} onRetry={reload} />}
       <ol key={start} class="attempts parents" tabIndex={0}>
         {[...others, ...done].map((parent) => (
-          <ParentLine key={parent.uuid} group={queue.group} {...parent} />
+          <ParentLine key={parent.uuid} group={queue.group} withTree={standsForTree(parent, job)} {...parent} />
         ))}
       </ol>
       {isPaged && (
@@ -75,12 +79,17 @@ export function Parents({ queue, job }: { queue: QueueName; job: Job }) {
   );
 }
 
-function ParentLine({ group, uuid, job }: Parent & { group: string }) {
+function ParentLine({ group, withTree, uuid, job }: Parent & { group: string; withTree: boolean }) {
   return (
     <li>
       {job ? <StateBadge state={job.state} /> : <Badge title="It is in no queue yet, has left no record, or you may not read it">unknown</Badge>}
       <div>
         {job?.topic && <a href={jobLink({ group, topic: job.topic }, job.uuid ?? job.id)}>{job.task ?? `job ${job.id}`}</a>} <span class="mono quiet">{uuid}</span>
+        {withTree && (
+          <div>
+            This job runs after <a href={tasksLink("jobs", { group, queue: "" }, { tree: uuid })}>its whole tree</a>.
+          </div>
+        )}
       </div>
     </li>
   );

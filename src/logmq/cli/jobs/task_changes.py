@@ -102,6 +102,9 @@ def retry(server: Address, yes: bool, fresh: bool, out_of_order: bool, **options
     if count and (change.release or change.failure):
         query = calls.FailuresQuery(change.group)  # a child can be in another queue than its parent
         task_failures.advise_on_unstarted(query, call(server, calls.LIST_FAILURES(query)))
+    if count and change.tree:
+        click.echo("to also retry the jobs that were to run after the tree, and have failed with it:", err=True)
+        task_failures.suggest(calls.ApplicationQuery(change.group), "tree", change.tree, "--retry")
 
 
 @click.command()

@@ -13,14 +13,17 @@ from logmq.cli.jobs.task_selection import locate_job, report_options
 from logmq.cli.options.parameters import OutputFormat, argument
 from logmq.cli.output.terminal import Cell, print_json, print_table
 from logmq.client.address import Address
+from logmq.errors import LogMQError
 from logmq.records.job_headers import AFTER
 from logmq.remote.calls import call
 from logmq.runtime.clock import monotonic
 from logmq.wire.http import tasks as calls
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.queues import DESCRIBE_JOB, LIST_PARENTS, JobAnswer, JobQuery, ParentAnswer, ParentsQuery
+from logmq.wire.http.trees import DESCRIBE_TREE
 
 _PARENTS_SHOWN = 10
+_SUCCESSES = {"done", "acknowledged", "tree done"}
 uuid_argument = argument("uuid", metavar="UUID", help="The job's uuid, or its id together with --queue.")
 
 
@@ -42,7 +45,8 @@ def job(uuid: str, group: str, queue: str | None, server: Address, output: Outpu
     found = call(server, request)
     group_queues.print_job(found)
     if has_header(found, AFTER):
-        _print_parents(group, _parents_of(server, group, topic, id))
+        parents = _parents_of(server, group, topic, id)
+        _print_parents(group, [(parent, _state_of(server, group, parent, found)) for parent in parents])
 
     original = last_original(server, group, topic, found)
     if original.job is not found:
@@ -60,25 +64,34 @@ def _parents_of(server: Address, group: str, topic: str, id: str) -> list[Parent
     return parents
 
 
-def _print_parents(group: str, parents: list[ParentAnswer]) -> None:
-    """Print how many parents have not succeeded, and the first few of those."""
-    lacking = [one for one in parents if not _has_succeeded(one.job)]
+def _state_of(server: Address, group: str, parent: ParentAnswer, child: JobAnswer) -> str:
+    """The state of a parent, or of its tree if the child runs after that tree."""
+    if parent.job is None:
+        return "unknown"
+    if parent.job.tree != parent.uuid or child.tree == parent.uuid:
+        return parent.job.state
+    try:
+        return f"tree {call(server, DESCRIBE_TREE(group=group, root=parent.uuid)).state}"
+    except LogMQError:  # the tree has expired, or the user may not see all its queues
+        return "tree unknown"
+
+
+def _print_parents(group: str, parents: list[tuple[ParentAnswer, str]]) -> None:
+    """Print how many parents have not succeeded, and the first few of those. Each parent comes with its state."""
+    lacking = [(parent, state) for parent, state in parents if state not in _SUCCESSES]
     click.echo(f"\nparents: {len(parents) - len(lacking):,} of {len(parents):,} succeeded")
     if lacking:
-        print_table(["PARENT", "TASK", "QUEUE", "STATE"], [_parent_row(group, one) for one in lacking[:_PARENTS_SHOWN]])
+        rows = [_parent_row(group, parent, state) for parent, state in lacking[:_PARENTS_SHOWN]]
+        print_table(["PARENT", "TASK", "QUEUE", "STATE"], rows)
     if len(lacking) > _PARENTS_SHOWN:
         click.echo(f"... and {len(lacking) - _PARENTS_SHOWN:,} more")
 
 
-def _has_succeeded(job: JobAnswer | None) -> bool:
-    return job is not None and job.state in {"done", "acknowledged"}
-
-
-def _parent_row(group: str, parent: ParentAnswer) -> list[Cell]:
+def _parent_row(group: str, parent: ParentAnswer, state: str) -> list[Cell]:
     job = parent.job
     if job is None or job.topic is None:
         return [parent.uuid, "-", "-", "unknown"]
-    return [parent.uuid, one_line(job.task or "-", 250), calls.queue_name(group, job.topic), job.state]
+    return [parent.uuid, one_line(job.task or "-", 250), calls.queue_name(group, job.topic), state]
 
 
 @click.command()

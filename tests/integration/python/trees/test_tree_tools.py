@@ -79,6 +79,26 @@ def test_the_command_shows_retries_and_cancels_a_tree(mq, new_tree, output_of):
     output_of("tree", root, "--cancel", "--retry", code=2)
 
 
+def test_a_last_step_shows_its_parent_with_the_state_of_the_tree(mq, new_tree, divide, output_of):
+    root, _, _, delayed = new_tree()
+    last = divide.using(after=root).enqueue(1)
+    member = divide.using(after=root, tree=root, delay=3600).enqueue(1)
+    shown = output_of("job", last.uuid).out
+    assert "parents: 0 of 1 succeeded" in shown
+    assert shown.splitlines()[-1].split() == [root, "parent", "default", "tree", "running"]
+    assert "parents: 1 of 1 succeeded" in output_of("job", member.uuid).out
+
+    mq.job(delayed).cancel()
+    member.cancel()
+    mq.tree(root).wait(30)
+    assert output_of("job", last.uuid).out.split()[-2:] == ["tree", "failed"]
+
+    done = divide.using(tree=True).enqueue(1)
+    after_done = divide.using(after=done).enqueue(1)
+    mq.work(timeout=0)
+    assert "parents: 1 of 1 succeeded" in output_of("job", after_done.uuid).out
+
+
 def test_the_exit_code_of_a_wait_is_the_outcome_of_the_tree(mq, divide, output_of):
     done, failed = [divide.using(tree=True).enqueue(number).uuid for number in (1, 0)]
     mq.work(timeout=0)
@@ -112,7 +132,7 @@ def test_changes_can_select_the_members(mq, new_tree, output_of):
     assert mq.cancel_jobs(tree=first[0]) == 1
     assert mq.retry_jobs(tree=first[0]) == 1
     assert (states(first), states(second)) == (["ready", "cancelled"], ["failed", "delayed"])
-    output_of("retry", "--tree", second[0], "--yes")
+    assert f"logmq task tree {second[0]} --retry" in output_of("retry", "--tree", second[0], "--yes").err
     assert states(second) == ["ready", "delayed"]
     output_of("cancel", "--tree", second[0], "--yes")
     assert (states(first), states(second)) == (["ready", "cancelled"], ["cancelled", "cancelled"])

@@ -35,7 +35,6 @@ from logmq.runtime.clock import Clock
 from logmq.runtime.sources import RANDOM
 from logmq.wire.jobs import JOB_BUCKETS_S, JobId, Outcome
 from logmq.wire.retries import RESUMABLE_HINT, Retry, RetryPolicy, retry_after
-from logmq.wire.trees import ALL_OUTBOXES
 
 
 def shortened(reason: str, job_count: int) -> str:
@@ -265,11 +264,7 @@ class Outcomes:
             return
         parts = map(self._state.trees.by_number.__getitem__, sorted(set(members.get_many(sorted(offsets)).values)))
         lacking = [part for part in parts if not part.outboxes.issuperset(outboxes)]
-        since_ms = self._clock.now_ms() if set(outboxes) - {ALL_OUTBOXES} else None
-        changed = [
-            replace(part, outboxes=part.outboxes.union(outboxes), rows_since_ms=part.rows_since_ms or since_ms)
-            for part in lacking
-        ]
+        changed = [replace(part, outboxes=part.outboxes.union(outboxes)) for part in lacking]
         if changed:
             self._apply(TreesSet(self._state.number, changed))
 

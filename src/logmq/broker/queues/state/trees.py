@@ -116,6 +116,7 @@ class QueueTrees:
                 self._set_parts([TreePart(root)])
             part = self._changing(self.by_root[root].number)
             part.unfinished += len(offsets)
+            part.first_member = part.first_member or JobId(change.partition, offsets[0])
             entries += [(offset, part.number, 0) for offset in offsets]
         jobs.members.add(Columns.of(sorted(entries)))
         for root in change.roots:

@@ -172,13 +172,10 @@ class TreePart(Struct, array_like=True, gc=False):
     """The outboxes to which runs of members may have written since the tree has last ended."""
     ended_ms: int | None = None
     """The tree has ended only if all its parts have this."""
-    rows_since_ms: int | None = None
-    """When a run first said that it had added members to an outbox, since the tree has last ended."""
+    first_member: JobId | None = None
+    """The first one that the queue has read. Its offset shows whether the tree is older than a loss of data."""
     may_lack_members: bool = False
-    """Whether members were sent to a deleted queue, or the broker has lost data after `rows_since_ms`.
-
-    The lost messages may have come from rows that are deleted.
-    """
+    """Whether members were sent to a deleted queue, or may have been lost after they had left an outbox."""
     inherited_ends: tuple[PartitionEnd, ...] = ()
     """The part includes the members that deleted queues had before these ends."""
 

@@ -22,7 +22,6 @@ from msgspec import Struct
 from logmq.broker.queues.core.chores import Chore
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.records.key_ranges import rank_of
 from logmq.broker.queues.trees.expiry import Expiry
 from logmq.broker.queues.trees.ledger import Ledger
 from logmq.broker.queues.trees.looks import Look, Looks
@@ -69,7 +68,6 @@ class Endings:
         self._queues = queues
         self._ledger = ledger
         self._clock = context.clock
-        self._logs = context.logs
         self._on_ended = on_ended
         self._expiry = expiry
         self._quiet: dict[str, _Quiet] = {}
@@ -113,7 +111,8 @@ class Endings:
     def _outboxes_of(self, root: str) -> Collection[str]:
         """The outboxes to which runs of a tree's members may have written, or which may still have its root."""
         named = frozenset[str]().union(*[part.outboxes for part in self._ledger.parts_of(root).values()])
-        return named | {ALL_OUTBOXES} if root in self.unsure or not self._ledger.has_root(root) else named
+        is_sure = root not in self.unsure and self._ledger.has_root(root) and not self._ledger.is_older_than_loss(root)
+        return named if is_sure else named | {ALL_OUTBOXES}
 
     def tidy(self) -> None:
         """Check the held trees again, and search new backlogs while there are open trees. Call it every second."""
@@ -213,10 +212,9 @@ class Endings:
 
         Nothing says which outboxes those runs have used, and a repeated run may skip what its database shows as done.
         """
-        if root not in self.unsure or rank_of(root) >= self._logs.epochs.loss.time_ms:
-            return False
         quiet = self._quiet.get(root)
-        return quiet is not None and quiet.look is not None and quiet.look.concerns_outbox
+        has_outbox = quiet is not None and quiet.look is not None and quiet.look.concerns_outbox
+        return has_outbox and self._ledger.is_older_than_loss(root)
 
     def _end(self, roots: list[str]) -> None:
         for root in roots:
@@ -227,7 +225,7 @@ class Endings:
 
         now_ms = self._clock.now_ms()
         new = [root for root in roots if self._ledger.ended_ms(root) is None]
-        self._ledger.end(new, now_ms, self._logs.epochs.loss.time_ms)
+        self._ledger.end(new, now_ms)
         for root in new:
             self._expiry.add(root, now_ms)
         self._on_ended(roots)

@@ -39,6 +39,10 @@ class Ledger:
         """Whether members of a tree may have been lost on their way from an outbox, or sent to a deleted queue."""
         return any(part.may_lack_members for part in self.parts_of(root).values())
 
+    def is_older_than_loss(self, root: str) -> bool:
+        """Whether a member of a tree was stored before the broker may have last lost data."""
+        return any(_is_older_than_loss(queue, part) for queue, part in self.parts_of(root).items())
+
     def ended_ms(self, root: str) -> int | None:
         """When a tree was last found to have ended; None if its members have changed since, or it is unknown."""
         times_ms = [part.ended_ms for part in self.parts_of(root).values()]
@@ -74,14 +78,12 @@ class Ledger:
         """Store other values in a queue's part of a tree, which is created if necessary."""
         _store(queue, [replace(_part_in(queue, root), **fields)])
 
-    def end(self, roots: Iterable[str], now_ms: int, lost_ms: int) -> None:
-        """Store that these trees have ended. `lost_ms` is when the broker has last started after a loss of data."""
+    def end(self, roots: Iterable[str], now_ms: int) -> None:
+        """Store that these trees have ended."""
         by_queue: dict[Queue, list[TreePart]] = {}
         for root in roots:
             for queue, part in self.parts_of(root).items():
-                ended = replace(part, ended_ms=now_ms, outboxes=frozenset(), rows_since_ms=None)
-                ended.may_lack_members |= part.rows_since_ms is not None and part.rows_since_ms < lost_ms
-                by_queue.setdefault(queue, []).append(ended)
+                by_queue.setdefault(queue, []).append(replace(part, ended_ms=now_ms, outboxes=frozenset()))
         for queue, parts in by_queue.items():
             _store(queue, parts)
 
@@ -109,6 +111,13 @@ def _part_in(queue: Queue, root: str) -> TreePart:
     return queue.state.trees.by_root.get(root) or TreePart(root)
 
 
+def _is_older_than_loss(queue: Queue, part: TreePart) -> bool:
+    logs, first = queue.context.logs, part.first_member
+    if first is None or (topic := logs.topics.by_name.get(queue.state.topic)) is None:
+        return False
+    return logs.epochs.is_before_loss(logs.epochs.epoch_of(first.offset + 1, topic, first.partition))
+
+
 def _store(queue: Queue, parts: list[TreePart]) -> None:
     for start in range(0, len(parts), _PARTS_PER_ROW):
         queue.apply(TreesSet(queue.state.number, parts[start : start + _PARTS_PER_ROW]))
@@ -127,7 +136,6 @@ def _joined(own: TreePart, deleted: TreePart, unread_count: int, ends: list[Part
         has_root=own.has_root or deleted.has_root,
         is_cancelled=own.is_cancelled or deleted.is_cancelled,
         outboxes=own.outboxes | deleted.outboxes,
-        rows_since_ms=min(filter(None, [own.rows_since_ms, deleted.rows_since_ms]), default=None),
         may_lack_members=own.may_lack_members or deleted.may_lack_members,
         inherited_ends=(*own.inherited_ends, *deleted.inherited_ends, *ends),
         ended_ms=deleted.ended_ms if is_unchanged else None,

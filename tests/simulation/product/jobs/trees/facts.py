@@ -84,25 +84,24 @@ class Facts:
         stored_s = job.relayed_s if job.call.outbox else job.confirmed_s
         return stored_s < self._restore.backup.began_s
 
-    def is_lost_row_of_open_tree(self, job: Job) -> bool:
-        """Whether a lost member came through an outbox, from a run whose job is unfinished in the backup."""
+    def is_row_of_undone_run(self, job: Job) -> bool:
+        """Whether a member came through an outbox, from a run that has ended after the backup, which has its job."""
         run = job.enqueued_by
-        if self._restore is None or not job.call.outbox or any(one.began_s < job.sent_s for one in job.tree.retries):
+        if self._restore is None or not job.call.outbox:
             return False
-        is_unfinished = run.ended_s > self._restore.backup.ended_s and self.holds_lock(run, run.ended_s)
-        return is_unfinished and self._is_in_backup(run.job)
+        is_undone = run.ended_s > self._restore.backup.ended_s and self.holds_lock(run, run.ended_s)
+        return is_undone and self._is_in_backup(run.job)
 
     def may_lack_members(self, tree: Tree) -> bool:
         """Whether the broker has to assume a loss of data after a run may have added a member to an outbox.
 
         With a sync interval, the broker cannot tell a kill from a power cut.
         """
-        losses_s = [] if self._restore is None else [self._restore.restore.ended_s]
+        losses_s = [] if self._restore is None else [self._restore.backup.ended_s]
         if self._history.settings.sync_interval_s:
             kills = [fault for fault in self._history.faults if (fault.kind, fault.subject) == ("kill", "broker")]
             losses_s += [kill.ended_s for kill in kills]
-        began_s = tree.root.sent_s - self._history.settings.skew_s
-        return self._history.has_outboxes and any(began_s <= loss_s for loss_s in losses_s)
+        return self._history.has_outboxes and any(tree.root.sent_s <= loss_s for loss_s in losses_s)
 
     def cancelled_s(self, tree: Tree) -> float:
         """From when a tree is certainly cancelled."""

@@ -242,7 +242,7 @@ def a_tree_that_lacks_members_is_not_done(history: TreeHistory) -> Findings:
             is_kept = facts.is_kept(run.started_s, run.ended_s) and facts.holds_lock(run, run.ended_s)
             has_survived = history.restore is not None and run.ended_s > history.restore.restore.ended_s
             is_last_word = run is run.job.runs[-1] and (is_kept or (has_survived and len(run.job.runs) == 1))
-            if is_last_word or facts.is_lost_row_of_open_tree(job):
+            if is_last_word or facts.is_row_of_undone_run(job):
                 yield f"{tree} is done without {job}", _story_of(tree, job)
 
 

@@ -117,6 +117,7 @@ def runs_that_a_restore_has_undone_have_used_no_outbox(patch: Patch) -> None:
         return outboxes_of(endings, root)
 
     patch.setattr(Endings, "_outboxes_of", named_outboxes)
+    patch.setattr(Ledger, "is_older_than_loss", lambda *_: False)
 
 
 @planted(
@@ -137,6 +138,22 @@ def a_restore_loses_no_row(patch: Patch) -> None:
 )
 def a_restore_loses_no_row_of_a_later_run(patch: Patch) -> None:
     patch.setattr(Endings, "_may_have_lost_rows", lambda *_: False)
+
+
+@planted(
+    "a_tree_that_lacks_members_is_not_done",
+    Node(children=(1,), script=("reject",)),
+    Node(outbox="main"),
+    operator=[Step(8, "retry trees")],
+    faults=[Step(6, "back up"), Step(8, "restore")],
+)
+def a_restore_undoes_no_retry(patch: Patch) -> None:
+    may_have_lost_rows = Endings._may_have_lost_rows
+
+    def only_if_loaded_open(endings: Endings, root: str) -> bool:
+        return root in endings.unsure and may_have_lost_rows(endings, root)
+
+    patch.setattr(Endings, "_may_have_lost_rows", only_if_loaded_open)
 
 
 @planted(

@@ -186,7 +186,7 @@ def a_last_step_outlasts_the_retention(history: TreeHistory) -> Findings:
     facts = Facts(history, inf)
     for tree in history.trees:
         is_undisturbed = not (tree.cancellations or history.restore) and facts.is_stored(tree.root)
-        can_fail = any(facts.earliest_s(job, ENDS[1:]) < inf for job in tree.members)
+        can_fail = facts.may_lack_members(tree) or any(facts.earliest_s(job, ENDS[1:]) < inf for job in tree.members)
         for step in tree.last_steps if is_undisturbed else ():
             is_in_time = step.confirmed_s < _forgotten_s(history, tree) and not (step.cancellations or step.call.key)
             if is_in_time and not step.runs and (step.call.even_if_failed or not can_fail):

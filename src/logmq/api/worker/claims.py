@@ -61,8 +61,11 @@ def _is_full(holders: list[Attempt], count_max: int) -> bool:
 
 
 def _is_holding(attempt: Attempt) -> bool:
-    """A job that goes on after its outcome was sent no longer counts, as at the broker."""
-    return attempt.ack is None or attempt.keeps_key
+    """A job that goes on after it has sent its outcome no longer counts, as at the broker.
+
+    A job that the worker has given up, as after a refused save, counts for as long as it has its slot.
+    """
+    return attempt.ack is None or attempt.keeps_key or bool(attempt.given_up_because)
 
 
 def _share_a_job(one: Attempt, other: Attempt) -> bool:

@@ -67,6 +67,7 @@ def check(seed: int) -> Outcome:
         *(pytest.param(seed, marks=pytest.mark.slow) for seed in SYNC_SEEDS[:_CI_SYNC_COUNT]),
         *(pytest.param(seed, marks=pytest.mark.slow) for seed in LIMIT_SEEDS[:_CI_LIMIT_COUNT]),
         *(pytest.param(seed, marks=pytest.mark.slow) for seed in AUTO_LIMIT_SEEDS[:_CI_LIMIT_COUNT]),
+        pytest.param(38_028, marks=pytest.mark.slow),  # a task goes on after a refused save, and its job comes again
         pytest.param(81_889, marks=pytest.mark.slow),  # days pass just after a child has arrived
         pytest.param(20_130, marks=pytest.mark.slow),  # a lock would expire while its broker stops
         pytest.param(200_019, marks=pytest.mark.slow),  # a take gets jobs after its connection has closed

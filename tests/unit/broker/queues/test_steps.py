@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from itertools import count
 from random import Random
 from typing import Any
 
@@ -119,6 +120,27 @@ async def test_many_locks_expire_in_steps(rig: Rig, monkeypatch: pytest.MonkeyPa
     await asyncio.sleep(70)
     assert max(moves.values()) < 20
     assert await rig.counts() == (20, 0, 0, 0)
+
+
+@on_one_broker
+async def test_a_take_waits_while_many_jobs_expire(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """If it were woken for the job that has no deadline, it would try for ever and keep the others from expiring."""
+    await rig.create()
+    await rig.send(*[b"job"] * COUNT, delay="5s", expires="6s")
+    assert await rig.take() == []
+    await rig.send(b"lasting")
+    await rig.stop()
+    await asyncio.sleep(60)
+    await rig.start()
+
+    tries, next_jobs = count(), queue.Queue.next_jobs
+
+    def counted(*arguments: Any, **options: Any) -> Any:
+        assert next(tries) < 100
+        return next_jobs(*arguments, **options)
+
+    monkeypatch.setattr(queue.Queue, "next_jobs", counted)
+    assert await rig.values(wait_ms=1000) == [b"lasting"]
 
 
 @on_one_broker

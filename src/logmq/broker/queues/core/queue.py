@@ -737,9 +737,13 @@ class Queue:
 
     def eligible_count(self, jobs: PartitionState, *, is_batch: bool = False) -> int:
         """How many of a partition's next jobs may start now. Call `advance` first."""
-        if self._is_promoting and jobs.deadlines.wake_ms() <= self._clock.now_ms():
-            return 0  # more jobs have expired than one turn of the loop could drop
+        if self._is_promoting and self._has_expired_jobs(jobs):
+            return 0
         return min(self.capacity(is_batch=is_batch), self._capacity_of(jobs))
+
+    def _has_expired_jobs(self, jobs: PartitionState) -> bool:
+        """While the queue is promoting: whether more jobs have expired than the turns of the loop have dropped yet."""
+        return jobs.deadlines.wake_ms() <= self._clock.now_ms()
 
     def limit_reached(self, index: int) -> str:
         """In words, which limit keeps a job of a partition from starting now, if any. The queue must not be paused."""
@@ -782,6 +786,8 @@ class Queue:
         """How many ready jobs the limits on each partition let run."""
         count = 0
         for index, jobs in self.state.occupied.items():
+            if self._is_promoting and self._has_expired_jobs(jobs):
+                continue  # a woken worker would find nothing, and try again before `_promote` gets its turn
             if jobs.ready.count and (partitions is None or index in partitions):
                 count += min(jobs.ready.count, self._capacity_of(jobs))
         return count

@@ -117,7 +117,7 @@ class Producer:
         fields = self._fields(options) | self._scene.offset_fields(int(partition))
         for member in options:
             if isinstance(member, Member):
-                fields |= {"member_id": member.id, "generation_id": member.generation(options)}
+                fields |= {"member_id": member.id, "generation_id_or_member_epoch": member.generation(options)}
         version = self._versions.txn_offset_commit
         return self._send(lambda: word(self._scene.ask_group("txn_offset_commit", version, **fields).error_code))
 

@@ -184,7 +184,7 @@ class Producer:
         """One transaction, and the recovery if it fails. Raises: Failed: the producer cannot go on."""
         random, member = self._scene.random, self._member
         index = 0 if member is None else random.choice(member.inputs)
-        caller = {} if member is None else {"member_id": member.id, "generation_id": member.epoch}
+        caller = {} if member is None else {"member_id": member.id, "generation_id_or_member_epoch": member.epoch}
         offset = await self._fetch_offset(index)
         attempt = self._scene.history.begin(self._name, input_of(self._group, index), offset)
         try:

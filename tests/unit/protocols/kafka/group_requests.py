@@ -60,7 +60,6 @@ async def commit(client: AdminSession, offset: int = 5, version: int | None = No
     fields = {
         "group_id": "billing",
         "member_id": "",
-        "generation_id": -1,
         "generation_id_or_member_epoch": -1,
         "retention_time": timedelta(milliseconds=-1),
         "topics": topics,

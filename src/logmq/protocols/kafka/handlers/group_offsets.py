@@ -110,8 +110,7 @@ async def _commit(
     request: requests.OffsetCommit, offsets: dict[TopicPartition, StoredOffset], context: KafkaContext
 ) -> ErrorCode:
     caller = Caller(request.member_id, getattr(request, "group_instance_id", None))
-    # The field was renamed in version 9.
-    generation = getattr(request, "generation_id_or_member_epoch", getattr(request, "generation_id", NO_GENERATION))
+    generation = getattr(request, "generation_id_or_member_epoch", NO_GENERATION)
     is_classic = request.__version__ < _MEMBER_EPOCH_SINCE
     try:
         context.access.require(Operation.READ, ResourceType.GROUP, request.group_id)
@@ -163,7 +162,7 @@ async def _commit_pending(
     id, group = request.transactional_id, request.group_id
     producer = ProducerIdentity(request.producer_id, request.producer_epoch)
     caller = Caller(getattr(request, "member_id", ""), getattr(request, "group_instance_id", None))
-    generation = getattr(request, "generation_id", NO_GENERATION)
+    generation = getattr(request, "generation_id_or_member_epoch", NO_GENERATION)
     last = await broker.transactions.take_part(id, producer, group=group, adds=request.__version__ >= _ADDS_GROUP_SINCE)
     return await broker.groups.of(group).commit(
         group, caller, generation, undecided(offsets, last), producer.producer_id

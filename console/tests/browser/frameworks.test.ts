@@ -9,14 +9,12 @@ import { openConsole } from "./support/console";
 import { ETCD, startEtcd } from "./support/etcd";
 import { click } from "./support/steps";
 
-/** Has Django 6, which the project's own environment may lack. */
-const DJANGO_PYTHON = process.env["LOGMQ_TEST_DJANGO_PYTHON"];
 const SUPPORT = join(import.meta.dirname, "support");
 const PATIENCE = { timeout: 60_000 };
 
 const FRAMEWORKS = [
-  { group: "celery", queue: "celery", python: PYTHON, program: "import celery_shop" },
-  { group: "django", queue: "default", python: DJANGO_PYTHON, program: "import django_shop; django_shop.main()" },
+  { group: "celery", queue: "celery", program: "import celery_shop" },
+  { group: "django", queue: "default", program: "import django_shop; django_shop.main()" },
 ];
 
 describe.for(["one broker", "a cluster"])("on %s", (place) => {
@@ -36,11 +34,11 @@ describe.for(["one broker", "a cluster"])("on %s", (place) => {
     await etcd?.remove();
   });
 
-  test.for(FRAMEWORKS)("the jobs of $group are retried and cancelled", { timeout: 180_000 }, async ({ group, queue, python, program }, { skip }) => {
-    if (isSkipped || !python) return skip();
+  test.for(FRAMEWORKS)("the jobs of $group are retried and cancelled", { timeout: 180_000 }, async ({ group, queue, program }, { skip }) => {
+    if (isSkipped) return skip();
     const [first, last] = [brokers[0]!, brokers.at(-1)!];
     const env = { ...process.env, PYTHONPATH: `${SUPPORT}:${join(REPOSITORY, "src")}`, PYTHONDONTWRITEBYTECODE: "1", C_FORCE_ROOT: "1" };
-    const worker = spawn(python, ["-c", program, `127.0.0.1:${first.port}`], { env, stdio: ["pipe", "ignore", "inherit"] });
+    const worker = spawn(PYTHON, ["-c", program, `127.0.0.1:${first.port}`], { env, stdio: ["pipe", "ignore", "inherit"] });
     onTestFinished(async () => {
       worker.stdin.end();
       if (worker.exitCode === null) await once(worker, "exit");

@@ -1,7 +1,7 @@
 # syntax=docker/dockerfile:1
 
 # The first stage builds everything as wheels, so the second needs no compiler and no network.
-FROM python:3.13-slim AS build
+FROM python:3.15-slim AS build
 WORKDIR /src
 # .dockerignore lists what this copies.
 COPY . .
@@ -9,7 +9,7 @@ RUN python -m pip wheel --no-cache-dir --wheel-dir /wheels '.[cluster,kafka,payl
  && python -m venv /opt/logmq \
  && /opt/logmq/bin/python -m pip install --no-cache-dir --no-index --find-links /wheels 'logmq[cluster,kafka,payloads,postgresql,registry]'
 
-FROM python:3.13-slim
+FROM python:3.15-slim
 LABEL org.opencontainers.image.title="LogMQ" \
       org.opencontainers.image.description="A durable log / message broker: append-only topics on plain files" \
       org.opencontainers.image.licenses="Apache-2.0"

@@ -1,4 +1,4 @@
-# Runs, tests and builds LogMQ. Needs only Python 3.11 or newer with pip and venv, and make.
+# Runs, tests and builds LogMQ. Needs only Python 3.14 or newer with pip and venv, and make.
 #
 #   make serve                        the broker on port 8080, its data in ./data
 #   make serve ARGS="--port 9000"     the same with flags of `logmq serve`
@@ -7,8 +7,9 @@
 VENV := .venv
 BIN := $(VENV)/bin
 
-# The virtual environment uses the first of these interpreters that is new enough.
-PYTHON ?= python3 python3.14 python3.13 python3.12 python3.11
+# The virtual environment uses the first of these interpreters that is new enough. The tests need lz4, which has no build
+# for Python 3.15 yet, so this and .python-version prefer 3.14.
+PYTHON ?= python3.14 python3 python3.15
 # Flags for `logmq serve` or `mkdocs serve`, for pytest, and for `python -m bench`.
 ARGS ?=
 PYTEST_ARGS ?=
@@ -122,7 +123,7 @@ format: $(VENV)/.installed-dev ## Put the code into its form
 
 lock: $(BIN)/python ## Update requirements-dev.txt from pyproject.toml; ARGS=--upgrade takes the newest versions
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check uv
-	$(BIN)/uv pip compile --quiet pyproject.toml --extra dev --extra dev-extra --universal --python-version 3.11 --no-annotate \
+	$(BIN)/uv pip compile --quiet pyproject.toml --extra dev --extra dev-extra --universal --python-version 3.14 --no-annotate \
 		--custom-compile-command "make lock" --output-file requirements-dev.txt $(ARGS)
 
 docs: $(VENV)/.installed-dev ## Build the documentation into site/; fails on broken links and anchors
@@ -135,7 +136,7 @@ docs-serve: $(VENV)/.installed-dev ## Serve the documentation, with its search, 
 bench: $(VENV)/.installed-bench ## Load tests beside other brokers; results in bench/results
 	$(BIN)/python -m bench headline tables $(BENCH_ARGS)
 
-console: $(VENV)/.installed ## Generate the web console's API types and build it (needs Node 20.19 or newer)
+console: $(VENV)/.installed ## Generate the web console's API types and build it (needs Node 26 or newer)
 	cd console && npm ci --silent
 	$(BIN)/python console/openapi/schemas.py | node console/openapi/generate.js console/src/api/schemas.ts
 	cd console && npm run --silent check && npm run --silent build
@@ -169,15 +170,13 @@ $(VENV)/.installed: pyproject.toml $(BIN)/python
 	@touch $@
 
 # uv installs the many packages of the extras in a third of pip's time. It does not read pip's settings, so pip does the work if
-# these name an index, or if uv fails. The pip that comes with Python 3.11 takes twice as long as a current one. Most modules
-# of these packages are never imported, so none is compiled.
+# these name an index, or if uv fails. Most modules of these packages are never imported, so none is compiled.
 $(VENV)/.installed-dev $(VENV)/.installed-extra $(VENV)/.installed-bench: pyproject.toml $(BIN)/python
 	@echo "Installing LogMQ into $(VENV)"
 	@if $(BIN)/python -m pip config list | grep -q index || ! { \
 		$(PIP_INSTALL) $(LOCKED) uv && \
 		$(BIN)/python -m uv pip install --quiet --python $(BIN)/python $(LOCKED) --editable '.$(EXTRAS)'; \
 	}; then \
-		$(PIP_INSTALL) --no-compile --upgrade pip && \
 		$(PIP_INSTALL) --no-compile $(LOCKED) --editable '.$(EXTRAS)'; \
 	fi
 	@touch $@
@@ -185,7 +184,7 @@ $(VENV)/.installed-dev $(VENV)/.installed-extra $(VENV)/.installed-bench: pyproj
 # Also runs if the interpreter of an old environment no longer exists, because the link to it is then broken.
 $(BIN)/python:
 	@for python in $(PYTHON); do \
-		"$$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || continue; \
+		"$$python" -c 'import sys; sys.exit(sys.version_info < (3, 14))' 2>/dev/null || continue; \
 		if ! "$$python" -c 'import ensurepip, venv' 2>/dev/null; then \
 			echo "$$python cannot make virtual environments: its venv module is missing." >&2; \
 			echo "On Debian and Ubuntu: sudo apt install python3-venv" >&2; \
@@ -194,6 +193,6 @@ $(BIN)/python:
 		echo "Making $(VENV) with $$($$python --version)"; \
 		exec "$$python" -m venv --clear $(VENV); \
 	done; \
-	echo "LogMQ needs Python 3.11 or newer. Looked for: $(PYTHON)" >&2; \
+	echo "LogMQ needs Python 3.14 or newer. Looked for: $(PYTHON)" >&2; \
 	echo "Install one, or name it: make PYTHON=/path/to/python3 $(MAKECMDGOALS)" >&2; \
 	exit 1

@@ -34,7 +34,7 @@ class BuildHook(BuildHookInterface[Any]):
         page = directory / "index.html"
         if not page.exists() or not list(directory.glob("assets/*.js")) or not list(directory.glob("assets/*.css")):
             raise FileNotFoundError(
-                f"{CONSOLE} has no built console: run `make console` (it needs Node 20.19 or newer with npm),"
+                f"{CONSOLE} has no built console: run `make console` (it needs Node 26 or newer with npm),"
                 " or take the files from the repository, where they are committed."
             )
 

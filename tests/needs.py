@@ -10,7 +10,6 @@ import shutil
 import subprocess
 from collections.abc import Callable
 from functools import cache, partial
-from importlib.metadata import version
 from pathlib import Path
 
 from tests.faults import loop_disk, small_disk, strace
@@ -20,8 +19,6 @@ ROOT = Path(__file__).parents[1]
 _CACHE = Path.home() / ".cache"
 KAFKA_CLIENTS = Path(os.environ.get("KAFKA_CLIENTS_DIR") or _CACHE / "logmq-test-clients")
 DURABLE_STREAMS = Path(os.environ.get("DURABLE_STREAMS_DIR") or _CACHE / "logmq-durable-streams")
-DJANGO_ENVIRONMENT = Path(os.environ.get("DJANGO_TESTS_DIR") or _CACHE / "logmq-django")
-HAS_DJANGO_6 = int(version("django").split(".")[0]) >= 6
 LIBFAKETIME = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
 
 SERVER_FIXTURES = {"etcd", "seaweed"}
@@ -96,7 +93,6 @@ CHECKS: dict[str, Callable[[], str]] = {
     "kafka-frameworks": partial(_installed, "python3", KAFKA_CLIENTS / "frameworks/.complete", ".ci/kafka-clients"),
     "console-packages": partial(_installed, "node", ROOT / "console/openapi/node_modules", ".ci/console"),
     "conformance-suite": partial(_installed, "node", DURABLE_STREAMS / "node_modules", ".ci/durable-streams"),
-    "django-6": lambda: "" if HAS_DJANGO_6 or (DJANGO_ENVIRONMENT / "installed").exists() else "run .ci/django",
     "chromium": _chromium,
     "faketime": lambda: "" if LIBFAKETIME else "libfaketime is not installed",
     "mariadb": lambda: "" if mariadb.program() else "MariaDB is not installed",

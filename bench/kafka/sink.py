@@ -54,7 +54,7 @@ class Connection:
         try:
             while True:
                 self._serve_one()
-        except (EOFError, OSError):
+        except EOFError, OSError:
             self._socket.close()
 
     def _serve_one(self) -> None:

@@ -175,7 +175,7 @@ async def append_rate(server: ServerProcess, append: Callable, name: str, durati
         return count
 
     began_s, cpu_s = time.perf_counter(), server.cpu_s()
-    count = sum(await asyncio.gather(*map(write, keys, firsts)))
+    count = sum(await asyncio.gather(*map(write, keys, firsts, strict=False)))
     return count / (time.perf_counter() - began_s), (server.cpu_s() - cpu_s) / count
 
 

@@ -256,7 +256,7 @@ JOB_PROGRESS_SIZE_MAX = 4 * KIB
 """Bytes of JSON. A result passes through the queue's log, and progress is in memory while its job runs."""
 
 JSON_DEPTH_MAX = 500
-"""Levels of a result, progress, a bookmark, or a value that a response has as JSON. Python 3.11 parses nearly 1,000."""
+"""Levels of a result, progress, a bookmark, or a value that a response has as JSON. Some parsers stop before 1,000."""
 
 JOB_BOOKMARK_SIZE_MAX = 4 * KIB
 """Bytes of JSON. A bookmark is in memory, and in each snapshot of its queue, for as long as its job is kept."""

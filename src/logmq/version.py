@@ -30,7 +30,7 @@ def _find_commit() -> str:
         return ""
     try:
         commit = _read_head(git)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         commit = ""
     return commit if _is_hash(commit) else _ask_git(git)
 
@@ -62,7 +62,7 @@ def _ask_git(git: Path) -> str:
     command = ["git", f"--git-dir={git}", "rev-parse", "--verify", "HEAD"]
     try:
         return subprocess.run(command, capture_output=True, text=True, timeout=5, check=True).stdout.strip()
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ""
 
 

@@ -308,7 +308,7 @@ def convert(seed):
         kind = Types(seed, is_later=False).any()
         later_kind = Types(seed, is_later=True).any()
         values = [kind.value(rng) for _ in range(VALUES_PER_TYPE)]
-    except (pydantic.PydanticUserError, pydantic.ValidationError):  # such as a struct within a model
+    except pydantic.PydanticUserError, pydantic.ValidationError:  # such as a struct within a model
         return
 
     step = partial(report, seed)

@@ -3,7 +3,7 @@
     python -m tests.compatibility.versions lowest|newest|pydantic [--python PATH] [-- PYTEST_ARGUMENTS]
 
 `make test` has the versions of requirements-dev.txt. Here only the test tools keep those. Applications choose their own
-pydantic, so `pydantic` runs the tests of tasks' values with its oldest version, with 2.12 and with the locked version.
+pydantic, so `pydantic` runs the tests of tasks' values with 2.12 and with the locked version.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ RESOLUTIONS = {"lowest": "lowest-direct", "newest": "highest"}
 
 TOOLS = (
     "aiokafka", "confluent-kafka", "cryptography", "fastavro", "freezegun", "gevent", "hypothesis", "kafka-python",
-    "lz4", "pydantic", "pydantic-extra-types", "pytest", "pytest-asyncio", "pytest-timeout", "pytest-xdist", "pyyaml",
-    "sentry-sdk", "time-machine",
+    "lz4", "pydantic", "pydantic-extra-types", "pytest", "pytest-asyncio", "pytest-django", "pytest-timeout",
+    "pytest-xdist", "pyyaml", "sentry-sdk", "time-machine",
 )  # fmt: skip
 UNLOCKED_TOOLS = (
     "aiosqlite>=0.20",
-    "django>=5.2",
+    "django>=5.2.8",
     "httpx>=0.28",
-    "numpy>=2",
+    "numpy>=2.3.2",
     "opentelemetry-sdk>=1.29",
     "redis>=5",
     *(f"opentelemetry-instrumentation-{client}>=0.50b0" for client in ("aiokafka", "confluent-kafka", "kafka-python")),
@@ -43,6 +43,7 @@ OTHER_TESTS = (
     "tests/contract/test_connections_contract.py",
     "tests/integration/backup",
     "tests/integration/celery",
+    "tests/integration/django/test_client.py",
     "tests/integration/http",
     "tests/integration/outbox/test_databases.py",
     "tests/integration/outbox/test_sqlalchemy.py",
@@ -59,8 +60,8 @@ OTHER_TESTS = (
     "tests/unit/storage/cluster",
 )
 
-OLD_PYDANTICS = ("2.0", "2.12.*")
-"""The oldest version that LogMQ works with, and the last that ignores a corrected schema within a nested model."""
+OLD_PYDANTIC = "2.12.*"
+"""The first version for Python 3.14, and the last that ignores a corrected schema within a nested model."""
 PYDANTIC_TOOLS = (
     "attrs", "django", "httpx", "hypothesis", "numpy", "pytest", "pytest-asyncio", "pytest-timeout", "pytest-xdist",
 )  # fmt: skip
@@ -85,7 +86,7 @@ def run_with_each_pydantic(interpreter, pytest_arguments) -> int:
     tests = [f"tests/unit/api/{name}.py" for name in PYDANTIC_TESTS]
 
     status = 0
-    for pydantic in (*OLD_PYDANTICS, version("pydantic")):
+    for pydantic in (OLD_PYDANTIC, version("pydantic")):
         print(f"With pydantic {pydantic}:", flush=True)
         with TemporaryDirectory(prefix="logmq-versions-") as directory:
             python = Path(directory, "bin", "python")

@@ -26,7 +26,7 @@ def outcome(client: LineClient, count: int) -> list[bytes]:
     try:
         while len(answers) < count:
             answers.append(client.line())
-    except (EOFError, ConnectionResetError):
+    except EOFError, ConnectionResetError:
         pass
     return answers
 

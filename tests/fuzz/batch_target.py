@@ -24,7 +24,7 @@ def _run(data: bytes) -> None:
     _read_back(data)  # as a log might hold it: no checksum stands before `walk` and `seek`
     try:
         found = batches.check(data)
-    except (CorruptBatch, InvalidBatch, UnsupportedMagic):
+    except CorruptBatch, InvalidBatch, UnsupportedMagic:
         return
     starts = [start for start, _ in found]
     placed = bytes(batches.place(data, starts, 1_000))

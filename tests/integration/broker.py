@@ -228,7 +228,7 @@ def _state(task: Path) -> str:
     """Of a thread: R runs, S sleeps, D waits for the disk, T is stopped, X is gone (man 5 proc)."""
     try:
         return (task / "stat").read_text().rpartition(")")[2].split()[0]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return "X"
 
 

@@ -38,7 +38,7 @@ def ignoring(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
             device = run("losetup", "--find", "--show", tmp_path / "image")
             stack.callback(run, "losetup", "--detach", device)
             run("mount.exfat-fuse", device, directory)
-        except (OSError, subprocess.CalledProcessError):
+        except OSError, subprocess.CalledProcessError:
             pytest.skip("this machine cannot mount exFAT")
         stack.callback(run, "umount", "--lazy", directory)
         yield directory

@@ -51,7 +51,7 @@ def await_drop(client: LineClient, data: bytes, timeout_s: float = 30.0) -> floa
         try:
             push(client, data, 1 << 40)
             client.await_writable(0.05)
-        except (ConnectionResetError, BrokenPipeError):
+        except ConnectionResetError, BrokenPipeError:
             return monotonic() - began
 
 

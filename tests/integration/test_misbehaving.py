@@ -93,7 +93,7 @@ def test_clients_that_never_read(broker: BrokerProcess, bystanders: Bystanders, 
             for client in list(crowd):
                 try:
                     client.send_some(opening * 50)
-                except (ConnectionResetError, BrokenPipeError):
+                except ConnectionResetError, BrokenPipeError:
                     crowd.remove(client)
             bystanders.ask()
             if not crowd:

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 import pytest
 from tests.integration.broker import BrokerProcess, environment, run
 from tests.integration.python.programs import add_root
-from tests.needs import DJANGO_ENVIRONMENT, HAS_DJANGO_6, ROOT
+from tests.needs import ROOT
 from tests.support.nginx import Nginx
 from tests.support.ports import refusing_address
 from tests.support.waiting import until
@@ -230,12 +230,11 @@ def test_django(router, tmp_path, monkeypatch):
         assert python(router, "-c", call, cwd=tmp_path).endswith("42\n")
 
 
-@pytest.mark.needs("django-6")
+@pytest.mark.slow
 def test_the_backend_for_django_tasks(router, tmp_path):
     (tmp_path / "shop.py").write_text(DJANGO_TASKS)
-    program = sys.executable if HAS_DJANGO_6 else str(DJANGO_ENVIRONMENT / "venv/bin/python")
     variables = variables_of(router) | {"PYTHONPATH": str(ROOT / "src")}
-    _, printed = run([program, "-c", "import shop; shop.main()"], cwd=tmp_path, variables=variables)
+    _, printed = run([sys.executable, "-c", "import shop; shop.main()"], cwd=tmp_path, variables=variables)
     assert printed.endswith("42\n"), printed
 
 

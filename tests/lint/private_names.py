@@ -63,13 +63,13 @@ ALLOWED = {
     ),
     "api/worker/slots/pools.py": (
         {
-            *("_daemonic", "_register_atexit", "_shutdown_locks", "_thread_shutdown"),
-            *("_threads_queues", "_threads_wakeups", "_tstate_lock"),
+            *("_daemonic", "_register_atexit", "_thread_shutdown"),
+            *("_threads_queues", "_threads_wakeups"),
         },
         "only with abandon_pools: the exit cannot otherwise skip a running thread of a pool",
     ),
     "api/worker/slots/to_thread.py": (
-        {"_default_executor", "_create_worker_context", "_initializer", "_max_workers", "_thread_name_prefix"},
+        {"_default_executor", "_create_worker_context", "_max_workers", "_thread_name_prefix"},
         "nothing else tells whether the program has given its event loop a pool of its own",
     ),
     "celery/backend.py": ({"_ensure_not_eager", "_forget", "_maybe_set_cache"}, "Celery's own backends use these"),

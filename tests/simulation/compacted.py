@@ -118,7 +118,7 @@ class CompactedLog:
             outdated = cleaner.collect(work, is_aborted, lambda: None, Config())
             for group in cleaner.rewrite(self.disk, self.recovered.opened, work, outdated, lambda: None):
                 self.replace(group)
-        except (OSError, Damaged):
+        except OSError, Damaged:
             replacement.discard(self.disk)
             raise
         replacement.discard(self.disk)

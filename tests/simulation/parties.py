@@ -212,7 +212,7 @@ class PartyLoop(VirtualLoop):
                     call.context.run(call.callback, *call.arguments)
                 else:
                     call.context.run(party.run if type(call) is _Call else party.run_timer, call)
-            except (SystemExit, KeyboardInterrupt):
+            except SystemExit, KeyboardInterrupt:
                 raise
             except BaseException as error:
                 self.call_exception_handler({"message": f"Exception in callback {call.callback}", "exception": error})

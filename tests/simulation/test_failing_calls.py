@@ -52,7 +52,7 @@ class Life:
         """Recover, take some steps and stop; returns whether the process reached its end."""
         try:
             session = self._open(self.disk, self.ledger)
-        except (OSError, SyncFailed):
+        except OSError, SyncFailed:
             return False
         self.ledger.reopened(session.logs, nothing_lost=False)
         try:

@@ -54,7 +54,7 @@ def test_every_exception_can_be_pickled() -> None:
         try:
             copy = pickle.loads(pickle.dumps(error))
             assert (type(copy), copy.args, vars(copy)) == (kind, error.args, {"detail": 7})
-        except (TypeError, ValueError, AttributeError, AssertionError):
+        except TypeError, ValueError, AttributeError, AssertionError:
             failed.append(kind.__name__)
     assert not failed, " ".join(failed)
 

@@ -35,7 +35,7 @@ INTERPRETER = """#!/bin/sh
 case "$*" in
     *version_info*) [ "$OLD" != "$(basename "$0")" ] ;;
     *ensurepip*) [ -z "$WITHOUT_VENV" ] ;;
-    --version) echo "Python 3.11.0" ;;
+    --version) echo "Python 3.14.0" ;;
     "-m venv"*) echo "$(basename "$0") $*" >>"$LOG"; rm -rf .venv; cp -r environment .venv ;;
     *) exit 99 ;;
 esac
@@ -103,7 +103,7 @@ def test_serve_makes_the_environment_installs_and_starts_the_broker(checkout: Ch
     done = checkout.make("serve", 'ARGS=--port 9000 --sync "100ms"')
     assert done.returncode == 0, done.stderr
     venv, install, serve = checkout.calls()
-    assert venv == "python3 -m venv --clear .venv"
+    assert venv == "python3.14 -m venv --clear .venv"
     assert install.startswith("python -m pip install") and install.endswith("--editable .[registry]")
     assert serve == "logmq serve --port 9000 --sync 100ms"
 
@@ -129,12 +129,12 @@ def test_an_environment_whose_interpreter_is_gone_is_made_anew(checkout: Checkou
     link.unlink()
     link.symlink_to("/nonexistent/python3.10")
     assert checkout.make("serve").returncode == 0
-    assert [call.split()[0] for call in checkout.calls()] == ["python3", "python", "logmq"]
+    assert [call.split()[0] for call in checkout.calls()] == ["python3.14", "python", "logmq"]
 
 
 def test_an_old_python3_is_skipped_for_a_newer_one(checkout: Checkout) -> None:
     """Where `python3` is too old, a `python3.14` beside it is used."""
-    assert checkout.make("serve", variables={"OLD": "python3"}).returncode == 0
+    assert checkout.make("serve", "PYTHON=python3 python3.14", variables={"OLD": "python3"}).returncode == 0
     assert checkout.calls()[0] == "python3.14 -m venv --clear .venv"
 
 
@@ -142,7 +142,7 @@ def test_no_python_is_new_enough(checkout: Checkout) -> None:
     """The message says what is needed and how to name another interpreter; nothing is left behind."""
     done = checkout.make("serve", "PYTHON=python3 no-such-python", variables={"OLD": "python3"})
     assert done.returncode != 0
-    assert "needs Python 3.11 or newer" in done.stderr
+    assert "needs Python 3.14 or newer" in done.stderr
     assert "make PYTHON=/path/to/python3 serve" in done.stderr
     assert not (checkout.path / ".venv").exists()
 
@@ -159,8 +159,8 @@ def test_python_without_venv(checkout: Checkout) -> None:
 def test_pip_installs_if_uv_cannot(checkout: Checkout, variables: dict[str, str]) -> None:
     """uv is not even tried if pip has an index of its own, which uv would bypass."""
     assert checkout.make("lint-style", variables=variables).returncode == 0
-    *before, upgrade, install, _ = checkout.calls()
-    assert upgrade.endswith("--upgrade pip") and install.startswith("python -m pip install")
+    *before, install, _ = checkout.calls()
+    assert install.startswith("python -m pip install")
     assert install.endswith("--constraint requirements-dev.txt --editable .[dev]")
     assert any("uv" in call.split() for call in before) == ("FAIL" in variables)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import sys
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -42,10 +41,8 @@ OWNERS = {
     "_thread_name_prefix": "concurrent.futures.thread",
     "_threads_queues": "concurrent.futures.thread",
     "_threads_wakeups": "concurrent.futures.process",
-    "_create_worker_context" if sys.version_info >= (3, 14) else "_initializer": "concurrent.futures.thread",
-    **dict.fromkeys(
-        ["_thread_shutdown"] if sys.version_info >= (3, 13) else ["_shutdown_locks", "_tstate_lock"], "threading"
-    ),
+    "_create_worker_context": "concurrent.futures.thread",
+    "_thread_shutdown": "threading",
 }
 """The module whose code has each name. Many are attributes of instances, or are read with a default."""
 

@@ -141,7 +141,7 @@ class Conversions:
         copies = copy_specs(topic)
         try:
             ends = await self._ends([*topic.partitions(), *(copy.partition for copy in copies)])
-        except (UnknownTopic, UnknownPartition, NotLeader):  # the copies are not there yet, or not any more
+        except UnknownTopic, UnknownPartition, NotLeader:  # the copies are not there yet, or not any more
             return 0, 0
         done = total = 0
         for partition in topic.partitions():

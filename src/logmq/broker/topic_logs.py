@@ -256,6 +256,6 @@ def _first_record_at(data: bytes, offset: int, timestamp_ms: int) -> tuple[int, 
             for record in decode(data[position : position + header.size], DECOMPRESSED_SIZE_MAX):
                 if record.offset >= offset and record.timestamp_ms >= timestamp_ms:
                     return record.offset, record.timestamp_ms
-        except (MalformedRecord, CannotDecompress):
+        except MalformedRecord, CannotDecompress:
             return first_offset, header.max_timestamp_ms
     return None

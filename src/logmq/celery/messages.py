@@ -72,7 +72,7 @@ def priority_of(properties: Mapping[str, Any]) -> int:
     """The priority of a message's job: higher comes first, as in AMQP. One that is not a number is ignored."""
     try:
         return max(-JOB_PRIORITY_MAX, min(int(properties.get("priority") or 0), JOB_PRIORITY_MAX))
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return 0
 
 
@@ -122,5 +122,5 @@ def incoming(body: bytes | None, headers: Mapping[str, str | None], *, redeliver
             properties=properties,
             delivery_info=delivery_info,
         )
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return kombu.Message(body or b"", content_type="application/data", content_encoding="binary")

@@ -86,7 +86,7 @@ def _accept(listener: Listener) -> None:
     while True:
         try:
             start_thread(partial(_answer, listener.accept()), "starts")
-        except (OSError, RuntimeError):  # out of file descriptors or threads
+        except OSError, RuntimeError:  # out of file descriptors or threads
             time.sleep(RETRY_PAUSE_S)
 
 

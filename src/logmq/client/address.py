@@ -210,7 +210,7 @@ def _parse_bare_ipv6(place: str, text: str) -> tuple[str, str]:
 def _is_ipv6(text: str) -> bool:
     try:
         socket.inet_pton(socket.AF_INET6, text.partition("%")[0])  # a zone may follow: fe80::1%eth0
-    except (OSError, UnicodeError, ValueError):
+    except OSError, UnicodeError, ValueError:
         return False
     return True
 

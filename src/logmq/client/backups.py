@@ -10,7 +10,7 @@ from logmq.client.http_link import HttpLink, refusal_in
 from logmq.wire.http.broker import COPY_BROKER, CopyQuery
 
 
-async def backup_objects(link: HttpLink, generation: int) -> AsyncGenerator[tuple[str, bytes], None]:
+async def backup_objects(link: HttpLink, generation: int) -> AsyncGenerator[tuple[str, bytes]]:
     """The names and contents of the objects of a one-off backup, as they arrive. Raises: as `HttpLink.ask`."""
     received = bytearray()
     async with aclosing(link.download(COPY_BROKER(CopyQuery(generation)))) as parts:

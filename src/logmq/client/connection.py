@@ -181,7 +181,7 @@ class Connection:
         """Request the end of a partition now, ahead of later requests; returns a function that awaits the result."""
         try:
             response = self._link.send(requests.describe(topic), Listing()).future
-        except (LogMQError, RuntimeError):  # an invalid name, a closed connection, or no running event loop
+        except LogMQError, RuntimeError:  # an invalid name, a closed connection, or no running event loop
             return None
 
         async def find_end() -> Offset:

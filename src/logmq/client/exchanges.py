@@ -164,7 +164,7 @@ class MessageReplies:
         self._error, self.finished = error, True
         self._changed.set()
 
-    async def batches(self) -> AsyncGenerator[list[Message], None]:
+    async def batches(self) -> AsyncGenerator[list[Message]]:
         """Batches in order, as soon as they arrive. Raises: the error that ended the stream."""
         while True:
             while self._batches:

@@ -152,7 +152,7 @@ class HttpLink:
             link._why_silent = "is running, but needs longer for this request"  # it has answered a probe
             return await link.ask("GET", target, hold_s=hold_s)
 
-    async def events(self, request: HttpRequest[Any]) -> AsyncGenerator[tuple[str, bytes], None]:
+    async def events(self, request: HttpRequest[Any]) -> AsyncGenerator[tuple[str, bytes]]:
         """Yield the name and the data of each Server-Sent Event of the response. Raises: as `ask`."""
         position = 0
         async with aclosing(
@@ -164,7 +164,7 @@ class HttpLink:
                     yield name.removeprefix(b"event: ").decode(), data.removeprefix(b"data: ")
                     position = end + 2
 
-    async def download(self, request: HttpRequest[Any]) -> AsyncGenerator[bytearray, None]:
+    async def download(self, request: HttpRequest[Any]) -> AsyncGenerator[bytearray]:
         """Yield the body of the response in parts, as they arrive. Raises: as `ask`."""
         async with aclosing(self._answers(request.method, request.target, request.body, "*/*")) as answers:
             async for answer in answers:
@@ -174,7 +174,7 @@ class HttpLink:
 
     async def _answers(
         self, method: str, target: str, body: bytes, accept: str, key: str = "", hold_s: float = inf
-    ) -> AsyncGenerator[_Answer, None]:
+    ) -> AsyncGenerator[_Answer]:
         """Send a request, and yield the response whenever more of it has arrived, until it is complete.
 
         A command does not retry, so waiting for a broker that serves is part of connecting, as it is for a tunnel.
@@ -193,7 +193,7 @@ class HttpLink:
 
     async def _attempt(
         self, method: str, target: str, body: bytes, accept: str, key: str, hold_s: float
-    ) -> AsyncGenerator[_Answer, None]:
+    ) -> AsyncGenerator[_Answer]:
         began_s = monotonic()
         timeout_s = self.answer_timeout_s
         reader, writer = await self._connected(timeout_s)

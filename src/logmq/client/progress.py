@@ -14,7 +14,7 @@ from logmq.wire.http.decoding import decode_answer
 A = TypeVar("A")
 
 
-async def progress_reports(link: HttpLink, request: HttpRequest[A]) -> AsyncGenerator[A, None]:
+async def progress_reports(link: HttpLink, request: HttpRequest[A]) -> AsyncGenerator[A]:
     """Send a request, and yield its progress until the broker has finished. Closing the iterator early disconnects.
 
     Durability: once the iteration ends. Raises: RequestRefused, CannotConnect, ConnectionLost.

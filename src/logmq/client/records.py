@@ -108,7 +108,7 @@ async def partition_count(link: HttpLink, topic: str) -> int | None:
         raise
 
 
-async def record_batches(stream: MessageStream, *, decodes: bool) -> AsyncGenerator[list[RecordAnswer], None]:
+async def record_batches(stream: MessageStream, *, decodes: bool) -> AsyncGenerator[list[RecordAnswer]]:
     """Read what `stream.batches` would, but as whole records. With `decodes`, the broker decodes keys and values.
 
     Raises: CannotConnect, ConnectionLost; RequestRefused, such as for an offset that is no longer kept.

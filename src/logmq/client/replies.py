@@ -320,7 +320,7 @@ def _line(line: bytes) -> Reply:
     words = line.decode(errors="replace").rstrip("\r").split(" ")
     try:
         return _LINES[words[0]](words)
-    except (KeyError, ValueError, IndexError, TypeError, InvalidRule):
+    except KeyError, ValueError, IndexError, TypeError, InvalidRule:
         raise _violation(line) from None
 
 

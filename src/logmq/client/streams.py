@@ -37,14 +37,14 @@ class MessageStream:
     _find_start: Callable[[], Awaitable[requests.Offset]] | None = field(default=None, repr=False, compare=False)
     """Returns the offset that "latest" stood for when the stream was created."""
 
-    async def __aiter__(self) -> AsyncGenerator[Message, None]:
+    async def __aiter__(self) -> AsyncGenerator[Message]:
         """The messages one by one."""
         async with aclosing(self.batches()) as batches:
             async for batch in batches:
                 for message in batch:
                     yield message
 
-    async def batches(self) -> AsyncGenerator[list[Message], None]:
+    async def batches(self) -> AsyncGenerator[list[Message]]:
         """Iterate over lists of the messages that arrived together. A list is never empty."""
         request = requests.follow if self.follows else requests.consume
         request(self.topic, self.partition, self.offset)  # an impossible request fails before connecting
@@ -56,7 +56,7 @@ class MessageStream:
         finally:
             await link.close()
 
-    async def _followed(self, link: TextLink) -> AsyncGenerator[list[Message], None]:
+    async def _followed(self, link: TextLink) -> AsyncGenerator[list[Message]]:
         offset = self.offset if self._find_start is None else await self._find_start()
         exchange = link.send(requests.follow(self.topic, self.partition, offset), MessageReplies())
         async for batch in exchange.batches():
@@ -65,7 +65,7 @@ class MessageStream:
         # An end that was not requested: a stopping broker tells its followers their position.
         raise ConnectionLost(f"the broker at {self.address} ended the stream at offset {exchange.next_offset}")
 
-    async def _counted(self, link: TextLink) -> AsyncGenerator[list[Message], None]:
+    async def _counted(self, link: TextLink) -> AsyncGenerator[list[Message]]:
         """Page through the log until the end or until `count` messages were read."""
         offset, left = self.offset, self.count
         while left is None or left > 0:

@@ -94,7 +94,7 @@ def _with_defaults(values: dict[str, Any]) -> Config:
 def _exists(file: Path) -> bool:
     try:
         file.stat()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     except OSError as error:  # the working directory may be closed to this user, for example after sudo -u
         reason = f"cannot look for it: {error.strerror}; start in another directory or set {_CONFIG_VARIABLE}"

@@ -118,9 +118,9 @@ class TaskStore:
             job = queue.job(job_id)
             while not job.in_queue and (moved := self.job_keys.moved_job(call)) and moved != job.id:
                 job = queue.job(moved)
-        except (logmq.UnknownTopic, logmq.UnknownJob):
+        except logmq.UnknownTopic, logmq.UnknownJob:
             return deleted
-        except (logmq.UnknownQueue, logmq.NotAuthorized):
+        except logmq.UnknownQueue, logmq.NotAuthorized:
             return None
 
         is_replaced = job.uuid not in {None, uuid}  # its topic was deleted, and another job has got its id

@@ -334,7 +334,7 @@ class Broker(Log):
         running = self._thread()
         try:
             return running.call(running.direct.start(partition, offset))
-        except (UnknownTopic, UnknownPartition):  # the iteration raises this, unless it is created before
+        except UnknownTopic, UnknownPartition:  # the iteration raises this, unless it is created before
             return "earliest"
 
     def _messages(

@@ -120,6 +120,6 @@ def new_loop() -> asyncio.AbstractEventLoop:
 def _loop_class() -> Callable[[], asyncio.AbstractEventLoop]:
     try:
         import uvloop  # noqa: PLC0415
-    except (ImportError, RuntimeError):  # it cannot be imported once the main thread has returned
+    except ImportError, RuntimeError:  # it cannot be imported once the main thread has returned
         return StandardLoop
     return type("FastLoop", (_OwnThreads, uvloop.Loop), {})

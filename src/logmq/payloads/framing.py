@@ -70,6 +70,6 @@ def message_indexes(data: bytes) -> tuple[list[int], bytes]:
         for _ in range(count):
             index, position = varint_at(data, position)
             indexes.append(index)
-    except (IndexError, MalformedRecord):
+    except IndexError, MalformedRecord:
         raise UndecodablePayload("its message indexes are cut off") from None
     return indexes or [0], data[position:]

@@ -60,7 +60,7 @@ class SchemaFiles:
     def _fingerprint(self, file: str) -> bytes | None:
         try:
             return self._avro(file).fingerprint
-        except (UndecodablePayload, RecursionError):
+        except UndecodablePayload, RecursionError:
             return None
 
     async def version(self, encoding: PayloadEncoding) -> Hashable:

@@ -153,7 +153,7 @@ class PeerLink:
                 answer = self._waiting.pop(frame.id, None)
                 if answer is not None and not answer.done():
                     answer.set_result(frame)
-        except (EOFError, OSError, BadPeer):
+        except EOFError, OSError, BadPeer:
             pass
         finally:
             self.close()

@@ -153,7 +153,7 @@ class RoutedStore:
     async def _fetch_bounds_from(self, node: Node, partitions: list[TopicPartition]) -> set[TopicPartition]:
         try:
             known = (await self._peers.ask(node, LOOK, BoundsRequest(partitions))).fields.known
-        except (PeerUnreachable, Unavailable):
+        except PeerUnreachable, Unavailable:
             return set()
         self._learn(known)
         return {one.partition for one in known}

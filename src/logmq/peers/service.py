@@ -94,7 +94,7 @@ class PeerService:
         except BadPeer as error:
             peer = str(writer.get_extra_info("peername"))
             _log.warning("closed a broker's connection", extra={"reason": str(error), "peer": peer})
-        except (EOFError, OSError, TimeoutError, LogMQError):
+        except EOFError, OSError, TimeoutError, LogMQError:
             pass  # it has gone, was too slow, or this broker cannot read the secret at the moment
         finally:
             self._connections.discard(connection)

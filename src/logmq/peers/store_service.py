@@ -73,7 +73,7 @@ class StoreService:
         for partition in partitions:
             try:
                 self._store.bounds(partition)
-            except (UnknownTopic, UnknownPartition):
+            except UnknownTopic, UnknownPartition:
                 await self._refresh()
                 return
             except LogMQError:

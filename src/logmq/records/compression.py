@@ -104,7 +104,7 @@ def may_have_parts(compression: int, data: Octets) -> bool:
     """A quick test that decompresses nothing: False if the data is one part, or so malformed that it has none."""
     try:
         return _MAY_HAVE_PARTS[compression](data)
-    except (CannotDecompress, IndexError, struct.error):
+    except CannotDecompress, IndexError, struct.error:
         return False
 
 

@@ -274,7 +274,7 @@ def record_positions(body: bytes, count: int) -> array[int]:
                 size, start = varint_at(body, position)
                 position = start + max(0, size)
             positions.append(position)
-    except (IndexError, OverflowError):
+    except IndexError, OverflowError:
         raise MalformedRecord("a record is cut off") from None
     if position > len(body):
         raise MalformedRecord("a record is cut off")

@@ -116,7 +116,7 @@ class GroupPosition:
             return
         try:
             await self._commit(partition, offset)
-        except (ConnectionLost, CannotConnect):  # the broker also closes a connection that is idle for long
+        except ConnectionLost, CannotConnect:  # the broker also closes a connection that is idle for long
             commit = partial(self._commit, partition, offset)
             await retried(f"commit for group {self._group!r}", self._source.retry_s, commit)
         except ServerError as error:

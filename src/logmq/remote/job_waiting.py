@@ -35,7 +35,7 @@ async def wait_for_job(link: HttpLink, group: str, topic: str, id: str, timeout_
         poll = partial(_poll, link, group, topic, job_id, deadline_s)
         try:
             job = await retried(f"wait for job {job_id}", min(TIMEOUT_S, max(0, deadline_s - monotonic())), poll)
-        except (UnknownGroup, UnknownQueue):
+        except UnknownGroup, UnknownQueue:
             job = None
             if not has_reported_missing_queue:
                 report(f"group {group} has no queue for {topic} yet; waiting for its first worker")

@@ -30,7 +30,7 @@ async def newest(server: Address, topic: str, partition: int | None, key: str, *
 
 async def history(
     server: Address, topic: str, partition: int | None, key: bytes, *, decodes: bool
-) -> AsyncGenerator[Batch, None]:
+) -> AsyncGenerator[Batch]:
     """All messages with a key, the oldest first."""
     async with HttpLink(server) as link:
         cursor = None
@@ -44,7 +44,7 @@ async def history(
 
 async def follow(
     server: Address, topic: str, key: bytes, position: str | None, retry_s: float, *, decodes: bool
-) -> AsyncGenerator[Batch, None]:
+) -> AsyncGenerator[Batch]:
     """The messages with a key from a position on, as they arrive. A missing topic is awaited, and read in full."""
     action = f"follow a key in {topic}"
     async with HttpLink(server) as link:

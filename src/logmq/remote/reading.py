@@ -172,7 +172,7 @@ class MessageSource:
             length += max(0, self.ends.get(partition, end) - (offset if isinstance(offset, int) else start))
         return length
 
-    async def batches(self) -> AsyncGenerator[Batch, None]:
+    async def batches(self) -> AsyncGenerator[Batch]:
         """The messages of one partition after the other, or of all as they arrive if it `follows`."""
         suits_api = self.detail is Detail.RECORDS or (self.detail is Detail.VALUES and self.follows)
         if self.boundaries:
@@ -192,7 +192,7 @@ class MessageSource:
         """How many generations it can read without leaving a gap in the history of a key."""
         return readable_count(self.boundaries, {each.index: each.high_watermark for each in self.topic.partitions})
 
-    async def _by_generation(self) -> AsyncGenerator[Batch, None]:
+    async def _by_generation(self) -> AsyncGenerator[Batch]:
         whole = []
         for each in self.topic.partitions:
             start = self.starts[each.index]
@@ -229,7 +229,7 @@ class MessageSource:
                         return True
         return False
 
-    async def _by_time(self) -> AsyncGenerator[Batch, None]:
+    async def _by_time(self) -> AsyncGenerator[Batch]:
         """Merge the partitions by timestamp, each in its own order, as the history of a key does."""
         pages = {index: await self._page(index, start) for index, start in self.starts.items()}
         heads = sorted([(_time_of(page[0]), index) for index, page in pages.items() if page])
@@ -274,7 +274,7 @@ class MessageSource:
         except LogMQError:  # HTTP reports it again if it is a refusal
             return False
 
-    async def _from_leaders(self) -> AsyncGenerator[Batch, None]:
+    async def _from_leaders(self) -> AsyncGenerator[Batch]:
         from logmq.api.async_client import AsyncClient  # noqa: PLC0415
 
         starts: dict[int, Any] = dict(self.starts)
@@ -293,13 +293,13 @@ class MessageSource:
             except OffsetOutOfRange as error:  # a refusal, as with the other protocols
                 raise ServerError("OFFSET_OUT_OF_RANGE", str(error)) from None
 
-    async def _in_turn(self) -> AsyncGenerator[Batch, None]:
+    async def _in_turn(self) -> AsyncGenerator[Batch]:
         for partition in self.starts:
             async with aclosing(self._of_partition(partition)) as batches:
                 async for batch in batches:
                     yield batch
 
-    async def _of_partition(self, partition: int) -> AsyncGenerator[Batch, None]:
+    async def _of_partition(self, partition: int) -> AsyncGenerator[Batch]:
         """The messages of one partition, read with the low-level client. It reconnects as the Python API would."""
         start, count = self.starts[partition], self.count
         outage = Outage(f"read {self.topic.name}/{partition}", self.retry_s)
@@ -323,7 +323,7 @@ class MessageSource:
             if start == "latest":  # which has moved on
                 start = next(one.high_watermark for one in self.topic.partitions if one.index == partition)
 
-    async def _read_once(self, partition: int, start: Offset, count: int | None) -> AsyncGenerator[Messages, None]:
+    async def _read_once(self, partition: int, start: Offset, count: int | None) -> AsyncGenerator[Messages]:
         end = self.ends.get(partition)
         stream = MessageStream(self.server, self.topic.name, partition, start, count, self.follows, CONNECT_TIMEOUT_S)
         is_text = self.detail is Detail.VALUES and not self.is_http_only
@@ -335,7 +335,7 @@ class MessageSource:
                 if len(in_range) < len(batch):
                     break
 
-    async def _over_http(self, stream: MessageStream) -> AsyncGenerator[Messages, None]:
+    async def _over_http(self, stream: MessageStream) -> AsyncGenerator[Messages]:
         is_plain = self.topic.format == Format.PLAIN
         async with aclosing(record_batches(stream, decodes=self.detail is Detail.DECODED)) as batches:
             async for batch in batches:
@@ -357,11 +357,11 @@ def _time_of(message: Message | RawRecord) -> int:
     return message.timestamp_ms or 0
 
 
-async def _merged(streams: Sequence[AsyncGenerator[Batch, None]]) -> AsyncGenerator[Batch, None]:
+async def _merged(streams: Sequence[AsyncGenerator[Batch]]) -> AsyncGenerator[Batch]:
     """The messages of all streams as they arrive. Raises: the first error of a stream."""
     arrived: asyncio.Queue[Batch | Exception] = asyncio.Queue(1)
 
-    async def read(stream: AsyncGenerator[Batch, None]) -> None:
+    async def read(stream: AsyncGenerator[Batch]) -> None:
         try:
             async with aclosing(stream) as batches:
                 async for batch in batches:

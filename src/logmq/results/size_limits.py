@@ -81,7 +81,7 @@ class SizeLimits:
         """The broker's default, which the topic of the notes has. 0 if no URL has ever set a limit."""
         try:
             return _limit_of(self._namespace.log.describe_topic(self._namespace.topic(_NOTES).name)) or 0
-        except (logmq.UnknownTopic, logmq.NotAuthorized):
+        except logmq.UnknownTopic, logmq.NotAuthorized:
             return 0
 
     def _is_noted(self, topic: str, limit: int) -> bool:
@@ -107,7 +107,7 @@ class SizeLimits:
         log = self._namespace.log
         try:
             name = log.queue(self._namespace.name, topic).info().dead_letter_topic
-        except (logmq.UnknownQueue, logmq.UnknownGroup):
+        except logmq.UnknownQueue, logmq.UnknownGroup:
             return
         if name is None:
             return

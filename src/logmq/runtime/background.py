@@ -12,7 +12,7 @@ T = TypeVar("T")
 async def shielded(future: asyncio.Future[T]) -> T:
     """Await a future that goes on if the caller is cancelled.
 
-    On Python 3.14, `asyncio.shield` then logs the future's error, even if its owner or another caller handles that.
+    `asyncio.shield` then logs the future's error, even if its owner or another caller handles that.
     """
     if not future.done():
         await asyncio.wait([future])

@@ -29,7 +29,7 @@ def new_loop() -> asyncio.AbstractEventLoop:
     reserve_standard_descriptors()
     try:
         import uvloop  # noqa: PLC0415
-    except (ImportError, RuntimeError):  # it cannot be imported once the main thread has returned
+    except ImportError, RuntimeError:  # it cannot be imported once the main thread has returned
         return _AsyncioLoop()
     return uvloop.new_event_loop()
 

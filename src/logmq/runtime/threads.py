@@ -43,7 +43,7 @@ def unpatched(name: str) -> Any:
 class shared_property(Generic[T]):  # noqa: N801 - as `functools.cached_property`
     """A cached property whose value is the same for all threads. If several compute it at once, the first result stays.
 
-    Since Python 3.12, `functools.cached_property` gives each of them its own result, and keeps the last.
+    `functools.cached_property` gives each of them its own result, and keeps the last.
     """
 
     def __init__(self, compute: Callable[[Any], T]) -> None:
@@ -89,7 +89,7 @@ class ThreadPool(Executor):
     def submit(self, function: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Future[T]:
         """Run a function on a thread of the pool, and return its future. Raises: RuntimeError, after `shutdown`.
 
-        While Python starts no threads, as 3.12 at its exit, the caller may do the work.
+        If no thread can be started, the caller may do the work.
         """
         future: Future[T] = Future()
         work = partial(function, *arguments, **keywords)

@@ -160,7 +160,7 @@ class _Worker:
             await asyncio.get_running_loop().sock_sendall(self._socket, request)
             (size,) = SIZE.unpack(await self._receive(SIZE.size))
             return msgspec.msgpack.decode(await self._receive(size), type=Response)
-        except (OSError, EOFError):
+        except OSError, EOFError:
             self.kill()
         if self._process.returncode == -signal.SIGPROF:
             raise SchemaTooComplex(f"the schema is too complex: the work was cut off after {WORK_TIME_MAX_S:g} seconds")

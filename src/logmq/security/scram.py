@@ -62,7 +62,7 @@ class ScramServer:
             self._take_final(text)
             self.proven = True
             return str(self._server.get_server_final()).encode()
-        except (ScramException, ValueError):  # scramp 1.4 does not wrap the errors of base64
+        except ScramException, ValueError:  # scramp 1.4 does not wrap the errors of base64
             return None
 
     def proves(self, final_message: bytes, credential: Credential) -> bool:

@@ -38,5 +38,5 @@ def _c_function(name: str) -> Callable[..., int] | None:
         import ctypes  # noqa: PLC0415 - it slows the start, and some builds of Python lack it
 
         return getattr(ctypes.CDLL(None), name, None)
-    except (ImportError, OSError):
+    except ImportError, OSError:
         return None

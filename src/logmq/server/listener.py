@@ -76,7 +76,7 @@ class Listener:
         for _ in range(_ACCEPTS_PER_ITERATION):
             try:
                 accepted, peer = self._socket.accept()
-            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+            except BlockingIOError, InterruptedError, ConnectionAbortedError:
                 return
             except OSError as error:
                 if error.errno not in _OUT_OF_DESCRIPTORS:
@@ -127,7 +127,7 @@ class Listener:
         """Refuse a client in its own protocol, or as text if it waits for the broker to speak."""
         try:
             await peek(self._loop, accepted, REFUSED_SILENCE_MAX_S)
-        except (OSError, asyncio.CancelledError):
+        except OSError, asyncio.CancelledError:
             _refuse_at_once(accepted, refusal)
         else:
             await self._connect(accepted, refusal)

@@ -32,7 +32,7 @@ def busy_time_s() -> float:
     """The processor time of this process so far, and on Linux the time for which this thread has waited for more."""
     try:
         waited_ns = int(Path("/proc/thread-self/schedstat").read_bytes().split()[1])
-    except (OSError, IndexError):
+    except OSError, IndexError:
         waited_ns = 0
     return process_time() + waited_ns / 1e9
 

@@ -248,7 +248,7 @@ def _try_autocommit(connection: sa.Connection) -> _Mode:
     connection.rollback()  # only for SQLAlchemy
     try:
         connection.execution_options(isolation_level="AUTOCOMMIT")
-    except (sa.exc.ArgumentError, NotImplementedError):  # a third-party dialect may lack it
+    except sa.exc.ArgumentError, NotImplementedError:  # a third-party dialect may lack it
         return _Mode.TRANSACTION
     connection.begin()  # only for SQLAlchemy, and never ended: some drivers would send each COMMIT
     return _Mode.AUTOCOMMIT

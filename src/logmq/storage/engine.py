@@ -450,7 +450,7 @@ class Inspectable(Protocol):
         """The current state of the cluster that this store belongs to; None without a cluster. Raises: Unavailable."""
         ...
 
-    def backup_objects(self, generation: int) -> AsyncGenerator[tuple[str, Sequence[Octets]], None]:
+    def backup_objects(self, generation: int) -> AsyncGenerator[tuple[str, Sequence[Octets]]]:
         """The names and contents of the objects of a one-off backup, in the order in which they must be written.
 
         `generation` is what the receiver has claimed in its store. Raises: RequestError in a cluster; Unavailable.

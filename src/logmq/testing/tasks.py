@@ -60,6 +60,6 @@ def _waiting_in(broker: Log, topic: str) -> list[Record[bytes]]:
         # In this order, a job that moves on meanwhile is not missed. A job can be waiting before and after its delay.
         states: list[CountedState] = ["waiting", "delayed", "waiting", "ready"]
         jobs = {job.id: job.message for state in states for job in queue.list_jobs(state)}
-    except (UnknownQueue, UnknownTopic):
+    except UnknownQueue, UnknownTopic:
         return []
     return [message for message in jobs.values() if message is not None]

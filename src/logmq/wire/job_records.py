@@ -139,7 +139,7 @@ def is_own_call(message: BatchRecord) -> bool:
         return False
     try:
         return _decode_sender(message.value or b"").queue_name is UNSET
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return False
 
 
@@ -155,7 +155,7 @@ def _json_call(value: bytes | None) -> tuple[str, object] | None:
         except msgspec.DecodeError:  # Django allows NaN
             call = msgspec.convert(json.loads(value), _Call)
             call.task.encode()  # which refuses half of a surrogate pair
-    except (ValueError, msgspec.DecodeError, RecursionError):
+    except ValueError, msgspec.DecodeError, RecursionError:
         return None
     return call.task, call.id
 

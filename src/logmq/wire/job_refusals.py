@@ -53,7 +53,7 @@ def shape_of(value: bytes | None) -> str:
     """A hash of a call's task, its number of positional arguments and the names of the others; empty if it is none."""
     try:
         call = _call_in(value or b"null")
-    except (ValueError, msgspec.ValidationError, RecursionError):
+    except ValueError, msgspec.ValidationError, RecursionError:
         return ""
     shape = ascii((call.task, len(call.args), sorted(call.kwargs)))
     return hashlib.sha256(shape.encode()).hexdigest()[:_SHAPE_LENGTH]

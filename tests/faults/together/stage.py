@@ -19,7 +19,7 @@ from tests.integration.line_client import LineClient
 
 import logmq
 
-Steps = Generator[bool, None, None]
+Steps = Generator[bool]
 """What one client does, as an endless generator. After each step it yields whether the step has achieved something."""
 
 _RETRY_CODES = {b"DISK_FULL", b"THROTTLED", b"TRY_AGAIN", b"NOT_LEADER", b"UNAVAILABLE"}

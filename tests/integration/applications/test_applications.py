@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 from tests.integration.broker import environment
-from tests.needs import DJANGO_ENVIRONMENT, HAS_DJANGO_6, ROOT
+from tests.needs import ROOT
 
 HERE = Path(__file__).parent
 PACKAGES = {
@@ -27,11 +27,8 @@ ISOLATED = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc
 
 
 def install(application: str, directory: Path) -> None:
-    python = sys.executable
-    if application == "wagtail" and not HAS_DJANGO_6:
-        python = DJANGO_ENVIRONMENT / "venv" / "bin" / "python"
     uv = [sys.executable, "-m", "uv", "--quiet"]
-    subprocess.run([*uv, "venv", "--allow-existing", "--python", python, directory], check=True)
+    subprocess.run([*uv, "venv", "--allow-existing", "--python", sys.executable, directory], check=True)
     subprocess.run([*uv, "pip", "install", "--python", directory, "-e", ROOT, *PACKAGES[application]], check=True)
 
 
@@ -48,7 +45,7 @@ def write_settings_of_the_manual(directory: Path) -> None:
     "application",
     [
         pytest.param("airflow", marks=pytest.mark.release),
-        pytest.param("wagtail", marks=[pytest.mark.release, pytest.mark.needs("django-6")]),
+        pytest.param("wagtail", marks=pytest.mark.release),
         pytest.param("dagster", marks=pytest.mark.long),
         pytest.param("superset", marks=pytest.mark.long),
     ],

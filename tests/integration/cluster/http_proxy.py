@@ -120,7 +120,7 @@ class _Handler(BaseHTTPRequestHandler):
             return
         try:
             status, headers, answer = self._pass_on(body)
-        except (OSError, HTTPException):  # what is behind is away: so is this
+        except OSError, HTTPException:  # what is behind is away: so is this
             self.close_connection = True
             return
         if fault is Fault.CUT:

@@ -29,4 +29,4 @@ def test_two_brokers(etcd, tmp_path):
             url = f"http://127.0.0.1:{broker.port}/topics/t/records"
             httpx.post(url, json={"records": records}, timeout=60).raise_for_status()
         counts_max = [3, 1, 1]  # the test may have one to etcd too
-        until(lambda: all(map(le, counts(), counts_max)), 10, failure=counts)
+        until(lambda: all(map(le, counts(), counts_max, strict=False)), 10, failure=counts)

@@ -39,7 +39,7 @@ class Writer:
             try:
                 with broker.client(timeout_s=3) as client:
                     answer = client.ask(b"PRODUCE numbers " + payload)
-            except (OSError, EOFError, AssertionError):
+            except OSError, EOFError, AssertionError:
                 time.sleep(0.01)
                 continue
             if answer.startswith(b"OK "):

@@ -13,13 +13,11 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.needs import DJANGO_ENVIRONMENT, HAS_DJANGO_6
 
 ROOT = Path(__file__).parents[3]
 SOURCES = ROOT / "console"
 BUILT = ROOT / "src" / "logmq" / "protocols" / "http" / "console"
 PROGRAMS = SOURCES / "node_modules" / ".bin"
-DJANGO_PYTHON = sys.executable if HAS_DJANGO_6 else str(DJANGO_ENVIRONMENT / "venv" / "bin" / "python")
 PROXY = "proxy.test.ts"
 QUICK = (
     "screens.test.ts",
@@ -42,11 +40,10 @@ ON_DEMAND_SIZE_MAX = 58_800
 
 def run(program: str, *arguments: str, timeout_s: float = 110) -> None:
     """Run a program of the console's packages; its output is what a failing test shows."""
-    pythons = {"LOGMQ_TEST_PYTHON": sys.executable, "LOGMQ_TEST_DJANGO_PYTHON": DJANGO_PYTHON}
     done = subprocess.run(
         [PROGRAMS / program, *arguments],
         cwd=SOURCES,
-        env=os.environ | pythons | {"NO_COLOR": "1", "TZ": "Europe/Lisbon"},
+        env=os.environ | {"LOGMQ_TEST_PYTHON": sys.executable, "NO_COLOR": "1", "TZ": "Europe/Lisbon"},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -87,7 +84,7 @@ def test_screens() -> None:
     run("vitest", "run", "--project", "browser", *QUICK, timeout_s=580)
 
 
-@pytest.mark.needs("console-packages", "chromium", "django-6", "etcd")
+@pytest.mark.needs("console-packages", "chromium", "etcd")
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_actions_and_statements() -> None:

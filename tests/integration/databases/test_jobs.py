@@ -83,14 +83,14 @@ def test_a_driver_that_the_job_imports(check, new_database):
     wait_for_no_query(url, POSTGRESQL)
 
 
-@pytest.mark.needs("django-6")
+@pytest.mark.slow
 @pytest.mark.parametrize("slots", ["concurrency", "processes"])
 def test_a_task_of_the_django_backend_leaves_no_query_running(check, new_database, slots):
     url = new_database("postgresql")
-    check("django_jobs.py", "backend", slots, needs_django_6=True, URL=url, **POSTGRESQL)
+    check("django_jobs.py", "backend", slots, URL=url, **POSTGRESQL)
     wait_for_no_query(url, POSTGRESQL)
 
 
-@pytest.mark.parametrize("kind", ["mq", pytest.param("backend", marks=pytest.mark.needs("django-6"))])
+@pytest.mark.parametrize("kind", ["mq", pytest.param("backend", marks=pytest.mark.slow)])
 def test_djangos_orm_reconnects_within_asyncio_run(check, shared_url, kind):
-    check("django_jobs.py", kind, "lost", needs_django_6=kind == "backend", URL=shared_url)
+    check("django_jobs.py", kind, "lost", URL=shared_url)

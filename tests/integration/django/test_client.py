@@ -17,7 +17,7 @@ import psycopg
 import pytest
 from tests.integration.broker import environment, run
 from tests.integration.cluster.tcp_proxy import TcpProxy
-from tests.needs import DJANGO_ENVIRONMENT, HAS_DJANGO_6, ROOT
+from tests.needs import ROOT
 from tests.support.ports import refusing_address
 from tests.support.postgresql import postgresql_server
 
@@ -27,16 +27,6 @@ PROJECT = Path(__file__).with_name("client_project")
 WORKER = ["-m", "django", "logmq_worker"]
 
 needs_postgresql = pytest.mark.needs("postgresql")
-
-
-@pytest.fixture(params=["own", pytest.param("django-6", marks=pytest.mark.needs("django-6"))])
-def python(request: pytest.FixtureRequest) -> str:
-    """With Python 3.11, the tests' own environment has Django 5.2."""
-    if request.param == "own":
-        return sys.executable
-    if HAS_DJANGO_6:
-        pytest.skip("the tests' own environment has Django 6")
-    return str(DJANGO_ENVIRONMENT / "venv" / "bin" / "python")
 
 
 @pytest.fixture(scope="module")
@@ -66,15 +56,15 @@ def check(command: list[str], directory: Path, variables: dict[str, str]) -> str
 
 
 @pytest.mark.parametrize("outbox", ["default", pytest.param("", marks=pytest.mark.slow)], ids=["outbox", "direct"])
-def test_the_tests_of_a_project(python: str, outbox: str, tmp_path: Path) -> None:
-    check([python, "-m", "django", "test", "cases"], tmp_path, variables_for(PROJECT, OUTBOX=outbox))
+def test_the_tests_of_a_project(outbox: str, tmp_path: Path) -> None:
+    check([sys.executable, "-m", "django", "test", "cases"], tmp_path, variables_for(PROJECT, OUTBOX=outbox))
 
 
 @needs_postgresql
-def test_the_tests_of_a_project_on_postgresql(python: str, database: dict[str, Any], tmp_path: Path) -> None:
+def test_the_tests_of_a_project_on_postgresql(database: dict[str, Any], tmp_path: Path) -> None:
     """Django could not drop the test's database if a thread had left a connection open."""
     variables = variables_for(PROJECT, DATABASE=json.dumps(database | {"CONN_MAX_AGE": None}))
-    check([python, "-m", "django", "test", "--noinput", "cases"], tmp_path, variables)
+    check([sys.executable, "-m", "django", "test", "--noinput", "cases"], tmp_path, variables)
 
 
 @pytest.mark.slow
@@ -85,7 +75,7 @@ def test_the_setting_is_checked_although_nothing_imports_the_client(tmp_path: Pa
 
 
 @pytest.mark.slow
-def test_the_project_in_the_guide(python: str, tmp_path: Path) -> None:
+def test_the_project_in_the_guide(tmp_path: Path) -> None:
     (tmp_path / "shop").mkdir()
     (tmp_path / "shop" / "__init__.py").touch()
     (tmp_path / "settings.py").write_text(
@@ -99,9 +89,9 @@ def test_the_project_in_the_guide(python: str, tmp_path: Path) -> None:
     (tmp_path / "shop" / "test_views.py").write_text(_TEST_OF_THE_VIEWS)
 
     variables = variables_for(tmp_path)
-    assert "Ran 1 test" in check([python, "-m", "django", "test", "shop.tests"], tmp_path, variables)
+    assert "Ran 1 test" in check([sys.executable, "-m", "django", "test", "shop.tests"], tmp_path, variables)
     plugins = ["--disable-plugin-autoload", "-p", "logmq.pytest_plugin", "-p", "pytest_django.plugin"]
-    assert "2 passed" in check([python, "-m", "pytest", *plugins], tmp_path, variables)
+    assert "2 passed" in check([sys.executable, "-m", "pytest", *plugins], tmp_path, variables)
 
 
 _TEST_OF_THE_VIEWS = """
@@ -162,9 +152,9 @@ def results_of(mq: logmq.Client, task: str, calls: list[tuple[Any, ...]]) -> lis
     ids=["fork", "pool", "forkserver", "spawn"],
 )
 def test_children_share_no_connection(
-    python: str, database: dict[str, Any], tmp_path: Path, command: list[str], start_method: str, options: dict
+    database: dict[str, Any], tmp_path: Path, command: list[str], start_method: str, options: dict
 ) -> None:
-    command = [python, *command, "--processes", "3", "--log-level", "warning"]
+    command = [sys.executable, *command, "--processes", "3", "--log-level", "warning"]
     with working(command, tmp_path, database | options, START_METHOD=start_method) as mq:
         assert results_of(mq, "title_of", [(n,) for n in range(1, 61)]) == [f"book {n}" for n in range(1, 61)]
         sessions = set(map(tuple, results_of(mq, "session_of_process", [()] * 30)))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from tests.integration.django.test_tasks import pytestmark, python, run_django_tests  # noqa: F401
+from tests.integration.django.test_tasks import pytestmark, run_django_tests  # noqa: F401
 
 SETTINGS = """
 SECRET_KEY = "test"
@@ -61,7 +61,7 @@ class LargeTasks(TransactionTestCase):
 
 
 @pytest.mark.slow
-def test_arguments_and_results_may_be_large(python: str, tmp_path: Path) -> None:  # noqa: F811
+def test_arguments_and_results_may_be_large(tmp_path: Path) -> None:
     (tmp_path / "settings.py").write_text(SETTINGS)
     (tmp_path / "cases.py").write_text(CASES)
-    assert run_django_tests(python, tmp_path, "cases", tmp_path) == 3
+    assert run_django_tests(tmp_path, "cases", tmp_path) == 3

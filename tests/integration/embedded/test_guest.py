@@ -233,7 +233,6 @@ def test_the_broker_outlives_the_main_thread(program: Program, tmp_path: Path) -
         assert broker._thread().started.broker.store.recovery.replayed_commits == 0
 
 
-@pytest.mark.skipif((3, 12) <= sys.version_info < (3, 12, 3), reason="these versions start no threads then")
 def test_the_broker_can_start_after_the_main_thread_has_returned(program: Program) -> None:
     """A script may do nothing but start its threads."""
     assert program("""

@@ -57,7 +57,7 @@ class Cluster:
             try:
                 if len(self._offsets(topic, OffsetSpec.latest())) == partition_count:
                     return
-            except (KafkaException, KeyError, ValueError):
+            except KafkaException, KeyError, ValueError:
                 pass
 
     def delete(self, topic: str) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import sqlite3
-import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
@@ -256,8 +255,6 @@ def test_a_transaction_on_sqlite_can_write_after_it_has_read(logmq_own_broker, t
 @pytest.mark.parametrize("begin", ["BEGIN", "BEGIN IMMEDIATE", "by the driver"])
 def test_sqlite_with_real_transactions(logmq_own_broker, tmp_path, begin):
     """The two ways that SQLAlchemy's manual recommends. An idle relay keeps no transaction open."""
-    if begin == "by the driver" and sys.version_info < (3, 12):
-        pytest.skip("sqlite3 has had the argument autocommit since Python 3.12")
     options = {"autocommit": False} if begin == "by the driver" else {"isolation_level": None}
     with engine_for(f"sqlite:///{tmp_path}/app.db", connect_args=options) as engine:
         if begin != "by the driver":

@@ -9,19 +9,20 @@ import sys
 import pytest
 import sqlalchemy as sa
 from tests.integration.broker import run
-from tests.needs import DJANGO_ENVIRONMENT, HAS_DJANGO_6, ROOT
+from tests.needs import ROOT
 
 PROJECT = ROOT / "tests" / "integration" / "django" / "outbox_project"
-PYTHON = sys.executable if HAS_DJANGO_6 else str(DJANGO_ENVIRONMENT / "venv" / "bin" / "python")
 
-pytestmark = pytest.mark.needs("django-6")
+pytestmark = pytest.mark.slow
 
 
 def check_cases(directory, modules: list[str], database: dict | None) -> None:
     variables = {"PYTHONPATH": f"{ROOT / 'src'}{os.pathsep}{PROJECT}", "DJANGO_SETTINGS_MODULE": "settings"}
     if database is not None:
         variables["DATABASE"] = json.dumps(database)
-    code, output = run([PYTHON, "-m", "django", "test", "--noinput", *modules], cwd=directory, variables=variables)
+    code, output = run(
+        [sys.executable, "-m", "django", "test", "--noinput", *modules], cwd=directory, variables=variables
+    )
     assert code == 0, output
 
 
@@ -57,7 +58,7 @@ def check_script(directory, url: str, script: str, *arguments: str) -> None:
         "NAME": parsed.database,
     }
     variables = {"PYTHONPATH": ROOT / "src", "DJANGO_SETTINGS_MODULE": "settings", "DATABASE": json.dumps(database)}
-    code, output = run([PYTHON, PROJECT / script, *arguments], cwd=directory, variables=variables)
+    code, output = run([sys.executable, PROJECT / script, *arguments], cwd=directory, variables=variables)
     assert code == 0, output
 
 

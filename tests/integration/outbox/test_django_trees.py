@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.integration.outbox import test_django
 
-pytestmark = [pytest.mark.needs("django-6"), pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 
 def test_trees(tmp_path, database_url):

@@ -12,25 +12,24 @@ from pathlib import Path
 
 import pytest
 from tests.integration.broker import run
-from tests.needs import DJANGO_ENVIRONMENT, HAS_DJANGO_6, ROOT
+from tests.needs import ROOT
 
-DJANGO_PYTHON = sys.executable if HAS_DJANGO_6 else str(DJANGO_ENVIRONMENT / "venv" / "bin" / "python")
 ADDITIONS = ["gevent", "middleware", "opentelemetry", "processes", "pydantic", "sentry", "testing"]
 
 
-def check(python: str, broker, directory: Path, additions: list[str]) -> None:
+def check(broker, directory: Path, additions: list[str]) -> None:
     path = os.pathsep.join(map(str, [ROOT / "src", ROOT, Path(__file__).parent]))
-    command = [python, "-c", "import application; application.main()", broker.address, *additions]
+    command = [sys.executable, "-c", "import application; application.main()", broker.address, *additions]
     code, output = run(command, cwd=directory, variables={"PYTHONPATH": path})
     assert code == 0, output
     assert "cannot relay" not in (directory / "outbox.log").read_text()
 
 
 def test_tracing_without_django(logmq_own_broker, tmp_path):
-    check(sys.executable, logmq_own_broker, tmp_path, ["opentelemetry"])
+    check(logmq_own_broker, tmp_path, ["opentelemetry"])
 
 
-@pytest.mark.needs("django-6")
+@pytest.mark.slow
 @pytest.mark.parametrize("additions", [*ADDITIONS, " ".join(ADDITIONS)])
 def test_all_kinds_of_tasks(logmq_own_broker, tmp_path, additions):
-    check(DJANGO_PYTHON, logmq_own_broker, tmp_path, ["django", *additions.split()])
+    check(logmq_own_broker, tmp_path, ["django", *additions.split()])

@@ -96,7 +96,7 @@ class Process:
             how = rng.choice(("kill", "crash"))
         try:
             await self.tidy()
-        except (PowerCut, Unavailable):
+        except PowerCut, Unavailable:
             self.campaign.counts["deaths at work"] += 1
         await self.host.stop(how=how)
 

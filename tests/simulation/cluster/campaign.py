@@ -397,7 +397,7 @@ class Campaign:
             try:
                 start = await asyncio.wait_for(store.trim(partition, offset), 30)
                 self.ledger.trimmed[partition] = max(start, self.ledger.trimmed.get(partition, 0))
-            except (LogMQError, TimeoutError):
+            except LogMQError, TimeoutError:
                 continue
 
     # -- the audit ---------------------------------------------------------------------------------------------------

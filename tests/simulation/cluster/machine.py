@@ -133,7 +133,7 @@ class Machine:
             self.node_ids.append(node_id)
             value = announcement(Node(node_id, self.incarnation, 1), "1")
             presence = self._presence = await link.announce(BROKERS + self.incarnation, value, TTL_S)
-        except (Unavailable, ServiceTimeout):
+        except Unavailable, ServiceTimeout:
             return  # started again by its supervisor, under another name
         member = make_member(
             link, self.incarnation, node_id, presence, self._clock, partial(self._lost, lost, self.incarnation)
@@ -174,7 +174,7 @@ class Machine:
         try:
             await claim(link, LinkObjects(link))
             await member.open()
-        except (ServiceTimeout, NotLeader, Unavailable):
+        except ServiceTimeout, NotLeader, Unavailable:
             return  # started again by its supervisor
         self.member = member
         maintaining = asyncio.ensure_future(_maintain(member.store))

@@ -27,5 +27,5 @@ async def sweep(link: Link) -> None:
             found = await garbage.find(link, objects)
             await asyncio.sleep(link.random.expovariate(0.5))  # and long afterwards it is garbage still
             await objects.delete(found or ())
-        except (ServiceTimeout, ForeignObjects):
+        except ServiceTimeout, ForeignObjects:
             continue

@@ -40,7 +40,7 @@ class RecoveringMachine(Machine):
         link = _link_for_recovery(self._make_link().world, self._random)
         try:
             await restoring.bring_up_to_date(link, LinkObjects(link), CONFIG, self._clock)
-        except (ForeignObjects, StartupError, ServiceTimeout):
+        except ForeignObjects, StartupError, ServiceTimeout:
             return
         if not self._is_store_cut_off and self._make_link().world is link.world:
             await super().live()

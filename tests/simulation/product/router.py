@@ -40,7 +40,7 @@ class Router:
             try:
                 host = self._simulation.random.choice(self.hosts)
                 answers, broker = await asyncio.open_connection(host.name, PORT)
-            except (IndexError, ConnectionRefusedError):
+            except IndexError, ConnectionRefusedError:
                 client.write(b"HTTP/1.1 %d No Broker\r\nContent-Length: 6\r\n\r\n<html>" % self.status)
                 return
 

@@ -22,6 +22,7 @@ from tests.simulation.cluster.world import Link
 from tests.simulation.network import End
 from tests.simulation.product.simulation import Simulation, on_one_broker, simulate
 from tests.simulation.product.test_idle_queues import REST_S
+from tests.support.profiles import is_python_function
 
 import logmq
 from logmq.api.admin.set_up import QUEUE_TOPIC_SETTINGS
@@ -213,7 +214,7 @@ async def cost_of(simulation: Simulation, phase: Callable[[], Awaitable[None]]) 
     assert error_count() == errors_before
 
     cost = Cost(Counter({BYTES: read_size() - size_before}), Counter())
-    for entry in profile.getstats():
+    for entry in filter(is_python_function, profile.getstats()):
         path = Path(entry.code.co_filename)
         if entry.code in _REQUESTS:
             cost.counts[REQUESTS] += entry.callcount

@@ -75,7 +75,7 @@ async def attempt() -> AsyncIterator[None]:
     try:
         async with asyncio.timeout(4):
             yield
-    except (LogMQError, TimeoutError):
+    except LogMQError, TimeoutError:
         await asyncio.sleep(0.1)
 
 
@@ -245,7 +245,7 @@ class Clients:
         self.history.endings.append(ending)
         try:
             await self._acknowledge(broker, name, job, Outcome[ending.kind.upper()])
-        except (LockLost, UnknownJob, JobFinished):
+        except LockLost, UnknownJob, JobFinished:
             self.history.endings.remove(ending)
         else:
             ending.confirmed_s = self._clock.monotonic()

@@ -104,7 +104,7 @@ class ResultClients(Clients):
         history.offered[id].add(result)
         try:
             await self._tell(broker, job, Outcome.DONE, json=result)
-        except (LockLost, UnknownJob, JobFinished):
+        except LockLost, UnknownJob, JobFinished:
             history.endings.remove(ending)
             history.offered[id].remove(result)
         else:
@@ -135,7 +135,7 @@ class ResultClients(Clients):
         self.history.endings.append(ending)
         try:
             await self._choose().queues.cancel(GROUP, TOPIC, [job.id], list(JobState))
-        except (JobFinished, WrongJobState):
+        except JobFinished, WrongJobState:
             self.history.endings.remove(ending)
         else:
             ending.confirmed_s = self._clock.monotonic()

@@ -8,7 +8,7 @@ from typing import Annotated, Any
 
 import pytest
 from pydantic import AfterValidator, BaseModel, Field, SecretStr, create_model
-from tests.unit.api.task_values import needs_pydantic, signature
+from tests.unit.api.task_values import signature
 
 from logmq.api.task_queue.keys import key_of
 
@@ -91,11 +91,10 @@ SHAPES = {
     "validators": Shape(Validated),
     "factories": Shape(WithFactory),
     "a default with parts": Shape(WithLeaf),
-    "iterables": pytest.param(Shape(Lazy), marks=needs_pydantic("2.7")),
-    "secrets": pytest.param(Shape(WithSecret, inner={"token": SecretStr("hush")}), marks=needs_pydantic("2.5")),
+    "iterables": pytest.param(Shape(Lazy)),
+    "secrets": pytest.param(Shape(WithSecret, inner={"token": SecretStr("hush")})),
     "secrets that pydantic converts": pytest.param(
         Shape(WithSecret, annotation=Annotated[WithSecret, Field()], inner={"token": SecretStr("hush")}),
-        marks=needs_pydantic("2.5"),
     ),
     "a change in the leaves": Shape(Open, leaf={"label": (1,)}, has_fault=True),
     "a refusal of the leaves": Shape(Open, leaf={"label": float("nan")}, has_fault=True),

@@ -10,7 +10,6 @@ from zoneinfo import ZoneInfo
 import pydantic
 import pytest
 from pydantic import AfterValidator, BaseModel, Field, field_validator
-from tests.unit.api.task_values import needs_pydantic
 
 from logmq.api.task_queue.conversion.values import ValueType
 
@@ -128,7 +127,6 @@ class Label(BaseModel):
     id: UUID = Field(default_factory=uuid4)
 
 
-@needs_pydantic("2.5")
 def test_unset_fields_survive_in_a_model_that_pydantic_completes_at_its_first_use():
     received = ValueType(Parcel).decode(b'{"Label":{"id"\t: "00000000-0000-0000-0000-000000000001"}}')
     assert received.label.id == UUID(int=1)
@@ -155,7 +153,6 @@ class Cart(BaseModel):
     usual: Line = Line(sku="tea")
 
 
-@needs_pydantic("2.1")
 @pytest.mark.parametrize(
     ("kind", "value", "is_read_back"),
     [
@@ -178,7 +175,6 @@ def nested_notes(depth):
     return Note(replies=[nested_notes(depth - 1)] if depth else [])
 
 
-@needs_pydantic("2.5")
 @pytest.mark.parametrize(
     "value",
     [

@@ -12,7 +12,7 @@ from tests.unit.api.task_values import has_pydantic, received, signature
 from logmq.api.task_queue import messages
 from logmq.api.task_queue.conversion import iterators
 
-IGNORES_NESTED_CORRECTIONS = has_pydantic("2.11") and not has_pydantic("2.13")
+IGNORES_NESTED_CORRECTIONS = not has_pydantic("2.13")
 
 
 class Mail(BaseModel):
@@ -73,7 +73,7 @@ def test_the_items_of_a_nested_model_and_the_string_of_an_outer_one_arrive_with_
 
 @pytest.fixture
 def opaque_iterators(monkeypatch):
-    """Before 2.7, pydantic's iterators do not tell the garbage collector what they wrap."""
+    """A version of pydantic whose iterators do not tell the garbage collector what they wrap."""
     monkeypatch.setattr(gc, "get_referents", lambda _: [])
     iterators._can_look_inside.cache_clear()
     yield
@@ -85,5 +85,5 @@ def test_a_field_that_cannot_be_read_twice_is_refused_the_second_time():
     task = signature(Numbers)
     original = Numbers(to=[1, 2])
     assert received(task, Numbers(to=original.to)).to == [1, 2]
-    with pytest.raises(TypeError, match=f"pydantic {pydantic.VERSION} does not show .* install pydantic 2.7"):
+    with pytest.raises(TypeError, match=f"pydantic {pydantic.VERSION} does not show .* declare the field as a list"):
         received(task, Numbers(to=original.to))

@@ -13,7 +13,6 @@ import msgspec
 import pydantic
 import pytest
 from pydantic import BaseModel, Field, SecretStr, create_model
-from tests.unit.api.task_values import needs_pydantic
 from typing_extensions import TypedDict
 
 from logmq.api.task_queue.conversion.values import ValueType
@@ -134,7 +133,6 @@ def test_no_factory_runs_for_a_value_that_is_stored(kind, value, written):
     assert len(made) == count
 
 
-@needs_pydantic("2.11")
 @pytest.mark.parametrize(
     "field",
     [
@@ -192,7 +190,6 @@ def test_a_default_that_cannot_be_read_from_json_arrives(field, written):
     assert seen(ValueType(model).decode(written(store(value)))) == seen(value)
 
 
-@needs_pydantic("2.5")
 @pytest.mark.parametrize("field", NO_INPUT)
 def test_such_a_default_runs_no_other_factory(field):
     model = create_model("Order", key=KEY, part=field)
@@ -286,7 +283,6 @@ def test_a_model_that_forbids_extra_fields_may_lose_unset_ones_and_keeps_the_oth
 STARTS = [(date, datetime(2026, 1, 1, hour, tzinfo=UTC)) for hour in (1, 2)]
 
 
-@needs_pydantic("2.5")
 @pytest.mark.parametrize(
     ("before", "after", "written", "expected"),
     [

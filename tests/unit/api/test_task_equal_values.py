@@ -9,7 +9,7 @@ from typing import Annotated, Generic, TypeVar
 
 import pytest
 from pydantic import AfterValidator, Field, PlainSerializer, create_model
-from tests.unit.api.task_values import needs_pydantic, received, returned, signature
+from tests.unit.api.task_values import received, returned, signature
 
 T = TypeVar("T")
 NOON = datetime(2020, 6, 1, 12, tzinfo=timezone(timedelta(hours=2)))
@@ -42,7 +42,6 @@ def in_utc(moment):
     return moment.astimezone(UTC)
 
 
-@needs_pydantic("2.7")
 @pytest.mark.filterwarnings("ignore:`json_encoders` is deprecated")
 @pytest.mark.parametrize(
     ("make", "expected"),
@@ -68,7 +67,6 @@ def test_an_equal_field_is_accepted_by_a_strict_task(make, expected):
         assert (type(arrived.part), str(arrived.part)) == (type(expected), str(expected))
 
 
-@needs_pydantic("2.7")
 @pytest.mark.parametrize(
     ("kind", "value"),
     [
@@ -94,7 +92,6 @@ def test_a_strict_task_accepts_a_member_of_a_union_that_arrives_as_an_equivalent
     assert received(task, value) == returned(task, value) == expected
 
 
-@needs_pydantic("2.5")
 def test_the_validators_in_a_union_see_a_value_that_fails_only_once():
     seen = []
 

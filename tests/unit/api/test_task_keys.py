@@ -16,7 +16,6 @@ from uuid import UUID, uuid4
 import msgspec
 import pytest
 from pydantic import BaseModel, Field, HttpUrl, SecretBytes, SecretStr
-from tests.unit.api.task_values import needs_pydantic
 
 import logmq
 from logmq.api.task_queue.enqueueing import enqueueing, pending_call
@@ -196,9 +195,9 @@ def test_ordinary_calls_have_the_keys_of_release_0_2_0(kind, value, expected):
         (Order, Order(id=UUID(int=1)), Order(id=UUID(int=1), patch=Patch(Name=None))),
         (dict[int, tuple[Page]], {1: (Page(patch=Patch()),)}, {1: (Page(patch=Patch(Name=None)),)}),
         (set[Tag], {Tag(name="a"), Tag(name="b")}, {Tag(name="a", color="red"), Tag(name="b")}),
-        pytest.param(Login, Login(), Login(password="guest"), marks=needs_pydantic("2.5")),
-        pytest.param(Login, Login(), Login(salt=b"none"), marks=needs_pydantic("2.5")),
-        pytest.param(Login, Login(), Login(tokens={"api": ["demo"]}), marks=needs_pydantic("2.5")),
+        pytest.param(Login, Login(), Login(password="guest")),
+        pytest.param(Login, Login(), Login(salt=b"none")),
+        pytest.param(Login, Login(), Login(tokens={"api": ["demo"]})),
         (Decimal, Decimal("1.50"), Decimal("1.5")),
         (Event, Event(7, {Decimal(10)}), Event(7, {Decimal("10.00")})),
         (
@@ -225,7 +224,6 @@ def test_a_secret_default_is_hashed_into_no_header():
     assert key(Login, Login()) == line(Login, Login()) == line(Other, Other())
 
 
-@needs_pydantic("2.5")
 def test_a_secret_default_may_have_parts_that_only_its_model_can_encode():
     class Hook(BaseModel):
         target: tuple[HttpUrl, SecretStr] = (HttpUrl("https://example.com"), SecretStr("demo"))
@@ -233,7 +231,6 @@ def test_a_secret_default_may_have_parts_that_only_its_model_can_encode():
     assert line(Hook, Hook(target=Hook().target)) == line(Hook, Hook())
 
 
-@needs_pydantic("2.5")
 def test_unequal_keys_share_no_line():
     assert line(Login, Login()) != line(Login, Login(password="other"))
     assert line(Tag, Tag(name="a", color="red")) != line(Tag, Tag(name="b", color="red"))

@@ -10,15 +10,15 @@ from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from fractions import Fraction
 from ipaddress import IPv4Address, IPv6Network
-from typing import Annotated, Any, Generic, NewType, TypeVar
+from typing import Annotated, Any, Generic, NewType, TypeAliasType, TypeVar
 
 import msgspec
 import pydantic
 import pytest
 from pydantic import BaseModel, Field, Json, PlainSerializer, PlainValidator, SecretStr, create_model
 from pydantic_core import core_schema
-from tests.unit.api.task_values import described, has_pydantic, needs_pydantic, received, returned, shown, signature
-from typing_extensions import TypeAliasType, TypedDict
+from tests.unit.api.task_values import described, needs_pydantic, received, returned, shown, signature
+from typing_extensions import TypedDict
 
 from logmq.api.task_queue.keys import key_of
 
@@ -194,7 +194,7 @@ ADDRESS = IPv4Address("192.0.2.1")
         (dict[IPv4Address, list[IPv4Address]], {ADDRESS: [ADDRESS]}),
         (Host, Host(ADDRESS, Item(sku="tea"))),
         (Route, {"via": ADDRESS}),
-        pytest.param(Fraction, Fraction(1, 3), marks=needs_pydantic("2.10")),
+        pytest.param(Fraction, Fraction(1, 3)),
         (deque[int], deque([1])),
         (dict[str, object], {"a": [1]}),
         (Hook, Hook(payload='{"a": [1]}')),
@@ -295,7 +295,6 @@ class Measure(BaseModel):
     unit: str = "NaN or Infinity"
 
 
-@needs_pydantic("2.8")
 @pytest.mark.parametrize("size", ["inf", "-inf", "nan"])
 def test_a_constant_that_json_lacks_is_refused(size):
     task = signature(Measure)
@@ -402,7 +401,7 @@ class Login(TypedDict):
     password: SecretStr
 
 
-class Pin(pydantic.Secret[str] if has_pydantic("2.7") else SecretStr):
+class Pin(pydantic.Secret[str]):
     pass
 
 
@@ -420,7 +419,6 @@ NEWLY_ACCEPTED = [
 ]
 
 
-@needs_pydantic("2.10")
 @pytest.mark.parametrize(
     ("kind", "value"),
     [
@@ -440,14 +438,12 @@ def test_a_secret_arrives_and_is_masked_however_its_type_is_named(kind, value):
     assert PASSWORD not in shown(task, value)
 
 
-@needs_pydantic("2.5")
 def test_a_secret_may_be_in_a_class_that_is_defined_after_the_task():
     value = Early(login=Late(password=SECRET))
     assert received(EARLY_TASK, value) == value
     assert json.loads(shown(EARLY_TASK, value))["args"] == [{"login": {"password": "**********"}}]
 
 
-@needs_pydantic("2.5")
 def test_the_secrets_of_an_iterable_field_arrive_and_are_masked():
     kind, value = holder_of(Iterable[SecretStr], [SECRET])
     task = signature(kind, strict=True)
@@ -467,7 +463,6 @@ def test_the_secrets_of_a_generator_are_masked():
     assert PASSWORD not in shown(signature(Iterable[Any], strict=False), iter([SECRET]))
 
 
-@needs_pydantic("2.3")
 @pytest.mark.parametrize(("kind", "value"), NEWLY_ACCEPTED)
 def test_a_result_with_a_secret_is_refused(kind, value):
     with pytest.raises(TypeError, match="cannot store the return value") as refusal:

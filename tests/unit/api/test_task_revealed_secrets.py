@@ -5,7 +5,7 @@ from typing import Annotated, Any, Generic, Literal, TypeVar
 
 import pytest
 from pydantic import BaseModel, Field, Json, PlainSerializer, SecretStr
-from tests.unit.api.task_values import needs_pydantic, received, shown, signature
+from tests.unit.api.task_values import received, shown, signature
 from typing_extensions import TypedDict
 
 T = TypeVar("T")
@@ -43,7 +43,6 @@ LOGIN = Login(password=PASSWORD)
 MESSAGES = [{"role": "assistant", "login": LOGIN}]
 
 
-@needs_pydantic("2.5")
 @pytest.mark.parametrize(
     ("kind", "value"),
     [

@@ -7,7 +7,7 @@ from threading import Barrier
 
 import pytest
 from pydantic import BaseModel
-from tests.unit.api.task_values import needs_pydantic, received, signature
+from tests.unit.api.task_values import received, signature
 from typing_extensions import TypedDict
 
 
@@ -23,7 +23,6 @@ class Request(BaseModel):
     messages: list[Message]
 
 
-@needs_pydantic("2.7")
 @pytest.mark.parametrize("collect", [list, tuple])
 def test_the_copies_of_a_model_arrive_whole_and_leave_the_original_whole(collect):
     task = signature(Mailing, strict=True)
@@ -32,7 +31,6 @@ def test_the_copies_of_a_model_arrive_whole_and_leave_the_original_whole(collect
     assert list(original.recipients) == [1, 2]
 
 
-@needs_pydantic("2.7")
 def test_models_that_are_built_from_one_field_arrive_whole():
     task = signature(Request, strict=True)
     original = Request(messages=[{"parts": ["a", "b"]}])
@@ -40,7 +38,6 @@ def test_models_that_are_built_from_one_field_arrive_whole():
         assert received(task, Request(messages=original.messages)).messages == [{"parts": ["a", "b"]}]
 
 
-@needs_pydantic("2.7")
 def test_the_field_itself_may_be_passed_twice():
     task = signature(Iterable[int], strict=True)
     recipients = Mailing(recipients=[1, 2]).recipients
@@ -66,7 +63,6 @@ def test_threads_may_enqueue_one_model(collect):
         sys.setswitchinterval(interval)
 
 
-@needs_pydantic("2.7")
 @pytest.mark.parametrize("share", [Mailing.model_copy, lambda one: Mailing(recipients=one.recipients)])
 def test_a_shared_generator_that_is_used_up_is_reported(share):
     task = signature(Mailing, strict=True)
@@ -80,7 +76,6 @@ def test_a_shared_generator_that_is_used_up_is_reported(share):
     assert received(signature(Mailing, strict=False), second).recipients == []
 
 
-@needs_pydantic("2.7")
 def test_a_field_that_the_caller_has_used_up_is_reported():
     mailing = Mailing(recipients=[1])
     assert list(mailing.recipients) == [1]
@@ -89,7 +84,6 @@ def test_a_field_that_the_caller_has_used_up_is_reported():
             received(signature(kind, strict=True), value)
 
 
-@needs_pydantic("2.7")
 def test_a_field_that_was_always_empty_is_no_change():
     task = signature(Mailing, strict=True)
     original = Mailing(recipients=[])

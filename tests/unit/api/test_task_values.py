@@ -10,7 +10,7 @@ from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path, PurePosixPath
 from types import ModuleType
-from typing import Annotated, Any, Generic, Literal, NamedTuple, TypedDict, TypeVar, no_type_check
+from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeAliasType, TypedDict, TypeVar, no_type_check
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
@@ -20,11 +20,8 @@ import pytest
 import typing_extensions
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.unit.api.task_values import needs_pydantic
-from typing_extensions import TypeAliasType
 
 from logmq.api.task_queue import messages
-from logmq.api.task_queue.conversion.schemas import by_name as _by_name
 from logmq.api.task_queue.options import task_options
 from logmq.api.task_queue.signature import TaskSignature
 
@@ -183,7 +180,6 @@ leaves = st.sampled_from(LEAVES)
 annotations = leaves | leaves.flatmap(nested) | leaves.flatmap(nested).flatmap(nested)
 
 
-@needs_pydantic("2.11")
 @given(st.data())
 def test_arguments_and_results_arrive_as_in_a_direct_call(data):
     for _ in range(10):
@@ -195,7 +191,6 @@ def test_arguments_and_results_arrive_as_in_a_direct_call(data):
         assert described(task.decode_result(task.encode_result(value))) == described(value)
 
 
-@needs_pydantic("2.8")
 @pytest.mark.parametrize(
     ("kind", "value"),
     [
@@ -230,7 +225,6 @@ class Order(pydantic.BaseModel):
     payment: Payment
 
 
-@needs_pydantic("2.8")
 @pytest.mark.parametrize(
     ("kind", "value"),
     [
@@ -273,11 +267,7 @@ def test_a_typed_dict_may_come_from_typing_extensions():
 def test_a_program_may_have_imported_pydantic_1(monkeypatch):
     """That has no `TypeAdapter`."""
     monkeypatch.setitem(sys.modules, "pydantic", ModuleType("pydantic"))
-    _by_name.cache_clear()
-    try:
-        assert received(signature(dict[str, int]), {"a": 1}) == {"a": 1}
-    finally:
-        _by_name.cache_clear()
+    assert received(signature(dict[str, int]), {"a": 1}) == {"a": 1}
 
 
 class Total(pydantic.BaseModel):
@@ -368,7 +358,6 @@ def test_an_alias_may_name_itself_in_a_string(kind, value):
     assert received(signature(kind, strict=True), value) == value
 
 
-@needs_pydantic("2.5")
 def test_the_alias_of_pydantic_for_any_json_arrives():
     limited = Annotated[dict[str, pydantic.JsonValue], pydantic.Field(max_length=5)]
     for kind, value in [(limited, {"a": [1, {"b": None}]}), (pydantic.JsonValue, {"a": [1]})]:

@@ -48,7 +48,7 @@ class ScriptedBroker:
                 if answer is None:
                     break
                 await self._send(writer, answer)
-        except (ConnectionError, asyncio.IncompleteReadError):
+        except ConnectionError, asyncio.IncompleteReadError:
             pass
         finally:
             writer.close()

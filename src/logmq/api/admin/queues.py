@@ -213,7 +213,7 @@ class QueueAdmin:
         request = FIND_JOB(FindJobQuery(topic=self._topic, check_elsewhere=True), group=self._group, job=uuid)
         try:
             await self._admin.call(f"find job {uuid}", request.with_answer(_JobWithRawResult))
-        except (UnknownGroup, UnknownJob):
+        except UnknownGroup, UnknownJob:
             return True
         except WrongJobState:
             reason = "it belongs to another application, or is in a queue that this user may not read"

@@ -156,7 +156,7 @@ class Restorer:
         """Set a topic up again if it has been deleted and created since it was last seen. Raises: LogMQError."""
         try:
             found = await self._caller(f"describe topic {name}").call(DESCRIBE_TOPIC(topic=name))
-        except (UnknownTopic, NotAuthorized):
+        except UnknownTopic, NotAuthorized:
             return
         if self.is_created_again(name, found.created_ms):
             topic = self._topics[name]._replace(created_ms=found.created_ms)

@@ -135,7 +135,7 @@ class RetryingCaller:
         async with self._cluster.http(timeout_s) as link:
             try:
                 found = await link.call(describe)
-            except (UnknownTopic, UnknownGroup, UnknownQueue):
+            except UnknownTopic, UnknownGroup, UnknownQueue:
                 return _MISSING
             except ServerError:
                 return _HIDDEN

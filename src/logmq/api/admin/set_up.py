@@ -93,7 +93,7 @@ async def _has_records_to_lose(topic: TopicInfo, queue: QueueAdmin | None) -> bo
         return True
     try:
         await queue.info()
-    except (UnknownQueue, UnknownGroup):
+    except UnknownQueue, UnknownGroup:
         return False
     except NotAuthorized:
         pass

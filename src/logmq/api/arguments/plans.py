@@ -49,7 +49,7 @@ def _new_plan(kind: Any) -> ClassPlan | None:
     if dataclasses.is_dataclass(kind):
         return ClassPlan(FieldPlan(field.name, field.name) for field in dataclasses.fields(kind))
     if issubclass(kind, msgspec.Struct):
-        return ClassPlan(map(FieldPlan, kind.__struct_fields__, kind.__struct_encode_fields__))
+        return ClassPlan(map(FieldPlan, kind.__struct_fields__, kind.__struct_encode_fields__, strict=False))
     if hasattr(kind, "__attrs_attrs__"):
         return ClassPlan(FieldPlan(field.name, field.name) for field in kind.__attrs_attrs__)
     return None

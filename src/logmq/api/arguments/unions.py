@@ -35,7 +35,7 @@ def field_types(owner: type) -> dict[str, Any]:
         return {name: field.annotation for name, field in owner.model_fields.items()}
     try:
         return get_type_hints(owner)
-    except (NameError, TypeError):
+    except NameError, TypeError:
         return {}
 
 

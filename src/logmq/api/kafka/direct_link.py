@@ -279,7 +279,7 @@ class DirectLinks:
         try:
             link = self._usable_link(twin, keeps_locks)
             return None if link is None else call(link)
-        except (CannotConnect, ConnectionLost):
+        except CannotConnect, ConnectionLost:
             self.rest()
             return None
         finally:

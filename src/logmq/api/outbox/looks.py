@@ -96,7 +96,7 @@ class TreeLooks:
         self._asked_s = monotonic()
         try:
             self.take(self._send(RelayReport(looks=answers)).questions)
-        except (LogMQError, TimeoutError):
+        except LogMQError, TimeoutError:
             self._member_seen_s = -inf  # the reports go on, and bring the questions once the broker answers
 
 

@@ -104,7 +104,7 @@ def member_of_row(data: bytes) -> TreeMember | None:
         return None
     try:
         return member_in(_decode(data).headers)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return None
 
 

@@ -104,9 +104,9 @@ class Reporter:
         report = self._report_of(survey)
         try:
             orders = self._send(report)
-        except (CannotConnect, ClientClosed):
+        except CannotConnect, ClientClosed:
             return False
-        except (TimedOut, TimeoutError):
+        except TimedOut, TimeoutError:
             # Sending may still work, so jobs are passed without a decision. Events are not, as they have an order.
             are_jobs = [is_task_queue(rows.group, rows.topic) for rows in self._table.undecided]
             return bool(are_jobs) and all(are_jobs) and self._adopt(self._adopted, None)

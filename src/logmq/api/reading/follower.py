@@ -50,7 +50,7 @@ class Follower:
         """
         try:
             layout = await self._cluster.layout(self._topic, CONNECT_TIMEOUT_S)
-        except (ConnectionLost, ProtocolViolation):
+        except ConnectionLost, ProtocolViolation:
             return False
         except ServerError as error:
             if error.code != "WRONG_PROTOCOL":

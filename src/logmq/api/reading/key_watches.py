@@ -342,7 +342,7 @@ class KeyWatches:
                     in_flight.append(self._send(link, wait_s))
                 else:
                     await self._work.wait(_LINGER_S)
-        except (LogMQError, asyncio.CancelledError):  # not GeneratorExit, for which the loop is closed
+        except LogMQError, asyncio.CancelledError:  # not GeneratorExit, for which the loop is closed
             link.close()
             raise
         link.close()

@@ -137,7 +137,7 @@ class DirectSender(Sender):
             attempt.failure = produce_results(response)[0]
         except (CannotConnect, ConnectionLost) as error:
             attempt.failure = error
-        except (MalformedMessage, struct.error):
+        except MalformedMessage, struct.error:
             attempt.failure = link.malformed()
         return None
 

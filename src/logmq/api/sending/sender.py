@@ -82,7 +82,7 @@ class _Request:
         """Decode the broker's response, and pass the result for each partition to the sender."""
         try:
             results = self._results_in(response)
-        except (KeyError, MalformedMessage, struct.error):
+        except KeyError, MalformedMessage, struct.error:
             self.set_exception(self._link.wrong_protocol())
         else:
             self._sender._answered(self.queues, results)

@@ -181,7 +181,7 @@ class _Producer:
         await self._prepare()
         try:
             await self._write(draft)
-        except (Exception, asyncio.CancelledError):
+        except Exception, asyncio.CancelledError:
             await self.sender.close()
             with suppress(LogMQError):
                 await self._end(Retry("abort the transaction", _ABORT_S), commit=False)

@@ -243,5 +243,5 @@ def _existing(client: WorkerClient, places: set[Place]) -> set[Place]:
 def _schedule_names(client: WorkerClient, topic: str) -> set[str]:
     try:
         return {schedule.name for schedule in client.topic(topic).schedules()}
-    except (NotAuthorized, UnknownTopic):
+    except NotAuthorized, UnknownTopic:
         return set()

@@ -98,7 +98,7 @@ class Confirmation(Coroutine[Any, Any, None]):
             self._job._attempt.set_awaited(True)
             await self._job._confirm()
 
-    def __await__(self) -> Generator[Any, Any, None]:
+    def __await__(self) -> Generator[Any, Any]:
         return self._coroutine.__await__()
 
     def send(self, value: Any) -> Any:

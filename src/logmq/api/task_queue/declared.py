@@ -202,7 +202,7 @@ class Declarations(ABC):
         """A block whose failure does not end the worker, since the next check tries again."""
         try:
             yield
-        except (TimedOut, ClientClosed):  # the client has logged the outage
+        except TimedOut, ClientClosed:  # the client has logged the outage
             pass
         except LogMQError as error:
             self._logger.warning("cannot keep %s in force: %s", self._name, error)
@@ -304,7 +304,7 @@ def _version_of(table: Topic[bytes], topic: str | None, *, covers_messages: bool
 
     try:
         return runner.call(ask())
-    except (TimedOut, ClientClosed):
+    except TimedOut, ClientClosed:
         raise
     except LogMQError:  # the checks report it
         return None

@@ -134,7 +134,7 @@ def _within_middleware(
 
     An error in the caller's block is raised even if a middleware suppresses it.
     """
-    visible_calls = tuple(map(_visible_call, calls, messages))
+    visible_calls = tuple(map(_visible_call, calls, messages, strict=False))
     failure = None
     with ExitStack() as stack:
         try:

@@ -201,8 +201,7 @@ def _restore(status: TaskStatus[Any], arguments: list[Any]) -> None:
         object.__setattr__(status, name, value)
 
 
-# A pickle has the constructor's arguments, and the slots that are no fields. In early versions of Python 3.11,
-# `dataclass` would replace these methods if they were in the class.
+# A pickle has the constructor's arguments, and the slots that are no fields.
 TaskStatus.__getstate__ = _arguments_of  # type: ignore[assignment, method-assign]
 TaskStatus.__setstate__ = _restore  # type: ignore[attr-defined]
 

@@ -219,7 +219,7 @@ def _with_variants(plain: Any, usual: Any) -> Any:
     if isinstance(plain, dict) and isinstance(usual, dict):
         return {name: _with_variants(part, usual.get(name)) for name, part in plain.items()}
     if isinstance(plain, list) and isinstance(usual, list) and len(plain) == len(usual):
-        return list(map(_with_variants, plain, usual))
+        return list(map(_with_variants, plain, usual, strict=False))
     if not isinstance(plain, str) or not isinstance(usual, str) or plain == usual:
         return plain
 

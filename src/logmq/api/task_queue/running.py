@@ -96,7 +96,7 @@ class TaskRunner:
                 stored = decode(attempt.record.value)
                 task = known = self._tasks[stored.task]
                 args, kwargs = known.signature.arguments_of(stored, partial(may_be_from_0_14, attempt, stored))
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             return None
         return task, _task_call(attempt.record, task, args, kwargs)
 

@@ -78,7 +78,7 @@ class ScheduledCalls:
             try:
                 await self._admin(topic).delete(name)
                 is_deleted = True
-            except (UnknownSchedule, UnknownTopic):
+            except UnknownSchedule, UnknownTopic:
                 pass
             except NotAuthorized as refusal:
                 error = refusal

@@ -100,7 +100,7 @@ class Phase(Enum):
     STOPPED = auto()
 
 
-_WORKING = Phase.WORKING  # reading an enum's member is slow in Python 3.11
+_WORKING = Phase.WORKING  # a global is quicker to read than an enum's member
 
 
 class SlotStatus(Protocol):

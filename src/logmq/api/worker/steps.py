@@ -12,9 +12,7 @@ same function as one whose save has ended the run.
 from __future__ import annotations
 
 import asyncio
-import gc
-import sys
-from contextvars import Context, ContextVar
+from contextvars import ContextVar
 from types import CodeType
 from typing import Any, NamedTuple
 
@@ -49,7 +47,7 @@ async def end_steps(attempt: Attempt) -> None:
     steps = []
     uncancelled = set()
     for task in asyncio.all_tasks() - {own}:
-        if _context_of(task).get(starting_run) != starting_run.get() or (function := _function_of(task)) is None:
+        if task.get_context().get(starting_run) != starting_run.get() or (function := _function_of(task)) is None:
             continue
         if is_step := function in step_functions:
             steps.append(task)
@@ -81,9 +79,3 @@ def _is_gathered(task: asyncio.Task[Any]) -> bool:
 
 def _package_of(task: asyncio.Task[Any]) -> str:
     return "".join([frame.f_globals.get("__name__", "") for frame in task.get_stack(limit=1)]).partition(".")[0]
-
-
-def _context_of(task: asyncio.Task[Any]) -> Context:
-    if sys.version_info >= (3, 12):
-        return task.get_context()
-    return next((one for one in gc.get_referents(task) if isinstance(one, Context)), Context())

@@ -67,7 +67,7 @@ class KeyHistory:
                     size_left -= size_of(record)
         return HistoryPage(found, None)
 
-    async def _records(self, partition: TopicPartition, offset: int, count: int) -> AsyncGenerator[BatchRecord, None]:
+    async def _records(self, partition: TopicPartition, offset: int, count: int) -> AsyncGenerator[BatchRecord]:
         """The records from `offset` up to the end that the partition has now. The caller needs at most `count`.
 
         Compaction may meanwhile remove the newest one in favour of a later one. So there is a second pass, over what
@@ -92,7 +92,7 @@ class KeyHistory:
                 end = min(end, found.end)  # the topic may have been replaced by a shorter one
                 count = min(2 * count, _HITS_MAX)  # the records of many entries may have been compacted away
 
-    async def _fetch(self, partition: TopicPartition, hits: list[Hit]) -> AsyncGenerator[BatchRecord, None]:
+    async def _fetch(self, partition: TopicPartition, hits: list[Hit]) -> AsyncGenerator[BatchRecord]:
         while hits:
             fetched = await self._index.fetch(partition, self._key, hits)
             for record in fetched.records:
@@ -100,7 +100,7 @@ class KeyHistory:
             hits = hits[fetched.count :]
             await asyncio.sleep(0)
 
-    async def _scan(self, partition: TopicPartition, span: range, size_max: int) -> AsyncGenerator[BatchRecord, None]:
+    async def _scan(self, partition: TopicPartition, span: range, size_max: int) -> AsyncGenerator[BatchRecord]:
         offset = span.start
         while offset < span.stop:
             try:

@@ -111,7 +111,7 @@ class KeyIndex:
             return await router.at_leader(
                 partition, lambda: method(partition, *rest), lambda node: router.call(node, method, partition, *rest)
             )
-        except (UnknownTopic, UnknownPartition):
+        except UnknownTopic, UnknownPartition:
             return None
 
 
@@ -293,7 +293,7 @@ class KeyIndexes:
             names = [name for name in map(RunName.parse, await self._logs.key_storage.names()) if name is not None]
             if names:
                 await self._adopt(names)
-        except (LogMQError, KeyStorageFailed):
+        except LogMQError, KeyStorageFailed:
             self._survey_due_s = self._clock.monotonic() + _SURVEY_DELAY_S
             self._schedule_upkeep()
 

@@ -21,7 +21,7 @@ from logmq.runtime.turns import in_turns
 from logmq.wire.conditions import LastIs, SeenOffsets
 from logmq.wire.key_layouts import Span, broken_history, lost_message, unseen_write
 
-_Records = AsyncGenerator[tuple[int, BatchRecord], None]
+_Records = AsyncGenerator[tuple[int, BatchRecord]]
 """Each with its partition."""
 
 
@@ -136,7 +136,7 @@ class KeyPath:
             return ()
         try:
             places = [(index, record.offset) for index, record in (await self.lasts()).items()]
-        except (Damaged, UnreadableBatch):  # the pages before the damage can still be read
+        except Damaged, UnreadableBatch:  # the pages before the damage can still be read
             return ()
         is_contested = sum([self._generations.of(*place) > 0 for place in places]) > 1
         return tuple(places) if is_contested else ()
@@ -313,7 +313,7 @@ class KeyPath:
         async with aclosing(self._in(span, 1)) as records:
             return await anext(records, None)
 
-    async def _in(self, span: Span, count: int) -> AsyncGenerator[BatchRecord, None]:
+    async def _in(self, span: Span, count: int) -> AsyncGenerator[BatchRecord]:
         """A page at a time, so that no scan is held open while another partition is read."""
         index = span.partition
         offset = span.start

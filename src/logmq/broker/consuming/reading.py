@@ -53,7 +53,7 @@ async def find_records(
             if not chunk.data:
                 return RecordPage(found, max(offset, chunk.next_offset))  # it may have been inside the last message
             more = await _records_in(topic, chunk, offset, count_max - len(found), max(1, size_max - size))
-        except (Damaged, UnreadableBatch, PartitionUnreadable):
+        except Damaged, UnreadableBatch, PartitionUnreadable:
             if not found:
                 raise
             return RecordPage(found, offset)
@@ -88,7 +88,7 @@ async def offset_of_last(logs: TopicLogs, partition: TopicPartition, count: int)
         offset = max(start, end - step)
         try:
             offsets = await _offsets(logs, topic, partition, offset, end)
-        except (_TooLarge, Damaged):
+        except _TooLarge, Damaged:
             return max(start, end - count)
         if len(offsets) >= count:
             return offsets[-count]

@@ -86,7 +86,7 @@ class Conversion:
     def _kept_frames(self, chunk: Chunk, span: CopyRange) -> Iterator[tuple[int, int, bytes]]:
         starts, end = _starts_in(chunk, span)
         if starts:
-            check_size(self.target, max(map(sub, [*starts[1:], end], starts)) - frames.HEADER_SIZE)
+            check_size(self.target, max(map(sub, [*starts[1:], end], starts, strict=False)) - frames.HEADER_SIZE)
             yield span.partition.index, len(starts), chunk.data[starts[0] : end]
 
     def _can_stay(self, header: BatchHeader, data: bytes, span: CopyRange) -> bool:

@@ -29,7 +29,7 @@ def subscribed_topics(metadata: bytes) -> frozenset[str] | None:
     """The topics that a consumer subscribes to; None if the bytes are not a subscription."""
     try:
         topics, _ = _topics(metadata)
-    except (struct.error, ValueError):
+    except struct.error, ValueError:
         return None
     return frozenset(topics)
 
@@ -41,7 +41,7 @@ def owned_partitions(metadata: bytes) -> list[TopicPartition]:
         _, position = _topics(metadata)
         (length,) = _COUNT.unpack_from(metadata, position)  # of the user data, -1 for none
         return _partitions(metadata, position + _COUNT.size + max(0, length)) if version >= 1 else []
-    except (struct.error, ValueError):
+    except struct.error, ValueError:
         return []
 
 
@@ -54,7 +54,7 @@ def read_assignment(assignment: bytes) -> list[TopicPartition] | None:
     """The partitions that are assigned to a consumer; None if the bytes are not an assignment. No bytes assign none."""
     try:
         return _partitions(assignment, _LENGTH.size) if assignment else []
-    except (struct.error, ValueError):
+    except struct.error, ValueError:
         return None
 
 

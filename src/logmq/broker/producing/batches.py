@@ -225,7 +225,7 @@ def records_at_fault(topic: TopicMetadata, data: Octets, error: LogMQError, now_
     limit = min(RECORDS_EXAMINED_MAX, len(data) // batches.RECORD_SIZE_MIN)
     try:
         good = [_passes(rule, topic, record, now_ms) for record in islice(_records(data), limit)]
-    except (CannotDecompress, MalformedRecord, TakesLong):
+    except CannotDecompress, MalformedRecord, TakesLong:
         return ()
     if any(good):
         return [position for position, passes in enumerate(good) if not passes]

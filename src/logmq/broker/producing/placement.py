@@ -275,7 +275,7 @@ class KeyPlacement:
                     with suppress(LogMQError):
                         for key in await self._some_keys(sample, partition, from_start=from_start):
                             sample.add(key, partition.index)
-        except (LogMQError, TimeoutError):
+        except LogMQError, TimeoutError:
             sample.is_incomplete = True
 
     async def _some_keys(self, sample: _Sample, partition: TopicPartition, *, from_start: bool) -> set[bytes]:

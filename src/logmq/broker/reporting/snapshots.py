@@ -49,7 +49,7 @@ async def take_snapshots(logs: TopicLogs, partitions: Collection[TopicPartition]
             try:
                 topic, records = logs.topics.check_partition(partition), logs.records
                 found[partition] = Snapshot(partition, topic, records.bounds(partition), records.statistics(partition))
-            except (InvalidTopicName, UnknownTopic, UnknownPartition):
+            except InvalidTopicName, UnknownTopic, UnknownPartition:
                 continue  # it was just dropped, or a member of a group made it up
             except PartitionUnreadable:
                 raise

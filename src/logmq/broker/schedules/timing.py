@@ -130,6 +130,6 @@ def _zone(name: str) -> tzinfo:
     try:
         if name not in _LOCAL_ZONES:
             return ZoneInfo(name)
-    except (KeyError, ValueError, OSError, ImportError, TypeError):  # the last two come from the package tzdata
+    except KeyError, ValueError, OSError, ImportError, TypeError:  # the last two come from the package tzdata
         pass
     raise InvalidSchedule(f"unknown time zone {shown(name)}; expected an IANA name such as Europe/Berlin", "timezone")

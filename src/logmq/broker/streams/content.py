@@ -93,7 +93,7 @@ def joined(stream: DurableStream, values: Sequence[bytes | None]) -> bytes:
     try:
         if len(_MESSAGES.decode(array)) == len(values):
             return array
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         pass
     return b"[" + b",".join([_as_message(value) for value in values]) + b"]"
 
@@ -105,6 +105,6 @@ def _as_message(value: bytes | None) -> bytes:
             value.decode()
             _MESSAGE.decode(value)
             return value
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return msgspec.json.encode((value or b"").decode("utf-8", "replace"))
     return b"null"

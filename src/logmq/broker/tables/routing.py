@@ -184,7 +184,7 @@ class Router:
             try:
                 async with asyncio.timeout(timeout_s):
                     return [await self.call(node, method, *arguments)]
-            except (LogMQError, TimeoutError):
+            except LogMQError, TimeoutError:
                 return []
 
         others = [node for node in self.membership.nodes() if node != self.membership.node]

@@ -74,7 +74,7 @@ async def _timestamp_at(records: RecordStore, partition: TopicPartition, offset:
     """The timestamp of the batch at an offset; None if it has none or can no longer be read."""
     try:
         chunk = await records.read(partition, offset, 1, uncommitted=True)
-    except (OffsetOutOfRange, Damaged, UnknownTopic, UnknownPartition):
+    except OffsetOutOfRange, Damaged, UnknownTopic, UnknownPartition:
         return None
     header = next((header for _, header in batches.headers(chunk.data) if header.base_offset == offset), None)
     return header.max_timestamp_ms if header is not None and header.is_dated else None

@@ -95,7 +95,7 @@ def topic_of(server: Address, group: str, name: str) -> str:
     """The topic that a command means. A queue of tasks can also be given by its own name, such as `default`."""
     try:
         topics = {queue.topic for queue in call(server, LIST_QUEUES_OF_GROUP(group=group)).queues}
-    except (UnknownGroup, NotAuthorized):
+    except UnknownGroup, NotAuthorized:
         return name
     task_topic = f"{group}.queue.{name}"
     return task_topic if name not in topics and task_topic in topics else name

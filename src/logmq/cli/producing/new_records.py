@@ -160,7 +160,7 @@ def is_exported_record(line: bytes) -> bool:
     """Whether a line looks like one that `logmq consume --format json` prints."""
     try:
         names = _OBJECT.decode(line).keys()
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return False
     return {"offset", "partition"} < names <= _EXPORTED_FIELDS
 
@@ -196,7 +196,7 @@ def _object_in(line: bytes, if_no_object: str) -> dict[str, Raw]:
         if not line.isascii():
             line.decode()  # msgspec does not check the strings that it skips
         return _OBJECT.decode(line)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         _check_json(line)
         raise UnusableLine(if_no_object) from None
 

@@ -100,7 +100,7 @@ def number_reader(schema: Mapping[str, Any], kind: str) -> Reader:
         count = source.long()
         try:
             return show(count)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             return shown_number(count)
 
     return read

@@ -45,7 +45,7 @@ class AvroInput:
         """The next number. Raises: UndecodablePayload."""
         try:
             value, self._position = varint_at(self._data, self._position)
-        except (IndexError, MalformedRecord):
+        except IndexError, MalformedRecord:
             raise UndecodablePayload("a number in it has no end, so it is cut off or another schema wrote it") from None
         return value
 

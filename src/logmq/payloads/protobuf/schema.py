@@ -55,7 +55,7 @@ class ProtobufMessage:
         if message.DESCRIPTOR.full_name.startswith("google.protobuf."):
             try:
                 return readable(json_format.MessageToDict(message, descriptor_pool=self._pool), budget)
-            except (TypeError, ValueError, json_format.Error):  # such as an Any of an unknown type: show its fields
+            except TypeError, ValueError, json_format.Error:  # such as an Any of an unknown type: show its fields
                 pass
         budget.enter()
         budget.spend(_FIELD_SIZE * len(message.DESCRIPTOR.fields))
@@ -131,7 +131,7 @@ class ProtobufFile:
 def _registered(name: str, text: str) -> descriptor_pb2.FileDescriptorProto:
     try:
         file = descriptor_pb2.FileDescriptorProto.FromString(base64.b64decode(text, validate=True))
-    except (binascii.Error, ValueError, DecodeError):
+    except binascii.Error, ValueError, DecodeError:
         raise UndecodablePayload(
             "the registry returns this Protobuf schema only as text, not as a descriptor"
         ) from None

@@ -271,7 +271,7 @@ class KeptLocks:
         """
         try:
             kept.context.broker.queues.workers.extend_overdue(id.group, _extension(id, offsets, duration_ms))
-        except (JobFinished, LockLost):
+        except JobFinished, LockLost:
             if len(offsets) == 1:
                 self._forget(id, offsets)
                 return
@@ -309,7 +309,7 @@ def _start_probes(connected: Any, lock_ms: int) -> bool:
         interval_s = min(max(1, lock_ms // 6000), _PROBE_INTERVAL_MAX_S)
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, interval_s)
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, interval_s)
-    except (OSError, ValueError):  # the connection has been closed
+    except OSError, ValueError:  # the connection has been closed
         return False
     return True
 
@@ -320,7 +320,7 @@ def _is_answering(connected: Any, lock_ms: int) -> bool:
         return True
     try:
         info = connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     state, retransmit_count, probe_count, silence_ms = _TCP_INFO.unpack(info)
     return bool(state == _ESTABLISHED and (silence_ms <= lock_ms / 3 or not (retransmit_count or probe_count)))

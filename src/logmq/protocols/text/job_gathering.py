@@ -129,7 +129,7 @@ class JobGatherer:
         taking = self._loop.create_task(self._take(kind, round.names)) if kind.takes else None
         answers = await self._finish(kind, round) if kind.finishes else [b""] * len(round.workers)
         taken, lines = ([], []) if taking is None else await taking
-        answers[: len(lines)] = map(add, answers, lines)
+        answers[: len(lines)] = map(add, answers, lines, strict=False)
         round.requests[: len(lines)] = [None] * len(lines)
         if gone := _deliver(round, answers):
             await give_back(self._broker, kind.group, _returns(taken, gone))

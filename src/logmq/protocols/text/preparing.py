@@ -78,7 +78,7 @@ def _is_known(broker: BrokerCore, request: Request) -> bool:
             broker.topics.get(request.topic)
         elif isinstance(request, Consume | ConsumeEdge | ConsumeMany | Follow | Commit | GetCommitted):
             broker.topics.check_partition(request.partition)
-    except (UnknownTopic, UnknownPartition):
+    except UnknownTopic, UnknownPartition:
         return False
     except LogMQError:
         pass  # reported when the request is answered

@@ -23,7 +23,7 @@ def decompiled(encoded: str) -> str:
     """The .proto text of a descriptor in base64, which may not be valid. Raises: InvalidSchema."""
     try:
         return text_of(_file(FileProto.FromString(base64.b64decode(encoded + "=="))))
-    except (ValueError, DecodeError, LookupError, TypeError, AttributeError):  # names that are not UTF-8 are bytes
+    except ValueError, DecodeError, LookupError, TypeError, AttributeError:  # names that are not UTF-8 are bytes
         raise InvalidSchema("the Protobuf schema is neither a .proto file nor a file descriptor in base64") from None
 
 

@@ -34,7 +34,7 @@ def unquoted(literal: str) -> bytes:
     """The content of a string literal. Raises: InvalidSchema."""
     try:
         return _ESCAPE.sub(_unescaped, literal[1:-1].encode())
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise InvalidSchema(f"the Protobuf schema has an invalid escape in the string {shown(literal)}") from None
 
 

@@ -399,7 +399,7 @@ async def _load(objects: Objects, heads: Mapping[int, Head]) -> dict[int, Lane |
     found: dict[int, Lane | Exception] = {}
     try:
         found |= await load(objects, heads)
-    except (ObjectMissing, MalformedObject):
+    except ObjectMissing, MalformedObject:
         for lane, head in heads.items():
             try:
                 found |= await load(objects, {lane: head})

@@ -161,7 +161,7 @@ class Outdated:
                 return self._with_pauses(list(self._with_pauses(keys_in(data))))
             for _ in self._with_pauses(keys_in(data)):
                 pass
-        except (MalformedRecord, CannotDecompress):
+        except MalformedRecord, CannotDecompress:
             self._unreadable_from = min(self._unreadable_from, header.base_offset)
             return ()
         return self._with_pauses(keys_in(data))

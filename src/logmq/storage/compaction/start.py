@@ -30,7 +30,7 @@ def _records_from(batch: bytes, start_offset: int) -> bytes:
         return batch
     try:
         gone = {offset for offset, _, _ in keys_in(batch) if offset < start_offset}
-    except (MalformedRecord, CannotDecompress):
+    except MalformedRecord, CannotDecompress:
         return batch
     if not gone:
         return batch

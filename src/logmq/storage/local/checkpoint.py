@@ -114,7 +114,7 @@ def decode(data: bytes) -> Checkpoint | None:
         while version == _VERSION and position < len(body):
             log_id, transactions, position = _decode_transactions(body, position)
             logs[log_id] = logs[log_id]._replace(transactions=transactions)
-    except (KeyError, struct.error):  # less than the logs say
+    except KeyError, struct.error:  # less than the logs say
         return None
     return Checkpoint(commit, timestamp_ms, logs)
 

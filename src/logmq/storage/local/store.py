@@ -336,7 +336,7 @@ class LocalStore:
                 chunk = log.replacements.read_nowait(
                     lambda: gaps.read(self._find(partition), offset, size_max, may_wait=False, uncommitted=uncommitted)
                 )
-            except (IndexDamaged, OSError):
+            except IndexDamaged, OSError:
                 return None  # `read` handles it
             except WrongEntry as wrong:
                 raise wrong_read(partition, *wrong.args) from None
@@ -702,7 +702,7 @@ class LocalStore:
         assert meta is not None
         return Source(self._commits, self._maintenance, self._gate, meta, self._clock, self._backup_thread)
 
-    def backup_objects(self, generation: int) -> AsyncGenerator[tuple[str, Sequence[Octets]], None]:
+    def backup_objects(self, generation: int) -> AsyncGenerator[tuple[str, Sequence[Octets]]]:
         """The names and contents of the objects of a one-off backup, in the order in which they must be written."""
         from logmq.storage.local.backup.copy import copy_objects  # noqa: PLC0415
 

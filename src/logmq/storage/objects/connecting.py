@@ -46,7 +46,7 @@ async def probe(objects: Objects, url: str, *, to_read: bool = False) -> None:
         try:
             if await objects.get(name, 0, 1000) != _PROBE or await objects.names(PROBES) == []:
                 raise StartupError(f"the object store at {url} did not return a test object that was just written")
-        except (StartupError, ServiceTimeout):
+        except StartupError, ServiceTimeout:
             with suppress(ServiceTimeout):  # a broker that waits to rejoin would leave one with each attempt
                 await objects.delete([name])
             raise

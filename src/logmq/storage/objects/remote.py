@@ -386,7 +386,7 @@ class RemoteObjects:
                 some = name_list[start : start + _BULK_COUNT_MAX]
                 try:
                     await obstore.delete_async(self._connections.store, some)
-                except (BaseError, OSError):  # the store has no bulk delete, or it ends at the first missing object
+                except BaseError, OSError:  # the store has no bulk delete, or it ends at the first missing object
                     await self._delete_singly(some, deadline)
                 else:
                     await self._check_deleted(some[-1])

@@ -245,7 +245,7 @@ class Logs(Workload):
 
         def consume(client: LineClient) -> Steps:
             while self._restored_ends:
-                offsets[:] = map(min, offsets, self._restored_ends.pop())
+                offsets[:] = map(min, offsets, self._restored_ends.pop(), strict=False)
             for index in itertools.cycle(range(len(PARTITIONS))):
                 line = ask(client, b"CONSUME %b/%d %d 500" % (TOPIC.encode(), index, offsets[index]))
                 while line.startswith(b"MESSAGE "):

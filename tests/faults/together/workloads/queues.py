@@ -182,7 +182,7 @@ class Queues(Workload):
         def acknowledge(job: logmq.Job[bytes], action: str) -> bool | None:
             try:
                 job.retry(_RETRY_MS / 1000) if action == "retry" else getattr(job, action)()
-            except (logmq.LockLost, logmq.JobFinished, logmq.UnknownJob):
+            except logmq.LockLost, logmq.JobFinished, logmq.UnknownJob:
                 return None
             return True if action == "done" else None
 

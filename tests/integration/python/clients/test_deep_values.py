@@ -60,12 +60,12 @@ def test_an_argument_that_is_too_deep_only_for_a_key_is_refused(mq):
     def walk(tree: dict) -> None: ...
 
     with pytest.raises(TypeError, match=r"cannot make a key .* nested too deeply"):
-        walk.enqueue(nested(dict, 700))
+        walk.enqueue(nested(dict, 1100))
 
 
 @pytest.mark.parametrize("kind", [Node, dict])
 def test_a_message_is_refused(mq, name, kind):
-    topic, deep = mq.topic(name, kind), nested(kind, 12_000)
+    topic, deep = mq.topic(name, kind), nested(kind, 100_000)
     for send in (
         topic.send,
         lambda value: topic.send_many([value]),

@@ -491,7 +491,7 @@ def test_a_failed_batch_comes_singly_so_that_the_bad_message_can_be_skipped(log,
                     for message in batch:
                         assert cause == "the broker" or message.value != 1
                         transaction.send(target, bytes(2_000_000) if message.value == 1 else b"%d" % message.value)
-            except (logmq.MessageTooLarge, AssertionError):
+            except logmq.MessageTooLarge, AssertionError:
                 if len(batch) == 1:
                     messages.commit(batch[0])
     assert (values(target.read()), log.lag(name, name)) == ([b"0", b"2", b"3", b"4", b"5"], 0)

@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 from tests.integration.broker import environment
-from tests.needs import DJANGO_ENVIRONMENT, HAS_DJANGO_6
 from tests.support.waiting import until
 
 import logmq
@@ -86,11 +85,11 @@ def test_logmq_worker_reaps(container, tmp_path, flag):
         check_worker(process, tmp_path)
 
 
-@pytest.mark.needs("namespaces", *([] if HAS_DJANGO_6 else ["django-6"]))
+@pytest.mark.needs("namespaces")
 def test_djangos_worker_reaps(container, tmp_path):
     (tmp_path / "settings.py").write_text(SETTINGS)
     (tmp_path / "app.py").write_text(f"from django.tasks import task\n@task{TASK}")
-    django = [sys.executable if HAS_DJANGO_6 else DJANGO_ENVIRONMENT / "venv/bin/python", "-m", "django"]
+    django = [sys.executable, "-m", "django"]
     with container(*django, "shell", "--settings=settings", "-c", "import app; app.run.enqueue()") as process:
         assert process.wait() == 0
     with container(*django, "logmq_worker", "--settings=settings") as process:

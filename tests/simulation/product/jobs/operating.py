@@ -108,7 +108,7 @@ class Operator:
     async def _may_be_merged(self, job: Job) -> bool:
         try:
             found = await self._queue(job.call.queue).job(job.uuid)
-        except (logmq.UnknownJob, logmq.TimedOut):
+        except logmq.UnknownJob, logmq.TimedOut:
             return True
         return found.ended is not None and found.ended.outcome == "duplicate"
 

@@ -61,7 +61,7 @@ async def _scan(store: LogStore, partition: TopicPartition) -> Stored | None:
             chunk = await store.read(partition, offset, MIB, uncommitted=True)
             records += [one for one in _records_in(chunk) if one.offset >= offset]
             offset = max(chunk.next_offset, offset + 1)
-    except (NotLeader, OffsetOutOfRange):
+    except NotLeader, OffsetOutOfRange:
         return None
     return Stored(bounds.log_start_offset, bounds.high_watermark, records)
 

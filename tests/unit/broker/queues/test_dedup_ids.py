@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import gc
-import sys
 from random import Random
 
 import pytest
@@ -43,17 +41,3 @@ def test_ids_are_forgotten_in_the_order_of_their_last_update(seed: int, monkeypa
         for old in [one for one, time_ms in model.items() if time_ms <= until_ms][: count_max + 1]:
             del model[old]
         assert [item for copy in ids.copies() for item in copy.items()] == list(model.items())
-
-
-@pytest.mark.skipif(sys.version_info >= (3, 14), reason="the garbage collector tracks all dictionaries")
-def test_the_garbage_collector_does_not_visit_every_id() -> None:
-    """No client is served during a collection, and visiting a million ids takes 0.3 s."""
-    ids = DedupIds()
-    ids.update({b"%d" % number: number for number in range(20_000)})
-    ids.forget(100, 1_000)
-
-    visited: list[object] = [ids]
-    for one in visited:
-        if gc.is_tracked(one) and not isinstance(one, type):
-            visited += gc.get_referents(one)
-    assert len(visited) < 5_000

@@ -6,6 +6,7 @@ import asyncio
 import cProfile
 
 import pytest
+from tests.support.profiles import is_python_function
 from tests.unit.broker.queues.rig import GROUP, Rig, on_both_engines, on_one_broker
 
 from logmq.errors import GroupHasMembers, UnknownTopic
@@ -31,7 +32,7 @@ async def test_a_repeated_poll_visits_no_queue(rig: Rig) -> None:
     await begin(rig)
     with cProfile.Profile(builtins=False) as profile:
         await poll(rig)
-    called = {entry.code.co_qualname for entry in profile.getstats()}
+    called = {entry.code.co_qualname for entry in filter(is_python_function, profile.getstats())}
     assert not called & {"ServedQueue.take", "ServedQueue.add_demand", "ServedQueue.remove_demand"}
 
 

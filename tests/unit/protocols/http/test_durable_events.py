@@ -54,7 +54,7 @@ async def following(http: HttpStage, offset: int = 0) -> AsyncIterator[Follower]
     streams = http.context.broker.streams
     stream = await streams.find("s")
     following = events(DurableReader(http.context, http.session.access, streams, stream), offset, "1")
-    async with aclosing(cast(AsyncGenerator[bytes, None], following)) as pieces:
+    async with aclosing(cast(AsyncGenerator[bytes], following)) as pieces:
         yield Follower(pieces, lambda: append_to(streams, stream, StreamAppend(b"", None, True, None, None)))
 
 

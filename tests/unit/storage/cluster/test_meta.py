@@ -229,7 +229,7 @@ def test_brokers_that_delete_all_superusers_at_the_same_time_leave_one(seed: int
         await metas[0].change_entries(KIND, {name: User(name, True, 0).to_entry() for name in names})
         brokers = [Users(one, MovedClock(), Hashing(), named_superusers=()) for one in metas]
 
-        outcomes = await asyncio.gather(*map(Users.delete, brokers, names), return_exceptions=True)
+        outcomes = await asyncio.gather(*map(Users.delete, brokers, names, strict=False), return_exceptions=True)
 
         refused = [one.name for one in outcomes if isinstance(one, LastSuperuser)]
         assert (list(await metas[0].entries(KIND)), outcomes.count(None)) == (refused, 2)

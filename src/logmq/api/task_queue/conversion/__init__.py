@@ -18,13 +18,6 @@ plans.py        what an annotation says about each part of its values
 schemas.py      what pydantic's core schema says about a model, and what the installed version offers
 annotations.py  reads annotations
 
-Some values need more than pydantic 2.0:
-
-2.5             a `SecretStr` or a `SecretBytes`
-2.7             an `Iterable` field that is empty, or that copies of a model share
-2.8             a model in a union, if only its set fields tell its class
-2.10            a `Fraction`; a secret in a generic model or in a union of `TypedDict`s
-2.11            a model whose fields are read and written under different aliases
-not 2.11, 2.12  a string or a dict in a field such as `str | Iterable[...]`, if its model is nested or recursive, or if
-                two of its fields use the same model or type alias
+One kind of value needs more than pydantic 2.12: a string or a dict in a field such as `str | Iterable[...]`, if its
+model is nested or recursive, or if two of its fields use the same model or type alias.
 """

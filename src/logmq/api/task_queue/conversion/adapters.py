@@ -24,7 +24,6 @@ from logmq.api.task_queue.conversion.plans import ANYTHING
 from logmq.api.task_queue.conversion.schemas import (
     DATA_ENTRIES,
     Node,
-    by_name,
     is_node,
     node_name,
     nodes_in,
@@ -88,7 +87,7 @@ class Adapter:
 
     def load(self, stored: bytes, **validation: Any) -> Any:
         """The value with this JSON. `validation` are options for pydantic. Raises: whatever a validator raises."""
-        value = self.completed(self._core.validator.validate_json(stored, **validation, **by_name()), stored)
+        value = self.completed(self._core.validator.validate_json(stored, **validation, by_name=True), stored)
         return self._in_order_of(msgspec.json.decode(stored), value) if self._core.has_typed_dicts else value
 
     def completed(self, value: object, stored: bytes) -> Any:
@@ -130,7 +129,7 @@ def _is_split(stored: Any, written: Any) -> bool:
     if type(stored) is type(written) is dict:
         return any(_is_split(part, written.get(key)) for key, part in stored.items())
     if type(stored) is type(written) is list:
-        return any(map(_is_split, stored, written))
+        return any(map(_is_split, stored, written, strict=False))
     return type(stored) in (str, dict) and type(written) is list
 
 
@@ -156,7 +155,7 @@ def _corrected(part: Any, *, is_in_model: bool) -> Any:
 
 
 def _is_iterable(node: Node) -> bool:
-    return node.get("type") in (node_name(Iterable[int]), node_name(Generator[int, None, None]))
+    return node.get("type") in (node_name(Iterable[int]), node_name(Generator[int]))
 
 
 def _as_list(generator: Node) -> Node:
@@ -213,7 +212,7 @@ def _model_decoder(model: Any) -> Decoder:
     adapter = _model_adapter(model)
     if not overrides(model, "model_validate_json"):
         return adapter.load
-    options = by_name() if takes(model.model_validate_json, *by_name()) else {}
+    options = {"by_name": True} if takes(model.model_validate_json, "by_name") else {}
     return lambda stored: adapter.completed(model.model_validate_json(stored, **options), stored)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import sys
+from annotationlib import Format, get_annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from enum import Enum
@@ -28,22 +29,14 @@ UNIONS = (Union, UnionType)
 
 def signature_of(function: Callable[..., object]) -> inspect.Signature:
     """The signature of a function, even if an annotation names something that does not exist at run time."""
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format  # noqa: PLC0415 - earlier versions lack it
-
-        return inspect.signature(function, annotation_format=Format.FORWARDREF)
-    return inspect.signature(function)
+    return inspect.signature(function, annotation_format=Format.FORWARDREF)
 
 
 def _annotations_of(owner: Any) -> dict[str, Any]:
     """Read the annotations of a function or a class. A decorator may have removed them from the signature."""
     if getattr(owner, "__no_type_check__", False):
         return {}
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format, get_annotations  # noqa: PLC0415 - earlier versions lack it
-
-        return get_annotations(owner, format=Format.FORWARDREF)
-    return inspect.get_annotations(owner)
+    return get_annotations(owner, format=Format.FORWARDREF)
 
 
 def resolved(function: Callable[..., object], parameter: str) -> Any:
@@ -117,7 +110,7 @@ def field_annotations(owner: Any) -> dict[str, Any]:
     plan = plan_of(owner)
     try:
         hints = get_type_hints(owner, include_extras=True)
-    except (NameError, TypeError):
+    except NameError, TypeError:
         hints = {name: hint for base in owner.__mro__[::-1] for name, hint in _annotations_of(base).items()}
     return hints if plan is None else {name: hints.get(name, Any) for name in plan.names}
 

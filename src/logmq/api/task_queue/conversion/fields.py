@@ -95,12 +95,12 @@ def parts_of(value: Any, tree: Any) -> Iterator[Part]:
     elif isinstance(value, Mapping | list | tuple | deque | Set):
         if len(value) == len(tree):
             keys = list(tree) if isinstance(tree, dict) else range(len(tree))
-            yield from map(Part, keys, value.values() if isinstance(value, Mapping) else value)
+            yield from map(Part, keys, value.values() if isinstance(value, Mapping) else value, strict=False)
     elif isinstance(tree, dict):
         yield from _stored_fields(value, tree)
     elif isinstance(value, msgspec.Struct):  # with `array_like`
         first = 0 if value.__struct_config__.tag is None else 1
-        yield from map(Part, range(first, len(tree)), msgspec.structs.astuple(value))
+        yield from map(Part, range(first, len(tree)), msgspec.structs.astuple(value), strict=False)
 
 
 def _stored_fields(value: Any, tree: dict[str, Any]) -> Iterator[Part]:

@@ -121,13 +121,13 @@ def _read(iterator: Any) -> list[Any]:
         return items
     if not _can_look_inside():
         problem = f"pydantic {pydantic().VERSION} does not show whether an Iterable without items has been used up"
-        raise RuntimeError(f"{problem}; install pydantic 2.7 or newer, or declare the field as a list")
+        raise RuntimeError(f"{problem}; declare the field as a list")
     return UsedUp() if any(layer.index for layer in layers if _is_from_pydantic(layer)) else items
 
 
 @cache
 def _can_look_inside() -> bool:
-    """Whether the installed pydantic shows what its iterators wrap, and counts their items. It does since 2.7."""
+    """Whether pydantic shows what its iterators wrap, and counts their items. It does not promise that."""
     source = iter([1])
     iterator = _wrapped(_wrapped(source))
     next(iterator)

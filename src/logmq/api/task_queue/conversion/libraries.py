@@ -121,7 +121,7 @@ def _with_texts_of(whole: Any, only_set: Any) -> Any:
     if type(whole) is type(only_set) is dict:
         return {key: _with_texts_of(part, only_set.get(key)) for key, part in whole.items()}
     if type(whole) is type(only_set) is list and len(whole) == len(only_set):
-        return list(map(_with_texts_of, whole, only_set))
+        return list(map(_with_texts_of, whole, only_set, strict=False))
     return only_set if type(whole) is type(only_set) is str else whole
 
 

@@ -73,17 +73,11 @@ def pydantic() -> Any:
     return import_module("pydantic")
 
 
-@cache
-def by_name() -> dict[str, Any]:
-    """The option that accepts the name of a field as well as its alias. It exists since pydantic 2.11."""
-    return {"by_name": True} if takes(pydantic().TypeAdapter(int).validate_json, "by_name") else {}
-
-
 def takes(function: Callable[..., object], *options: str) -> bool:
     """Whether a function has parameters of these names."""
     try:
         inspect.signature(function).bind_partial(**dict.fromkeys(options))
-    except (TypeError, ValueError):  # the latter if it has no signature
+    except TypeError, ValueError:  # the latter if it has no signature
         return False
     return True
 

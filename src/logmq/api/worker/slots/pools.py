@@ -49,10 +49,7 @@ def _leave_thread_pools() -> None:
 
 def _make_daemon(thread: Any) -> None:
     thread._daemonic = True
-    if sys.version_info >= (3, 13):
-        threading._thread_shutdown = _join_non_daemons  # the original has a list of its own, in C
-    else:
-        threading._shutdown_locks.discard(thread._tstate_lock)  # type: ignore[attr-defined]
+    threading._thread_shutdown = _join_non_daemons  # type: ignore[attr-defined]  # the original has its own list, in C
 
 
 def _join_non_daemons() -> None:

@@ -101,5 +101,5 @@ def _pool_of(loop: Any) -> tuple[futures.Executor | None, str]:
 
 def _settings(pool: Any) -> tuple[object, ...]:
     """All that a program can choose about a pool. Raises: AttributeError."""
-    initializer = pool._create_worker_context().initializer if sys.version_info >= (3, 14) else pool._initializer
+    initializer = pool._create_worker_context().initializer
     return type(pool), pool._max_workers, pool._thread_name_prefix, initializer

@@ -115,7 +115,7 @@ async def _in_batch(batch: bytes, hits: Sequence[Hit]) -> list[BatchRecord] | No
         for hit in hits:
             length, position = varint_at(body, hit.record_position)
             encoded.append(body[hit.record_position : position + length])
-    except (LogMQError, IndexError):
+    except LogMQError, IndexError:
         return None
     return _verified(batch[: batches.HEADER_SIZE], encoded, hits)
 

@@ -30,7 +30,7 @@ _NOWAIT_SIZE = 16 * KIB
 
 async def read_portions(
     logs: TopicLogs, partition: TopicPartition, offset: int, position: int
-) -> AsyncGenerator[Portion, None]:
+) -> AsyncGenerator[Portion]:
     """The portions of one read from `offset`, where the log has reached `position`.
 
     Raises: UnknownTopic, UnknownPartition, NotLeader, Unavailable.

@@ -271,7 +271,7 @@ class ConsumerGroups(GroupType[ConsumerGroup]):
         name, version, moves = group.name, group.version, False
         try:
             await self.coordinator.offsets.store_membership(name, None if group.is_empty else membership.encode(group))
-        except (NotLeader, NotCoordinator):  # the new coordinator does not know this state: no member may learn of it
+        except NotLeader, NotCoordinator:  # the new coordinator does not know this state: no member may learn of it
             moves = True
             raise
         except LogMQError as error:

@@ -119,7 +119,7 @@ def record_of(message: Any) -> BatchRecord:
 def _headers(message: Any) -> tuple[tuple[str, bytes | None], ...]:
     try:
         return tuple(message.headers() or ())
-    except (UnicodeDecodeError, SystemError):  # the client wraps the first in the second
+    except UnicodeDecodeError, SystemError:  # the client wraps the first in the second
         raise MigrationRefused(
             f"the record at offset {message.offset()} of {message.topic()}/{message.partition()} has a header whose"
             f" name is not UTF-8, and cannot be copied: leave its topic out with --exclude-topic {message.topic()}"

@@ -229,7 +229,7 @@ class KafkaMigration:
 
     async def _read(
         self, wanted: Mapping[TopicPartition, Wanted], compression: Compression
-    ) -> AsyncGenerator[list[Piece], None]:
+    ) -> AsyncGenerator[list[Piece]]:
         """The rounds of `read`. A thread reads the next round while the caller deals with one."""
         rounds = read(self._surveyor.source, wanted, compression)
         with ThreadPoolExecutor(1, "logmq-kafka") as thread:

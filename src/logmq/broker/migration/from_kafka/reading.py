@@ -32,9 +32,7 @@ class Wanted(NamedTuple):
     periods: Periods | None = None
 
 
-def read(
-    source: Source, wanted: Mapping[TopicPartition, Wanted], compression: Compression
-) -> Generator[list[Piece], None, None]:
+def read(source: Source, wanted: Mapping[TopicPartition, Wanted], compression: Compression) -> Generator[list[Piece]]:
     """Rounds of pieces, until all ranges are covered. A round may be empty.
 
     Raises: WrongCopy, SourceUnreachable, MigrationRefused.

@@ -193,7 +193,7 @@ class Target:
             offset = batches.header_at(batch, 0).base_offset - 1
         return None
 
-    async def records(self, partition: TopicPartition, start: int) -> AsyncGenerator[BatchRecord, None]:
+    async def records(self, partition: TopicPartition, start: int) -> AsyncGenerator[BatchRecord]:
         """The records of a partition's copy from an offset on."""
         bounds = self._store.bounds(partition)
         start = max(start, bounds.log_start_offset)

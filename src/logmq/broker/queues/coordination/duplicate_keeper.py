@@ -99,7 +99,7 @@ class DuplicateKeeper:
             self._range.start = end
             self._queue.apply(ResultsMoved(self._queue.state.number, [], end))
 
-    async def _batches(self, offset: int) -> AsyncGenerator[tuple[BatchHeader, dict[int, StoredEnd], bool], None]:
+    async def _batches(self, offset: int) -> AsyncGenerator[tuple[BatchHeader, dict[int, StoredEnd], bool]]:
         """Each batch, its duplicates by their offsets, and whether the messages before it are unreadable."""
         follows_damage = False
         while True:

@@ -245,7 +245,7 @@ def _save_bookmark(queue: Queue, worker: str, ack: Ack) -> None:
     """Save the bookmark that a worker sends for a job that it holds. Raises: as `acknowledge`."""
     try:
         held = _held(queue, worker, ack)
-    except (JobFinished, UnknownJob):
+    except JobFinished, UnknownJob:
         job = f"job {JobId(ack.partition, ack.offsets[0])} of topic {queue.state.topic}"
         raise LockLost(job, "its bookmark was not saved") from None
     if ack.is_resumable:

@@ -188,7 +188,7 @@ class Runs:
             return
         try:
             tasks = {record.offset: task_in(record.value) for record in records_of(messages.data())}
-        except (MalformedRecord, CannotDecompress):  # the worker rejects these jobs
+        except MalformedRecord, CannotDecompress:  # the worker rejects these jobs
             return
 
         for offset in offsets:

@@ -126,7 +126,7 @@ class GateSteps:
         if runs and sum(map(len, self._described_keys.values())) < _DESCRIBED_COUNT_MAX:
             shared_keys_of = cache(keys_of)
             for run in runs:
-                keys = map(shared_keys_of, run.tasks, run.conditions)
+                keys = map(shared_keys_of, run.tasks, run.conditions, strict=False)
                 self._described_keys[source].update(zip(run.offsets, keys, strict=True))
 
         for message in messages[: _DESCRIBED_COUNT_MAX - len(self._described)]:

@@ -106,7 +106,7 @@ class Isolation:
             return [], error.log_start_offset
         queue.topic()  # it may have been replaced while it was read
         starts = [offset, *[header.next_offset for _, header in window.headers]]
-        ranges = map(Range, starts, [*window.offsets, window.chunk.next_offset])
+        ranges = map(Range, starts, [*window.offsets, window.chunk.next_offset], strict=False)
         return [one for one in ranges if one.start < one.end], window.chunk.next_offset
 
     async def _drop_waiting(self, index: int, aborted: Range) -> None:

@@ -122,6 +122,6 @@ async def _has_only_letters_of(logs: TopicLogs, letters: TopicMetadata, topic: s
                         await asyncio.sleep(0)
                 offset = chunk.next_offset
                 await asyncio.sleep(0)
-        except (Damaged, CannotDecompress, MalformedRecord):
+        except Damaged, CannotDecompress, MalformedRecord:
             return False
     return True

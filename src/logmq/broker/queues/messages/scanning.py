@@ -249,7 +249,7 @@ def _searchable_body(window: Window, position: int, header: BatchHeader) -> byte
     """The uncompressed records of a batch. It is empty if they cannot be read, and so never become jobs."""
     try:
         return body_of(header, window.chunk.data[position : position + header.size], DECOMPRESSED_SIZE_MAX)
-    except (MalformedRecord, CannotDecompress):
+    except MalformedRecord, CannotDecompress:
         return b""
 
 

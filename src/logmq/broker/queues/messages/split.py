@@ -138,7 +138,7 @@ class Split:
         """
         try:
             record, _ = decode_record(self.body, self.positions[number], self.header, known)
-        except (MalformedRecord, IndexError):
+        except MalformedRecord, IndexError:
             raise MalformedRecord(self._fault(number)) from None
 
         has_sound_time = not self.header.attributes & LOG_APPEND_TIME and abs(record.timestamp_ms) < _TIME_END

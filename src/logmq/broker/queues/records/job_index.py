@@ -256,7 +256,7 @@ class JobIndex:
 
     # -- looking up --------------------------------------------------------------------------------------------------
 
-    async def messages_of(self, key: str | JobId, start: int = 0) -> AsyncGenerator[list[BatchRecord], None]:
+    async def messages_of(self, key: str | JobId, start: int = 0) -> AsyncGenerator[list[BatchRecord]]:
         """The messages with a key, block by block: first the open one, and then the most likely ones.
 
         Those of a block are the newest first. Raises: Unavailable; Damaged, after all that can be read.
@@ -286,7 +286,7 @@ class JobIndex:
 
     async def messages_of_uuids(
         self, uuids: Collection[str], damage: list[Damaged], start: int = 0
-    ) -> AsyncGenerator[BatchRecord, None]:
+    ) -> AsyncGenerator[BatchRecord]:
         """The messages that may have any of these uuids, in ascending order. Raises: Unavailable.
 
         Unlike `messages_of`, it reads each block and each batch only once, however many of the uuids it has. Unreadable
@@ -341,7 +341,7 @@ class JobIndex:
         try:
             chunk = await read(self._logs, self._partition, offset, 1)
             page = await page_of(self.log.topic, chunk, offset, count_max=1, size_max=READ_SIZE)
-        except (OffsetOutOfRange, UnreadableBatch):
+        except OffsetOutOfRange, UnreadableBatch:
             return None
         return next((one for one in page.records if one.offset == offset), None)
 

@@ -256,7 +256,7 @@ class Results:
         messages = await self._dead_letters.messages(end.id.partition, [end.id.offset])
         return self.belongs_to(end, messages.get(end.id.offset))
 
-    async def _stored_ends(self, key: str | JobId) -> AsyncGenerator[tuple[int, StoredEnd], None]:
+    async def _stored_ends(self, key: str | JobId) -> AsyncGenerator[tuple[int, StoredEnd]]:
         """Yield the offset and content of each unexpired record in the results topic for a job's uuid or id."""
         try:
             index = self._index_of(await self._logs.topics.find(self._name))

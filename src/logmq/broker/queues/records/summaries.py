@@ -166,7 +166,7 @@ class Summaries:
         gaps = [Range(max(gap.start, offset), gap.end) for gap in coverage.gaps if gap.end > offset]
         self._queue.update_summary(SummaryUpdate(cells=cells, coverage=replace(coverage, gaps=tuple(gaps))))
 
-    async def _read(self, offsets: Range, marker: bytes, start_ms: int) -> AsyncGenerator[_Step, None]:
+    async def _read(self, offsets: Range, marker: bytes, start_ms: int) -> AsyncGenerator[_Step]:
         """The records with these bytes after a time. Those that are deleted or damaged are left out."""
         offset, end = offsets
         if offset >= end:

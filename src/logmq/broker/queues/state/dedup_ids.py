@@ -1,8 +1,7 @@
 """The deduplication ids that a queue has seen lately, each with the time of its message, and perhaps its job.
 
 They are spread over several dictionaries, because growing one with a million entries holds the event loop for 0.1 s.
-These are plain dictionaries, which the garbage collector skips if they have only bytes and numbers (up to Python 3.13).
-With `OrderedDict`, a million ids add 0.3 s to a collection.
+These are plain dictionaries, since a million ids in an `OrderedDict` add 0.3 s to a garbage collection.
 """
 
 from __future__ import annotations
@@ -82,7 +81,7 @@ class DedupIds:
     def update(self, ids: Mapping[bytes, int], jobs: Sequence[JobId | None] = ()) -> None:
         """Add ids, or give them a new time. `jobs` is empty, or has the job of each."""
         if jobs:
-            ids = dict(zip(ids, map(_packed, ids.values(), jobs), strict=True))
+            ids = dict(zip(ids, map(_packed, ids.values(), jobs, strict=False), strict=True))
         for dedup_id, time_ms in ids.items():
             shard = self.shards[crc32(dedup_id) % _SHARD_COUNT]
             if (old_ms := shard.times_ms.pop(dedup_id, None)) is not None:

@@ -34,7 +34,7 @@ class ArgumentFilter(NamedTuple):
             raise InvalidJobRequest("write the argument as its name or position and its value, such as user_id=37")
         try:
             return cls(name.split("."), json.loads(value, parse_constant=str))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return cls(name.split("."), value)
 
     def matches(self, message: BatchRecord, announced: SecretParameters) -> bool:
@@ -47,7 +47,7 @@ class ArgumentFilter(NamedTuple):
             for step in self.path:
                 found = found[int(step) if isinstance(found, list) else step]
             return _are_equal(found, self.value)
-        except (ValueError, LookupError, TypeError, RecursionError):  # the message can be anything
+        except ValueError, LookupError, TypeError, RecursionError:  # the message can be anything
             return False
 
 
@@ -78,7 +78,7 @@ def _are_equal(one: Any, other: Any) -> bool:
     if one != other:
         return False
     if isinstance(one, list):
-        return all(map(_are_equal, one, other))
+        return all(map(_are_equal, one, other, strict=False))
     if isinstance(one, dict):
         return all(_are_equal(value, other[key]) for key, value in one.items())
     return isinstance(one, bool) == isinstance(other, bool)

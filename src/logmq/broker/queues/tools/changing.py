@@ -258,7 +258,7 @@ def _are_waiting_in(served: ServedQueue, index: int, offsets: list[int], states:
 def _may_change(served: ServedQueue, id: JobId, states: Collection[JobState], action: str, skips_others: bool) -> bool:
     try:
         _check_named(served, id, states, action)
-    except (UnknownJob, JobFinished, WrongJobState):
+    except UnknownJob, JobFinished, WrongJobState:
         if not skips_others:
             raise
         return False

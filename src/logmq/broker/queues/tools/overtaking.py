@@ -96,7 +96,7 @@ class _Search:
                 raise self._unknown(firsts, "too many messages have followed")
             try:
                 chunk = await read(queue.context.logs, partition, offset, READ_SIZE)
-            except (Damaged, OffsetOutOfRange):
+            except Damaged, OffsetOutOfRange:
                 raise self._unknown(firsts, "later messages are deleted or damaged") from None
             async for keys in keys_of(chunk.data):
                 if not isinstance(keys, UnreadableBatch):  # no handler has got its messages

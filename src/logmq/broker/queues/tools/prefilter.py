@@ -201,7 +201,7 @@ class Prefilter:
             await asyncio.sleep(0)
             try:
                 chunk = await read(self._queue.context.logs, partition, start, READ_SIZE, uncommitted=True)
-            except (OffsetOutOfRange, Damaged):
+            except OffsetOutOfRange, Damaged:
                 return
             if chunk.is_plain(topic):
                 return

@@ -237,7 +237,7 @@ def _decoded(given: str) -> tuple[str, str]:
     try:
         # Without a colon this may be the password, so it must not appear as a name in the audit log.
         name, password = base64.b64decode(given.strip(), validate=True).decode().split(":", 1)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise NotAuthenticated("invalid Basic credentials; send the base64 of NAME:PASSWORD") from None
     return name, password
 

@@ -121,7 +121,7 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
         HttpToolsProtocol.connection_lost(self, exc)
         super().connection_lost(exc)
 
-    def data_received(self, data: bytes) -> None:
+    def data_received(self, data: bytes) -> None:  # type: ignore[override]  # transports pass no memoryview
         """Receive some bytes, of one request or of several."""
         if self._refusal is not None or self._lingers:
             return

@@ -50,7 +50,7 @@ def _moment_ms(text: str) -> int:
         if _TIME.fullmatch(text) is None:
             raise ValueError(text)
         return int(datetime.fromisoformat(text.upper()).timestamp() * 1000)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise InvalidInput("this is not a time such as 2026-01-31T12:00:00Z", "Stream-Expires-At") from None
 
 

@@ -53,7 +53,7 @@ async def copy_broker(request: Request) -> Response:
 
 
 async def _framed(
-    context: HttpContext, session: Session, objects: AsyncGenerator[tuple[str, Sequence[Octets]], None]
+    context: HttpContext, session: Session, objects: AsyncGenerator[tuple[str, Sequence[Octets]]]
 ) -> AsyncIterator[bytes]:
     """The objects, for as long as the client has the right to them."""
     access = session.access  # the session is only watched for as long as something refers to it

@@ -56,7 +56,7 @@ async def _events(context: HttpContext, name: str) -> AsyncIterator[bytes]:
         yield event_of("problem", problem_of(error))
 
 
-async def _reports(context: HttpContext, name: str) -> AsyncGenerator[ConversionProgress, None]:
+async def _reports(context: HttpContext, name: str) -> AsyncGenerator[ConversionProgress]:
     """Convert the topic, and yield the progress until that is done. Raises: LogMQError."""
     converting = asyncio.create_task(context.broker.topics.conversions.convert(name))
     try:

@@ -105,7 +105,7 @@ async def stream(request: Request) -> Response:
     query = query_of(request, StreamQuery)
     try:
         return EventStream(await _open(request, query, format))
-    except (UnknownTopic, UnknownPartition):
+    except UnknownTopic, UnknownPartition:
         _, epoch = split_epoch(_last_id(request, query) or "")
         if epoch is None or not context_of(request).broker.epochs.is_before_loss(epoch):
             raise

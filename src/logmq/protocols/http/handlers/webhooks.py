@@ -105,6 +105,6 @@ def _slack_challenge(request: Request, body: bytes) -> str:
         return ""
     try:
         event = msgspec.json.decode(body, type=_SlackEvent)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return ""
     return event.challenge if event.type == "url_verification" else ""

@@ -90,7 +90,7 @@ class SocketProducer:
             task = await self._answers.get()
             try:
                 await self._socket.send_text((await task).decode())
-            except (WebSocketDisconnect, RuntimeError):
+            except WebSocketDisconnect, RuntimeError:
                 pass  # the client has gone; its messages are stored nevertheless
             finally:
                 self._answers.task_done()
@@ -119,5 +119,5 @@ def _id_of(text: str | None) -> msgspec.Raw:
     """The id of a message that may be invalid otherwise."""
     try:
         return _IDENTIFIED.decode(text or "").id
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return _NO_ID

@@ -197,7 +197,7 @@ async def _reachable(broker: BrokerCore, topics: Collection[Sequence[TopicPartit
         try:
             async with asyncio.timeout(None if broker.alone else _LEADER_TIMEOUT_S):
                 return await take_snapshots(broker, partitions)
-        except (LogMQError, TimeoutError):
+        except LogMQError, TimeoutError:
             return None
 
     every = await take([partition for partitions in topics for partition in partitions])

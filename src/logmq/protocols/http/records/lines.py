@@ -68,7 +68,7 @@ class LinesProducer:
     def _contents_of(self, lines: bytes) -> Sequence[Content]:
         try:
             records = _RECORD.decode_lines(lines)
-        except (msgspec.DecodeError, RecursionError):
+        except msgspec.DecodeError, RecursionError:
             records = []
         if len(records) != lines.count(b"\n") + (not lines.endswith(b"\n")):
             records = self._one_by_one(lines)

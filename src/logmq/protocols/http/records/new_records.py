@@ -65,7 +65,7 @@ def is_like_records(body: bytes) -> bool:
         return False
     try:
         names = _OBJECT.decode(body).keys()
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return False
     return names <= {*_NAMES, "records"} and not names.isdisjoint({"value", "records"})
 

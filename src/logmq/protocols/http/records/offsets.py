@@ -55,7 +55,7 @@ def _time_of(text: str, field: str) -> int:
         # The plus sign of a time zone arrives as a space, unless it was sent as %2B.
         time = datetime.fromisoformat(text.replace(" ", "+") if "T" in text else text)
         return int((time if time.tzinfo else time.replace(tzinfo=UTC)).timestamp() * 1000)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise InvalidInput(
             f"{text[:40]!r} is not an offset: use a number, earliest, latest, -10 for the last ten, @ and milliseconds"
             " since 1970, or a time such as 2026-01-31T12:00:00Z",

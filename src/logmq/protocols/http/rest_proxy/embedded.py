@@ -27,7 +27,7 @@ def embedded(given: Raw, kind: Embedding, name: str) -> bytes | None:
         return string.encode()
     try:
         return binascii.a2b_base64(string, strict_mode=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise InvalidInput(f"{name} is not base64", name) from None
 
 

@@ -342,7 +342,7 @@ class _Fetch(LongPoll):
         tags = NO_TAGS
         if frame.version >= _HINTS_SINCE and not context.broker.alone:
             hints = LeaderHints(context, _LEADER_TAG)
-            fetched = list(map(partial(_with_hint, hints), requested, fetched))
+            fetched = list(map(partial(_with_hint, hints), requested, fetched, strict=False))
             tags = hints.of_response()
 
         topics = request.topics

@@ -39,7 +39,7 @@ async def _look_up(request: JobLookup, context: KafkaContext) -> JobReport | Non
             else:
                 _, id = await queues.locate(request.group, [request.topic], uuid)
             job = await queues.job(request.group, request.topic, id)
-    except (LogMQError, TimeoutError):
+    except LogMQError, TimeoutError:
         return None
     return job if _may_read(request, context) else None  # a right may have been revoked meanwhile
 

@@ -73,7 +73,7 @@ async def _look_up(topic: TopicMetadata, request: KeyRequest, context: KafkaCont
         async with asyncio.timeout(_TIME_MAX_S):
             with Share(context.broker.transit.answers) as share:
                 lookup = await look_up_for_client(context.broker, context.broker.key_indexes, share, topic, request.key)
-    except (LogMQError, TimeoutError):
+    except LogMQError, TimeoutError:
         return _DECLINED
     if lookup.newest is None:
         return KeyResponse()

@@ -148,7 +148,7 @@ def _find_end(partition: TopicPartition, requested: requests.LeaderEpochPartitio
     epoch, epochs = requested.leader_epoch, broker.epochs
     try:
         topic = broker.topics.check_partition(partition)
-    except (UnknownTopic, UnknownPartition):
+    except UnknownTopic, UnknownPartition:
         if epochs.is_before_loss(epoch):  # tells the Python client a lost topic from a deleted one
             return EpochEnd(0, 0)
         raise

@@ -118,7 +118,7 @@ class _SamePartition:
         try:
             encoded = encode_batches(context, self._partition, records, 0, 0, Allowance(is_inline=True))
             appending = context.broker.records.append([encoded.append])
-        except (LogMQError, TakesLong):
+        except LogMQError, TakesLong:
             return None
         outcome = PartitionResult(self._partition.index, 0, encoded.append_time_ms, None, encoded.plain_count)
         return _Appending(appending, partial(self._finish, frame, outcome))

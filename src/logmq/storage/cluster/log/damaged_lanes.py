@@ -94,7 +94,7 @@ async def salvage(objects: Objects, heads: Mapping[int, Head]) -> dict[int, Salv
     for lane, head in heads.items():
         try:
             salvaged = SalvagedLane(await checkpoints.lane(lane, head.checkpoint), has_checkpoint=True)
-        except (ObjectMissing, MalformedObject):
+        except ObjectMissing, MalformedObject:
             salvaged = SalvagedLane(Lane(lane), has_checkpoint=False)
 
         chain = list(_backwards(head, salvaged.lane.commit_number, commits[lane], names))

@@ -119,7 +119,7 @@ class KeyObjects:
         start = request.start
         try:
             data = await self._objects.get(extent.object, extent.position + start, request.end - start)
-        except (ObjectMissing, ServiceTimeout):
+        except ObjectMissing, ServiceTimeout:
             return {}  # an ordinary read retries, or reports it
         return {place: data[at - start : at - start + place.size] for place, at in request.positions.items()}
 

@@ -164,6 +164,6 @@ def _offset_deltas(body: bytes, count: int) -> list[int] | None:
             _, attributes_position = varint_at(body, start)
             _, delta_position = varint_at(body, attributes_position + 1)
             deltas.append(varint_at(body, delta_position)[0])
-    except (MalformedRecord, IndexError):
+    except MalformedRecord, IndexError:
         return None
     return deltas

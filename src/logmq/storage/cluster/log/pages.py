@@ -70,7 +70,7 @@ class Pages:
         while True:
             try:
                 entries = decode_page(await self._objects.get(page.object, 0, page.object_size), page)
-            except (ObjectMissing, MalformedObject):
+            except ObjectMissing, MalformedObject:
                 return None
             except ServiceTimeout:
                 if self.failure is not None:

@@ -156,7 +156,7 @@ class Collector:
         """Delete what only these superseded lanes of a checkpoint reach; returns False if some of it is left."""
         try:
             logs = await survey.checkpoints.logs(name, lanes)
-        except (ObjectMissing, MalformedObject):
+        except ObjectMissing, MalformedObject:
             return True  # it leads nowhere any more
         comparison = _Comparison(survey, self._pages, logs)
         await for_each(logs, comparison.add)
@@ -181,7 +181,7 @@ async def _headers(survey: Survey) -> dict[str, LanesCheckpoint]:
     for name in survey.listed[CHECKPOINTS]:
         try:
             headers[name] = await survey.checkpoints.header(name)
-        except (ObjectMissing, MalformedObject):
+        except ObjectMissing, MalformedObject:
             continue
     return headers
 

@@ -135,7 +135,7 @@ class ClusterCompaction:
                 replaced |= await self._try(spec)
             if replaced:
                 await self._checkpoints.write()
-        except (NotLeader, Unavailable, Stopped):
+        except NotLeader, Unavailable, Stopped:
             pass  # others lead the lanes now, or the store is closing
         finally:
             self.task = None
@@ -143,7 +143,7 @@ class ClusterCompaction:
     async def _try(self, spec: LogSpec) -> bool:
         try:
             was_due = await self._compact(spec)
-        except (NotLeader, Unavailable):
+        except NotLeader, Unavailable:
             raise
         except LogMQError as error:
             self._retry_s[spec.log_id] = self._clock.monotonic() + _RETRY_S

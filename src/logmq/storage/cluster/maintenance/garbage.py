@@ -211,7 +211,7 @@ async def mark_needed(kv: KVStore, objects: Objects, inventory: Inventory) -> bo
         if has_segments and await _may_have_pages(found):
             logs = await found.logs()
             await for_each(logs.values(), lambda log: found.pages.visit_objects(log, inventory.add_needed))
-    except (UnknownNeeds, MalformedObject):
+    except UnknownNeeds, MalformedObject:
         return False
     return True
 
@@ -253,7 +253,7 @@ async def _reach(checkpoints: CheckpointReader, heads: Mapping[int, Head]) -> tu
             return None
         try:
             checkpoint = await checkpoints.header(head.checkpoint)
-        except (ObjectMissing, MalformedObject):
+        except ObjectMissing, MalformedObject:
             return None  # replaced in the meantime, or damaged, which its readers report
         named = next((one for one in checkpoint.lanes if (one.lane, one.term) == (lane, head.term)), None)
         if named is None:

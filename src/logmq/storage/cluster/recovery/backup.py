@@ -201,7 +201,7 @@ async def _check_history(target: Objects, earlier: Sequence[str], catalog: Catal
         return
     try:
         previous = await read_catalog(target, name)
-    except (MalformedObject, ObjectMissing):
+    except MalformedObject, ObjectMissing:
         if doubts_in(catalog.values):
             raise StartupError(f"{name} in the target cannot be read, and {_UNCONFIRMED}") from None
         return  # it cannot be restored, so it is repaired

@@ -328,7 +328,7 @@ async def survey(objects: Objects, stored: Mapping[str, StoredValue], location: 
     if name is not None:
         try:
             catalog = await read_catalog(objects, name)
-        except (MalformedObject, ObjectMissing):
+        except MalformedObject, ObjectMissing:
             problem = f"{name}, the catalog of topics and users, cannot be read"
     if catalog is not None and catalog.heads is not None:
         backup = f"the objects are a backup of {catalog.location}"

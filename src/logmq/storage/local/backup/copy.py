@@ -22,7 +22,7 @@ class _Outbox:
         await self.queue.put((name, parts))
 
 
-async def copy_objects(source: Source, generation: int) -> AsyncGenerator[tuple[str, Sequence[Octets]], None]:
+async def copy_objects(source: Source, generation: int) -> AsyncGenerator[tuple[str, Sequence[Octets]]]:
     """The names and contents of the objects of a backup with one point, in the order in which to write them.
 
     Raises: Unavailable, OSError.

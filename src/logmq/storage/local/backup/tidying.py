@@ -230,7 +230,7 @@ class Tidier:
         for one in states:
             try:
                 return (await StoredObject.open(self._objects, one.name)).header.points[0]
-            except (ObjectMissing, ObjectDamaged):
+            except ObjectMissing, ObjectDamaged:
                 continue
         return None
 

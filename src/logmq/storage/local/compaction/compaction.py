@@ -143,7 +143,7 @@ class LocalCompaction:
                 is_current = self._logs.get(log.spec.partition) is log
                 if is_current and cleaner.may_be_due(log, compacted, self._clock.now_ms(), moved):
                     await self._try(log, moved)
-        except (Stopped, Unavailable):
+        except Stopped, Unavailable:
             pass  # the store is closing, or has failed and has reported it
         finally:
             self.task = None

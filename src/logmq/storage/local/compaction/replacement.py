@@ -163,6 +163,6 @@ def _indexes(files: Files, name: str, replacement: Replacement) -> bool:
     file = files.open(name)
     try:
         (last,) = decode_entries(file.read_at(max(0, file.size() - ENTRY_SIZE), ENTRY_SIZE))
-    except (IndexDamaged, ValueError):
+    except IndexDamaged, ValueError:
         return False
     return (last.position, last.crc) == (replacement.size, replacement.last_crc)

@@ -45,7 +45,7 @@ class Replay:
         for number, chained in enumerate(self._chain.records):
             record = chained.record
             contents = [self._content(record.commit, part, data) for part, data in chained.parts()]
-            if record.commit > self._chain.synced and any(map(self._is_torn, record.parts, contents)):
+            if record.commit > self._chain.synced and any(map(self._is_torn, record.parts, contents, strict=False)):
                 self._undo(number, contents)
                 break
             for part, content in zip(record.parts, contents, strict=True):

@@ -10,7 +10,7 @@ from logmq.api.arguments.json_losses import values_in
 from logmq.api.arguments.json_values import is_model, json_encoder
 from logmq.api.arguments.plans import FieldPlan
 from logmq.api.task_queue.conversion.fields import parts_of, without_root
-from logmq.api.task_queue.conversion.schemas import by_name, model_plan, pydantic, validation_error_in
+from logmq.api.task_queue.conversion.schemas import model_plan, pydantic, validation_error_in
 from logmq.api.task_queue.conversion.unset.marked_json import BRANCHES, Unset, plain_json, unset_in
 
 MarkedField = tuple[Unset, Any, str, FieldPlan]
@@ -78,7 +78,7 @@ def invalid_keys(model: Any, tree: dict[str, Any]) -> set[str]:
     """The keys that a model refuses in its own JSON. Objects do not count, as they may have valid fields to keep."""
     with suppress(Exception):  # the user's validators may raise anything
         try:
-            model.__pydantic_validator__.validate_json(plain_json(tree), **by_name())
+            model.__pydantic_validator__.validate_json(plain_json(tree), by_name=True)
         except pydantic().ValidationError as error:
             refused = {step for problem in error.errors() for step in problem["loc"][:1]}
             return {key for key, part in tree.items() if key in refused and dict not in map(type, values_in(part))}

@@ -131,8 +131,6 @@ def main(plan: ChildPlan, ends: ChildEnds) -> None:
             child.run()
         finally:
             buffers.flush_all()  # now, since a thread that a job has left behind may delay the exit handlers
-    if plan.start_method == "forkserver" and sys.version_info < (3, 13):
-        forks.run_exit_handlers()
 
 
 def _flush_at_exit(inherited_files: files.Inherited | None) -> None:

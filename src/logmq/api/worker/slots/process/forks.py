@@ -53,7 +53,8 @@ def new_process(main: Callable[[], None], name: str, parent_id: int) -> BaseProc
 def run_as_program(process: BaseProcess, parent_sentinel: int) -> int:
     """In a forked process: run its target, wait for its threads, and run the exit handlers. Returns the exit code."""
     code: int = process._bootstrap(parent_sentinel)  # type: ignore[attr-defined]
-    run_exit_handlers()
+    atexit._run_exitfuncs()
+    flush_output()
     return code
 
 
@@ -66,12 +67,6 @@ def drop_inherited_exit_handlers() -> None:
     for inherited in list(finalize._registry):  # type: ignore[attr-defined]
         inherited.atexit = False
     finalize._registered_with_atexit = False  # type: ignore[attr-defined]
-
-
-def run_exit_handlers() -> None:
-    """Run the handlers of `atexit`, in a process that is about to end without doing so."""
-    atexit._run_exitfuncs()
-    flush_output()
 
 
 def _close_in_child() -> None:

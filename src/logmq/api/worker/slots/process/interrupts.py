@@ -155,7 +155,7 @@ class Interrupts:
             return
         try:
             received: Interruption = pickle.loads(os.read(self._pipes.reason.fileno(), _READ_SIZE_MAX))
-        except (OSError, EOFError):  # the signal is not from the parent
+        except OSError, EOFError:  # the signal is not from the parent
             return
         self.received = received
         unpatched("start_new_thread")(buffers.flush_all, ())  # the job may go on, and be killed

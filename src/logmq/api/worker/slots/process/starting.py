@@ -259,7 +259,7 @@ def _start(process: BaseProcess) -> None:
     """Start a child process. Raises: OSError; TypeError: its arguments cannot be pickled."""
     try:
         process.start()
-    except (EOFError, ConnectionError):  # since Python 3.14.1, a fork server loads the program
+    except EOFError, ConnectionError:  # since Python 3.14.1, a fork server loads the program
         raise ChildProcessError("it has exited while it loaded the program (see its output)") from None
     except (pickle.PicklingError, AttributeError, TypeError) as error:
         advice = (

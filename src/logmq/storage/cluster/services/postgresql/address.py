@@ -45,7 +45,7 @@ class PostgresAddress:
         url, schema = _split_off_schema(_DRIVER.sub("postgresql", url))
         try:
             options = {name: str(value) for name, value in conninfo_to_dict(url).items()}
-        except (psycopg.Error, UnicodeError):
+        except psycopg.Error, UnicodeError:
             raise StartupError(_INVALID) from None
 
         hosts = (options.get("host") or options.get("hostaddr") or os.environ.get("PGHOST", "")).split(",")

@@ -62,10 +62,7 @@ ALLOWED = {
         "makes a fork a child of multiprocessing that runs only its own exit handlers",
     ),
     "api/worker/slots/pools.py": (
-        {
-            *("_daemonic", "_register_atexit", "_thread_shutdown"),
-            *("_threads_queues", "_threads_wakeups"),
-        },
+        {"_daemonic", "_register_atexit", "_thread_shutdown", "_threads_queues", "_threads_wakeups"},
         "only with abandon_pools: the exit cannot otherwise skip a running thread of a pool",
     ),
     "api/worker/slots/to_thread.py": (

@@ -6,7 +6,6 @@ import re
 from importlib.util import find_spec
 from pathlib import Path
 
-import django
 import pytest
 from tests.lint.private_names import ALLOWED, foreign_uses
 
@@ -67,8 +66,6 @@ def test_the_lint_finds_only_other_packages_names(source: str, names: list[str])
 
 @pytest.mark.parametrize("name", OWNERS)
 def test_a_private_name_is_still_in_use_in_its_package(name: str) -> None:
-    if name == "_return_value" and django.VERSION < (6,):
-        pytest.skip("Django has tasks from version 6 on")
     package, *rest = OWNERS[name].split(".")
     spec = find_spec(package)  # importing the module itself would take long
     path = Path(spec.submodule_search_locations[0], *rest).with_suffix(".py") if rest else Path(spec.origin)
@@ -76,9 +73,8 @@ def test_a_private_name_is_still_in_use_in_its_package(name: str) -> None:
 
 
 def test_every_allowed_name_is_guarded() -> None:
-    """The others fail loudly: imports, a function that each forked child calls, and names of other Python versions."""
-    others = {"_protobuf", "_socket", "_clear", "_run_exitfuncs", "_thread_shutdown", "_shutdown_locks", "_tstate_lock"}
-    others |= {"_create_worker_context", "_initializer"}
+    """The others fail loudly: imports, and the functions that each forked child calls."""
+    others = {"_protobuf", "_socket", "_clear", "_run_exitfuncs"}
     others |= {"_use_prebuilt"}  # of compiled code; tests/unit/api/test_task_library_types.py fails without it
     others |= {
         "_ALL_BROKERS_DOWN",

@@ -217,7 +217,8 @@ def test_a_failed_sync_of_meta_sqlite_stops_the_broker(tmp_path: Path, file: str
     """CREATE answers UNAVAILABLE, as the change may or may not survive. Topics that were confirmed before survive."""
     with BrokerProcess(tmp_path / "data") as broker, broker.client() as client:
         assert client.ask(b"CREATE before") == b"OK"
-        with attached(broker, "fdatasync:error=EIO:when=1", paths=[tmp_path / "data" / file]):
+        injections = [f"{call}:error=EIO:when=1" for call in ("fdatasync", "fsync")]  # builds of SQLite differ
+        with attached(broker, *injections, paths=[tmp_path / "data" / file]):
             created = 0
             while (answer := client.ask(b"CREATE during-%d" % created)) == b"OK":
                 created += 1

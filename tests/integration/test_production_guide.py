@@ -29,7 +29,6 @@ def create_project(directory, application):
     with (directory / "mysite/settings.py").open("a") as settings:
         print(files.pop("settings.py"), file=settings)
         print('INSTALLED_APPS += ["shop"]', file=settings)
-        print('EMAIL_BACKEND = "django.core.mail.backends.console.EmailBackend"', file=settings)
         if application == "tasks":
             print('del LOGMQ["APPLICATION"]', file=settings)
     for name, code in files.items():

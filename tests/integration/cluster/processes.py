@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
+from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 from tests.support.certificates import Authority, Pair
@@ -111,8 +112,12 @@ class Etcd(Process):
 def call_etcd(address: str, path: str, *, timeout_s: float = 10, **body: object) -> dict[str, Any]:
     """Ask the HTTP gateway of an etcd. Raises: OSError: it does not answer, or refuses."""
     request = Request(f"http://{address}/v3/{path}", json.dumps(body).encode())
-    with urlopen(request, timeout=timeout_s) as answer:
-        found: dict[str, Any] = json.load(answer)
+    try:
+        with urlopen(request, timeout=timeout_s) as answer:
+            found: dict[str, Any] = json.load(answer)
+    except HTTPError as error:
+        error.close()
+        raise
     return found
 
 

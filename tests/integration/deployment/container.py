@@ -135,8 +135,9 @@ def _root_of(surroundings: Surroundings, root: Path) -> list[str]:
     for inside in surroundings.scratch:
         lines += [f"mkdir -p .{inside}", f"mount -t tmpfs -o mode=1777 scratch .{inside}"]
     system = ("/bin", "/sbin", "/lib", "/lib64", "/usr", "/etc")
-    for path in (*map(Path, system), Path(sys.base_prefix), Path(sys.prefix), source):
-        if path.is_symlink():
+    python = dict.fromkeys([Path(sys.base_prefix), Path(sys.base_prefix).resolve()])
+    for path in (*map(Path, system), *python, Path(sys.prefix), source):
+        if path.is_symlink() and path not in python:
             lines.append(f"cp -P {path} .{path}")
         elif path.exists():
             lines += [f"mkdir -p .{path}", f"mount --bind {path} .{path}", f"mount -o remount,bind,ro .{path}"]

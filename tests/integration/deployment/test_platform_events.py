@@ -78,7 +78,8 @@ def test_a_worker_outlasts_a_wrong_certificate_and_host_name_but_a_new_client_do
 def test_a_worker_keeps_its_locks_while_only_its_open_connections_work(broker, tmp_path):
     with Nginx(tmp_path, [broker.address], drain_ms=600_000) as router:
         text = f"""
-            import logmq, time
+            import logmq, multiprocessing, time
+            multiprocessing.set_start_method("fork")
             def sleep(job):
                 time.sleep(600)
             logmq.Client("{router.url}").topic("t").work(sleep, "g", processes=1, lock_time=6)

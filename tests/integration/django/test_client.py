@@ -166,7 +166,8 @@ def test_children_share_no_connection(
 @pytest.mark.parametrize("flags", [[], ["--processes", "1"]], ids=["threads", "processes"])
 def test_jobs_outlast_a_lost_connection(database: dict[str, Any], tmp_path: Path, flags: list[str]) -> None:
     """Without health checks, it takes a failed query to notice the loss, as in a request."""
-    with working([sys.executable, *WORKER, *flags], tmp_path, database | {"CONN_MAX_AGE": None}) as mq:
+    lasting = database | {"CONN_MAX_AGE": None}
+    with working([sys.executable, *WORKER, *flags], tmp_path, lasting, START_METHOD="fork") as mq:
         lost = end_session(mq, database, "session_of_process")
         with pytest.raises(logmq.TaskFailed, match="OperationalError"):
             results_of(mq, "session_of_process", [()])

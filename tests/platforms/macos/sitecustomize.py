@@ -42,6 +42,7 @@ PREFIXES = {
 
 def strip() -> None:
     """Take all of it away."""
+    os.process_cpu_count = os.cpu_count  # as wherever `sched_getaffinity` is missing
     for module, names in MISSING.items():
         for name in names:
             if hasattr(module, name):

@@ -70,6 +70,7 @@ for stream in (sys.stdin, sys.stdout, sys.stderr):
         stream.reconfigure(encoding="cp1252", errors=stream.errors, newline=None if stream is sys.stdin else "\r\n")
 for name in MODULES:
     sys.modules[name] = None
+os.process_cpu_count = os.cpu_count  # as wherever `sched_getaffinity` is missing
 for module, names in MISSING.items():
     for name in names:
         if hasattr(module, name):

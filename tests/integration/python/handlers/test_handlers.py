@@ -181,6 +181,7 @@ def test_an_event_of_another_type_is_set_aside_if_its_handler_may_skip(mq, order
 
 
 @pytest.mark.parametrize("processes", [None, pytest.param(1, marks=pytest.mark.slow)])
+@pytest.mark.usefixtures("forking")
 def test_by_default_only_an_event_without_a_key_is_set_aside(mq, orders, processes):
     @orders.handler("billing", backoff=60)
     def bill(order: Order) -> None:

@@ -194,7 +194,7 @@ def test_waiting_fails_for_a_result_that_json_has_changed(mq, run):
         ("--kwargs", "[]"),
         ("--args", "[1e999]"),
         ("--args", f"[{'9' * 5000}]"),
-        ("--args", "[" * 5000 + "]" * 5000),
+        ("--args", "[" * 100_000 + "]" * 100_000),
         ("--kwargs", '{"sizes": [-1e999]}'),
         ("--timeout", "5s"),
         ("--queue", "no good"),

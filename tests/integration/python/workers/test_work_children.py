@@ -271,8 +271,9 @@ def test_open_files_and_buffered_messages_are_flushed(broker: Broker, name: str,
 def test_a_forked_child_completes_its_compressed_files(broker: Broker, name: str, app: Any, method: str) -> None:
     filled(broker, name, b"1", b"2")
     text = """
-        import bz2, gzip, lzma, zipfile
+        import atexit, bz2, gzip, lzma, zipfile
         inherited = gzip.open(f"inherited-{os.getpid()}", "wb")
+        atexit.register(inherited.close)  # a fork server opens one too
         kept = []
         def handle(job):
             for module in (bz2, gzip, lzma):

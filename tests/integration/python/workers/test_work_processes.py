@@ -38,11 +38,8 @@ def broker() -> Iterator[Broker]:
 
 
 @pytest.fixture(autouse=True)
-def forking() -> Iterator[None]:
-    before = multiprocessing.get_start_method(allow_none=True)
-    multiprocessing.set_start_method("fork", force=True)
+def leaving_no_child(forking: None) -> Iterator[None]:
     yield
-    multiprocessing.set_start_method(before, force=True)
     assert "logmq-worker" not in [child.name for child in multiprocessing.active_children()]
 
 

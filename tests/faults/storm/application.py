@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import multiprocessing
 import os
 from pathlib import Path
 
@@ -30,7 +29,6 @@ def declare_tasks(mq: logmq.Client, version: int, *, is_async: bool = False) -> 
 def worker_client() -> logmq.Client:
     """The factory for `logmq worker`."""
     worker._GOODBYE_S = TIMEOUT_S  # a stopping worker must not take a broker on a busy machine for an absent one
-    multiprocessing.set_start_method("fork")  # no other child could import tasks that a function declares
     mq = logmq.Client(timeout=TIMEOUT_S)
     declare_tasks(mq, int(os.environ["STORM_VERSION"]), is_async=os.environ["STORM_KIND"] == "coroutines")
     return mq

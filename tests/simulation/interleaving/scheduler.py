@@ -158,4 +158,5 @@ def run(main: Coroutine[Any, Any, None], random: Random, expected: type[BaseExce
                     task.cancel()
                 # A task whose clean-up fails may take that error for an ordinary one, and go on.
                 loop.run_until_complete(asyncio.wait([asyncio.gather(*tasks, return_exceptions=True)], timeout=60))
+            loop.run_until_complete(loop.shutdown_asyncgens())
             loop.close()

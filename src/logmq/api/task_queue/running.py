@@ -6,7 +6,7 @@ The worker itself deals with time limits and exceptions, by the `JobRules` of th
 from __future__ import annotations
 
 import inspect
-from collections.abc import Awaitable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
@@ -45,13 +45,23 @@ if TYPE_CHECKING:
 
 _log = logger("logmq.jobs")
 
+type LoadTasks = Callable[[], Mapping[str, TaskDefinition]]
+"""Imports a program in a child process, and returns the tasks of its client. It has to survive pickling."""
+
 _UNKNOWN_TASK = JobRules()
 
 
 class TaskRunner:
     """Runs the tasks and handlers that the jobs of one worker call. It can be pickled for a child process."""
 
-    def __init__(self, tasks: Mapping[str, TaskDefinition], handlers: Sequence[EventHandler], instance: int) -> None:
+    def __init__(
+        self,
+        tasks: Mapping[str, TaskDefinition],
+        handlers: Sequence[EventHandler],
+        instance: int,
+        load_tasks: LoadTasks | None = None,
+    ) -> None:
+        self._load_tasks = load_tasks
         self._instance = instance
         self._tasks = tasks
         self._handlers = {(handler.group, handler.topic): handler for handler in handlers}
@@ -64,13 +74,20 @@ class TaskRunner:
     def __getstate__(self) -> dict[str, Any]:
         """Return the state for a child process that is not forked, with public tasks in place of their definitions.
 
-        The child imports those tasks by their names.
+        The child imports those tasks by the names of their functions, unless it can load the whole client.
         """
+        if self._load_tasks is not None:
+            return {**vars(self), "_tasks": list(self._tasks)}
         return {**vars(self), "_tasks": {name: one.task for name, one in self._tasks.items()}}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         """Restore a runner in a child process, and look up the definition of each task that the child has imported."""
-        vars(self).update(state, _tasks={name: definition_of(task) for name, task in state["_tasks"].items()})
+        vars(self).update(state)
+        if self._load_tasks is None:
+            self._tasks = {name: definition_of(task) for name, task in state["_tasks"].items()}
+        else:
+            loaded = self._load_tasks()
+            self._tasks = {name: loaded[name] for name in state["_tasks"]}
 
     def _handler_of(self, attempt: Attempt) -> EventHandler | None:
         """The declared handler for the group and the topic of an attempt; None if the job calls a task."""

@@ -26,7 +26,7 @@ from logmq.api.task_queue.definition import TaskDefinition, TaskRegistry
 from logmq.api.task_queue.failures import LostAttempts
 from logmq.api.task_queue.handlers import EventHandler
 from logmq.api.task_queue.options import DEFAULT_ATTEMPTS
-from logmq.api.task_queue.running import TaskRunner
+from logmq.api.task_queue.running import LoadTasks, TaskRunner
 from logmq.api.worker import entry
 from logmq.api.worker.databases import django
 from logmq.api.worker.options import (
@@ -106,6 +106,7 @@ def plan_work(
     arguments: WorkArguments,
     label: Label = str,
     groups: Iterable[str] | None = None,
+    load_tasks: LoadTasks | None = None,
 ) -> Work:
     """Check the arguments of `work`. Raises: TypeError, ValueError, RequestError."""
     if handlers is None:
@@ -114,7 +115,7 @@ def plan_work(
             raise ValueError(f"group needs handlers; tasks always run in the group {registry.group!r}; {remedy}")
         if arguments.get("batch_size") is not None:
             raise ValueError("batch_size needs handlers; for a declared handler, pass it to @topic.handler")
-        return _work_on_tasks(registry, queues, groups, arguments, label)
+        return _work_on_tasks(registry, queues, groups, arguments, label, load_tasks)
     if group is None or queues is not None or groups is not None:
         raise ValueError("handlers need a group, and cannot be combined with queues or groups")
     return _work_on_topics(handlers, group, arguments)
@@ -133,6 +134,7 @@ def _work_on_tasks(
     groups: Iterable[str] | None,
     arguments: WorkArguments,
     label: Label,
+    load_tasks: LoadTasks | None,
 ) -> Work:
     runs_everything = queues is None and groups is None
     handlers: list[EventHandler] = list(registry.handlers.values())
@@ -158,7 +160,7 @@ def _work_on_tasks(
     unskipping = [(one.group, one.topic) for one in handlers if one.keeps_keyed]
     options = _options_for_groups(topics, arguments, label)
     options = options._replace(handlers=names, unskipping=unskipping, batching=batching)
-    runner = TaskRunner(tasks, handlers, options.plan.profile.instance)
+    runner = TaskRunner(tasks, handlers, options.plan.profile.instance, load_tasks)
     if tasks and all(handler.group != registry.group for handler in handlers):
         options = _listing_tasks(options, tasks)
     options = _announcing_secrets(options, tasks.values())

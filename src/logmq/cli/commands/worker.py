@@ -6,7 +6,7 @@ import asyncio
 import inspect
 import sys
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import cache, partial
 from importlib import import_module
 from pathlib import Path
@@ -18,6 +18,7 @@ from logmq.api.async_client import AsyncLog, BlockingTwin
 from logmq.api.log import Log
 from logmq.api.task_queue.applications import queue_topic
 from logmq.api.task_queue.command import FLAGS, PROCESS_FLAGS, flag_name, run_command, work_arguments
+from logmq.api.task_queue.definition import TaskDefinition
 from logmq.api.task_queue.log_setup import FORMATS, LEVELS, LogSetup
 from logmq.api.task_queue.reloading import Reloader
 from logmq.api.task_queue.worker import NoSuchQueue, plan_work
@@ -97,8 +98,9 @@ def worker(
     arguments = work_arguments(_values(flags))
     if lifespan is not None:
         arguments["lifespan"] = _imported(lifespan)
+    load_tasks = partial(_tasks_of, application)
     try:
-        work = plan_work(log._tasks, None, None, queues or None, arguments, flag_name, groups or None)
+        work = plan_work(log._tasks, None, None, queues or None, arguments, flag_name, groups or None, load_tasks)
     except (TypeError, ValueError) as error:
         raise click.UsageError(str(error)) from None
     load = partial(_client, application)
@@ -143,6 +145,10 @@ def _client(application: str) -> Log | AsyncLog:
         kinds = "a logmq.Client, AsyncClient or Broker"
         raise click.UsageError(f"{application} must {verb} {kinds}, not {type(log).__name__}")
     return log
+
+
+def _tasks_of(application: str) -> Mapping[str, TaskDefinition]:
+    return _client(application)._tasks.by_name
 
 
 async def _twin_of(log: AsyncLog) -> Log:

@@ -218,6 +218,26 @@ def test_the_command_runs_tasks_in_processes(logmq_own_broker, tmp_path, method)
     assert (code, output) == (0, "Working on app.other, app.plain\nplain 1\nother x\n")
 
 
+UNIMPORTABLE = """
+import logmq, math
+
+def create():
+    mq = logmq.Client()
+    mq.task(name="local")(lambda number: math.factorial(number))
+    return mq
+"""
+
+
+@pytest.mark.slow
+def test_the_commands_processes_run_tasks_that_cannot_be_imported_by_their_names(logmq_own_broker, tmp_path):
+    (tmp_path / "app.py").write_text(UNIMPORTABLE)
+    job = logmq_own_broker.remote_task("local").enqueue(4)
+    command = [sys.executable, "-m", "logmq", "worker", "app:create", "--processes=1", "--timeout=0"]
+    code, output = run(command, cwd=tmp_path, variables={"LOGMQ_SERVER": logmq_own_broker.address})
+    assert code == 0, output
+    assert job.result(30) == 24
+
+
 @pytest.mark.slow
 def test_the_command_reloads_and_stops_on_sigterm(logmq_own_broker, tmp_path):
     (tmp_path / "app.py").write_text(APP)

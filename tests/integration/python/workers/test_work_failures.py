@@ -144,7 +144,6 @@ class Fragile(logging.Handler):
             str(record.exc_info[1])
 
 
-@pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
 @pytest.mark.parametrize("kind", ["threads", "tasks", "mixed", pytest.param("processes", marks=pytest.mark.slow)])
 def test_an_outcome_that_cannot_be_stored_fails_only_its_own_job(
     broker: Broker, name: str, kind: str, monkeypatch: pytest.MonkeyPatch
@@ -167,7 +166,6 @@ def test_an_outcome_that_cannot_be_stored_fails_only_its_own_job(
 
 
 @pytest.mark.slow
-@pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
 @pytest.mark.parametrize("how", ODD_ERRORS)
 def test_any_error_of_a_child_can_be_raised_in_its_parent(broker: Broker, name: str, how: str) -> None:
     topic, queue = filled(broker, name, how.encode(), max_attempts=1)

@@ -20,11 +20,9 @@ from tests.support.waiting import until
 import logmq
 from logmq.testing import Broker
 
-pytestmark = test_work_processes.pytestmark
-
 broker = test_work.broker
 log = test_work.log
-forking = test_work_processes.forking
+leaving_no_child = test_work_processes.leaving_no_child
 
 
 def test_prefetched_jobs_wait_for_a_slot_and_are_released_at_a_stop(log: Any, name: str) -> None:

@@ -25,8 +25,6 @@ from tests.support.waiting import until
 import logmq
 from logmq.testing import Broker
 
-pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
-
 WAIT_S = 30
 METHODS = ["fork", *[pytest.param(method, marks=pytest.mark.slow) for method in ("spawn", "forkserver")]]
 

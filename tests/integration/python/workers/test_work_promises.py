@@ -212,7 +212,6 @@ def test_jobs_get_threads_of_their_own_instead_of_the_loops(broker: Broker, name
 # -- set-up and tear-down ----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
 @pytest.mark.parametrize("kind", ["threads", "tasks", "processes", "async processes"])
 def test_jobs_run_within_the_lifespan_and_see_its_variables(broker: Broker, name: str, kind: str) -> None:
     @contextmanager

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import subprocess
+import sys
 import threading
 from collections.abc import Iterator
 from typing import Any
@@ -117,6 +118,8 @@ POOL_JOBS = {
 @pytest.mark.parametrize("kind", POOL_JOBS)
 def test_the_pool_of_a_released_job_does_not_delay_the_exit(broker: Broker, name: str, kind: str) -> None:
     """The program's own threads, its exit handlers and its exit code are not affected."""
+    if sys.version_info >= (3, 15) and kind in {"shared pool", "awaited pool"}:
+        pytest.skip("the interpreter waits for the threads of these pools")
     _, queue = filled(broker, name, b"a")
     text = f"""
         import asyncio, atexit, logging, multiprocessing, os, sys, threading, time, logmq
@@ -141,6 +144,22 @@ def test_the_pool_of_a_released_job_does_not_delay_the_exit(broker: Broker, name
     code, output = run(program(text))
     assert (code, output.splitlines()) == (7, ["thread", "atexit"])
     assert counts(queue) == (1, 0, 0, 0)
+
+
+@pytest.mark.slow
+def test_a_program_exits_when_an_abandoned_pool_has_finished(broker: Broker, name: str) -> None:
+    filled(broker, name, b"a")
+    text = f"""
+        import threading, time, logmq
+        from concurrent.futures import ThreadPoolExecutor
+        stop, pool = threading.Event(), ThreadPoolExecutor(1)
+        pool.submit(int).result()
+        def handle(job):
+            pool.submit(lambda: (stop.set(), time.sleep(3))).result()
+        topic = logmq.Client("{broker.address}").topic("{name}")
+        topic.work(handle, "{name}", stop=stop, grace_period=0, abandon_pools=True)
+    """
+    assert run(program(text))[0] == 0
 
 
 # -- frozen workers ----------------------------------------------------------------------------------------------------

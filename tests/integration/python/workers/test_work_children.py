@@ -620,6 +620,8 @@ FAILING_STARTS = {
 
 @pytest.mark.parametrize("method", FAILING_STARTS)
 def test_a_child_that_fails_to_start_is_tried_again(broker: Broker, name: str, app: Any, method: str) -> None:
+    if sys.version_info >= (3, 15) and method == "forkserver":
+        pytest.skip("the fork server ignores the error, and the child imports the program itself")
     _, queue = filled(broker, name, b"a", max_attempts=1)
     text = """
         def fail():

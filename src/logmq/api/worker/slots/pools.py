@@ -41,6 +41,8 @@ def _leave_thread_pools() -> None:
     queues = getattr(sys.modules.get("concurrent.futures.thread"), "_threads_queues", {})
     deadline_s = monotonic() + _EXIT_S
     for thread in list(queues):
+        if sys.version_info >= (3, 15) and not thread.daemon:
+            continue  # the interpreter waits for it in any case, and only `queues` lets it end
         thread.join(max(0, deadline_s - monotonic()))
         queues.pop(thread, None)
         if thread.is_alive() and not thread.daemon:

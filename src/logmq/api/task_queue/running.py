@@ -8,7 +8,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, contextmanager
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, cast
 
 from msgspec.structs import replace
@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 _log = logger("logmq.jobs")
 
 type LoadTasks = Callable[[], Mapping[str, TaskDefinition]]
-"""Imports a program in a child process, and returns the tasks of its client. It has to survive pickling."""
+"""Returns the tasks of the program's client in a child process. It has to survive pickling."""
 
 _UNKNOWN_TASK = JobRules()
 
@@ -64,6 +64,7 @@ class TaskRunner:
         self._load_tasks = load_tasks
         self._instance = instance
         self._tasks = tasks
+        self._task_names = list(tasks)
         self._handlers = {(handler.group, handler.topic): handler for handler in handlers}
         self._waits = Waits()
         self._unchecked_set_up = {part for one in (*tasks.values(), *handlers) for part in _set_up_of(one.client)}
@@ -76,18 +77,24 @@ class TaskRunner:
 
         The child imports those tasks by the names of their functions, unless it can load the whole client.
         """
-        if self._load_tasks is not None:
-            return {**vars(self), "_tasks": list(self._tasks)}
-        return {**vars(self), "_tasks": {name: one.task for name, one in self._tasks.items()}}
+        state = vars(self).copy()
+        tasks = state.pop("_tasks")
+        if self._load_tasks is None:
+            state["_tasks"] = {name: one.task for name, one in tasks.items()}
+        return state
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         """Restore a runner in a child process, and look up the definition of each task that the child has imported."""
         vars(self).update(state)
         if self._load_tasks is None:
             self._tasks = {name: definition_of(task) for name, task in state["_tasks"].items()}
-        else:
-            loaded = self._load_tasks()
-            self._tasks = {name: loaded[name] for name in state["_tasks"]}
+
+    @cached_property
+    def _tasks(self) -> Mapping[str, TaskDefinition]:
+        """Only for a child that loads the client. A factory must not be called before that child has set itself up."""
+        assert self._load_tasks is not None
+        loaded = self._load_tasks()
+        return {name: loaded[name] for name in self._task_names}
 
     def _handler_of(self, attempt: Attempt) -> EventHandler | None:
         """The declared handler for the group and the topic of an attempt; None if the job calls a task."""

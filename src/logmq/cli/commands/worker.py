@@ -7,6 +7,7 @@ import inspect
 import sys
 import traceback
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from functools import cache, partial
 from importlib import import_module
 from pathlib import Path
@@ -98,7 +99,7 @@ def worker(
     arguments = work_arguments(_values(flags))
     if lifespan is not None:
         arguments["lifespan"] = _imported(lifespan)
-    load_tasks = partial(_tasks_of, application)
+    load_tasks = _TaskLoader(application)
     try:
         work = plan_work(log._tasks, None, None, queues or None, arguments, flag_name, groups or None, load_tasks)
     except (TypeError, ValueError) as error:
@@ -147,8 +148,18 @@ def _client(application: str) -> Log | AsyncLog:
     return log
 
 
-def _tasks_of(application: str) -> Mapping[str, TaskDefinition]:
-    return _client(application)._tasks.by_name
+@dataclass
+class _TaskLoader:
+    """A child imports the program when it unpickles this, as it would for a function."""
+
+    application: str
+
+    def __setstate__(self, state: dict[str, str]) -> None:
+        vars(self).update(state)
+        _imported(self.application)
+
+    def __call__(self) -> Mapping[str, TaskDefinition]:
+        return _client(self.application)._tasks.by_name
 
 
 async def _twin_of(log: AsyncLog) -> Log:

@@ -219,9 +219,10 @@ def test_the_command_runs_tasks_in_processes(logmq_own_broker, tmp_path, method)
 
 
 UNIMPORTABLE = """
-import logmq, math
+import atexit, logmq, math, multiprocessing
 
 def create():
+    atexit.register(print, "exit of", multiprocessing.current_process().name)
     mq = logmq.Client()
     mq.task(name="local")(lambda number: math.factorial(number))
     return mq
@@ -236,6 +237,7 @@ def test_the_commands_processes_run_tasks_that_cannot_be_imported_by_their_names
     code, output = run(command, cwd=tmp_path, variables={"LOGMQ_SERVER": logmq_own_broker.address})
     assert code == 0, output
     assert job.result(30) == 24
+    assert "exit of logmq-worker" in output  # a child drops the exit handlers from before its own set-up
 
 
 @pytest.mark.slow

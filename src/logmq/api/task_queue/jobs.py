@@ -183,27 +183,21 @@ class TaskStatus(_RecordSlot, Generic[R_co]):
         changed = replace(self, **changes)._in_tree(self.tree, self.enqueued_by)
         return changed._with_runs(self.bookmark, self.runs, self.snoozes)
 
+    def __getstate__(self) -> list[Any]:
+        """A pickle has the constructor's arguments, and the slots that are no fields."""
+        return [getattr(self, name, None) for name in (*TaskStatus.__match_args__, *_later_names(self))]
+
+    def __setstate__(self, arguments: list[Any]) -> None:
+        count = len(TaskStatus.__match_args__)
+        TaskStatus.__init__(self, *arguments[:count])
+        for name, value in zip(_later_names(self), arguments[count:], strict=False):  # an older pickle has fewer
+            object.__setattr__(self, name, value)
+
 
 def _later_names(status: TaskStatus[Any]) -> list[str]:
     """What a pickle has after the positional arguments."""
     of_subclass = [field.name for field in fields(status) if field.name not in TaskStatus.__match_args__]
     return [*of_subclass, "_wait_reason", *_RUN_SLOTS, *_TREE_SLOTS]
-
-
-def _arguments_of(status: TaskStatus[Any]) -> list[Any]:
-    return [getattr(status, name, None) for name in (*TaskStatus.__match_args__, *_later_names(status))]
-
-
-def _restore(status: TaskStatus[Any], arguments: list[Any]) -> None:
-    count = len(TaskStatus.__match_args__)
-    TaskStatus.__init__(status, *arguments[:count])
-    for name, value in zip(_later_names(status), arguments[count:], strict=False):  # an older pickle has fewer
-        object.__setattr__(status, name, value)
-
-
-# A pickle has the constructor's arguments, and the slots that are no fields.
-TaskStatus.__getstate__ = _arguments_of  # type: ignore[assignment, method-assign]
-TaskStatus.__setstate__ = _restore  # type: ignore[attr-defined]
 
 
 class TaskFailed(LogMQError):

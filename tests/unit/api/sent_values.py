@@ -19,7 +19,7 @@ from decimal import Decimal
 from fractions import Fraction
 from ipaddress import IPv4Address
 from pathlib import Path
-from typing import Annotated, Any, Generic, Literal, NamedTuple, NewType, TypeAliasType, TypeVar, Union
+from typing import Annotated, Any, Generic, Literal, NamedTuple, NewType, TypeVar, Union
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -27,7 +27,7 @@ import msgspec
 import pydantic
 from pydantic_extra_types.color import Color
 from tests.unit.api.task_values import described, signature
-from typing_extensions import TypedDict
+from typing_extensions import TypeAliasType, TypedDict  # noqa: UP035 - it is another class
 
 from logmq.api.task_queue import messages
 

@@ -10,7 +10,7 @@ from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from fractions import Fraction
 from ipaddress import IPv4Address, IPv6Network
-from typing import Annotated, Any, Generic, NewType, TypeAliasType, TypeVar
+from typing import Annotated, Any, Generic, NewType, TypeVar
 
 import msgspec
 import pydantic
@@ -18,7 +18,7 @@ import pytest
 from pydantic import BaseModel, Field, Json, PlainSerializer, PlainValidator, SecretStr, create_model
 from pydantic_core import core_schema
 from tests.unit.api.task_values import described, needs_pydantic, received, returned, shown, signature
-from typing_extensions import TypedDict
+from typing_extensions import TypeAliasType, TypedDict  # noqa: UP035 - it is another class
 
 from logmq.api.task_queue.keys import key_of
 

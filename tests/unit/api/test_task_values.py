@@ -10,7 +10,7 @@ from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path, PurePosixPath
 from types import ModuleType
-from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeAliasType, TypedDict, TypeVar, no_type_check
+from typing import Annotated, Any, Generic, Literal, NamedTuple, TypedDict, TypeVar, no_type_check
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
@@ -20,6 +20,7 @@ import pytest
 import typing_extensions
 from hypothesis import given
 from hypothesis import strategies as st
+from typing_extensions import TypeAliasType  # noqa: UP035 - it is another class
 
 from logmq.api.task_queue import messages
 from logmq.api.task_queue.options import task_options

@@ -246,7 +246,7 @@ class TaskSignature:
     ) -> tuple[list[T], dict[str, T]]:
         """Apply `convert` to each argument of a call, together with the name of the parameter that takes it."""
         names = self._parameters_for(len(args), *kwargs)
-        positional = list(map(convert, names, args, strict=False))
+        positional = list(map(convert, names, args))  # noqa: B912 - the keyword would slow each call down
         if not kwargs:  # which saves `enqueue_many` some time
             return positional, {}
         named = {name: convert(self._named.get(name, self._other_named), value) for name, value in kwargs.items()}

@@ -142,7 +142,7 @@ def _words(kind: Any, **parsers: Callable[[bytes], object]) -> Callable[[bytes],
 
     def parse(rest: bytes) -> Request:
         words = split_words(rest, _usage(kind.command), names)
-        request: Request = kind(*map(call, parsers.values(), words, strict=False))
+        request: Request = kind(*map(call, parsers.values(), words))  # noqa: B912 - the keyword is slow
         return request
 
     return parse

@@ -14,7 +14,7 @@ from functools import cache
 from importlib.util import find_spec
 from pathlib import Path
 
-_RELEASE = "0.15.0"
+_RELEASE = "0.16.0"
 """The release that these sources are, or will become. CONTRIBUTING.md says when it changes."""
 _RECORDED_COMMIT = "$Format:%H$"
 """Replaced by hatch_build.py and by `git archive` (see .gitattributes)."""

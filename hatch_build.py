@@ -1,7 +1,5 @@
 """Two steps of building a wheel or a source distribution: check the web console, and record the git commit."""
 
-from __future__ import annotations
-
 import runpy
 import tempfile
 from pathlib import Path

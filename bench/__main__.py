@@ -1,7 +1,5 @@
 """Measure scenarios, print their tables and save their results."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

@@ -3,8 +3,6 @@
 It is written as plain SVG, so that the same results give the same bytes, and a test can tell that it is up to date.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from html import escape
 from math import log2

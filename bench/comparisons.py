@@ -1,7 +1,5 @@
 """The tables that set LogMQ's rates against those of the fastest peer. One follows each `<!-- comparison: NAME -->`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple

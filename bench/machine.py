@@ -3,8 +3,6 @@
 A measurement does not begin on a busy machine. If other programs or the host disturb it, it is not published.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import platform

@@ -5,8 +5,6 @@ free memory back to their host. Getting a page again then costs whoever writes t
 and how many pages that are would depend on what ran before.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from functools import cache

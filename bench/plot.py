@@ -1,7 +1,5 @@
 """A scenario's figures as a picture: a panel for each row, and a bar with its range for each column."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from matplotlib.figure import Figure

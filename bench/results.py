@@ -6,8 +6,6 @@ In a page, a table follows `<!-- results: NAME... -->`, or `<!-- results with ra
 its header choose the figures, and its other cells are written from the results of these scenarios.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Runs a scenario in rounds, and summarises each figure over them."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """A disk whose syncs take a millisecond longer, as those of a network volume in a cloud do. It needs a C compiler."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Callable, Iterator

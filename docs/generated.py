@@ -3,8 +3,6 @@
 A page asks for a list with a line such as `<!-- generated: commands -->`, which a git host does not show.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator, Sequence

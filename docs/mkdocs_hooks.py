@@ -5,8 +5,6 @@ own, a source file or a directory listing, becomes a generated page. `generated.
 The design decisions are for maintainers, so they are built only for the links that lead to them, and are not searched.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from pathlib import Path

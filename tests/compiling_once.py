@@ -5,8 +5,6 @@ collect the same files in the same order, so each would compile every module bef
 on each file, the first worker compiles it and the others load the result.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 

@@ -9,8 +9,6 @@ Every file keeps its cheapest tests, and at least one, so every feature is teste
 A test that it does not name is quick, so a new one runs at once.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections import defaultdict

@@ -3,8 +3,6 @@
 A broker's thread may create one just then, by importing a module, and the loop would raise RuntimeError.
 """
 
-from __future__ import annotations
-
 import logging
 
 

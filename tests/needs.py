@@ -3,8 +3,6 @@
 A test declares these with `@pytest.mark.needs("curl", "jq")`. `selection.py` acts on the declarations.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -9,8 +9,6 @@ has a nursery, which has made them once and forks:
 `subprocess` uses `Popen` from here in all tests (conftest.py). To get a new interpreter, run the script `logmq`.
 """
 
-from __future__ import annotations
-
 import atexit
 import ctypes
 import faulthandler

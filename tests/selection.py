@@ -9,8 +9,6 @@
 The first row that fits counts, so the parts are the same on every machine. Property tests also run with `long`.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import time

@@ -1,7 +1,5 @@
 """Writers, a reader and workers that keep going through every fault, and note each time that they make progress."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence

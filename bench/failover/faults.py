@@ -1,7 +1,5 @@
 """A cluster of three brokers on etcd and an S3 server that answers after 30 ms, and what can happen to it."""
 
-from __future__ import annotations
-
 import re
 import signal
 import time

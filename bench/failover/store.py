@@ -4,8 +4,6 @@ A real one on the same two cores would spend milliseconds of processor time on e
 reads of a takeover would then measure that server, whereas S3 answers them all at once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import threading

@@ -3,8 +3,6 @@
 The libraries are fetched once by `mvn` and stay in the system's directory for temporary files.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import shutil

@@ -8,8 +8,6 @@ The CRC-32C covers everything from the attributes on, so the base offset may be 
 Source: https://kafka.apache.org/documentation/#recordbatch
 """
 
-from __future__ import annotations
-
 import struct
 import time
 

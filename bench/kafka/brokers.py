@@ -1,7 +1,5 @@
 """Apache Kafka, and the sinks that stand for no broker at all."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

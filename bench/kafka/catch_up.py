@@ -4,8 +4,6 @@ The clients build their requests by hand, and the consumers decode no records. E
 machine's processors, and so hide the difference between brokers.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import socket
 import struct

@@ -1,7 +1,5 @@
 """confluent-kafka as all brokers are measured with it: one set of settings, topics, and a check of what is stored."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from confluent_kafka import Consumer, Producer, TopicPartition

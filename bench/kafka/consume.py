@@ -1,7 +1,5 @@
 """How fast one client reads back what was just produced, and what that costs the broker."""
 
-from __future__ import annotations
-
 import time
 
 from confluent_kafka import TopicPartition

@@ -1,7 +1,5 @@
 """How fast one client fills one partition, every batch acknowledged, and what that costs the broker."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 

@@ -5,8 +5,6 @@ Every answer has the same length, since the topic has; its error code stands at 
     size i32 | correlation id i32 | 1 i32 | topic string | 1 i32 | partition i32 | error i16 | ...
 """
 
-from __future__ import annotations
-
 import struct
 from collections import Counter
 from dataclasses import dataclass

@@ -6,8 +6,6 @@
 Source: https://kafka.apache.org/protocol.html
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 

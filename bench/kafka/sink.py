@@ -7,8 +7,6 @@ was asked for. Topics are named `<word>-<size of a value>` and have one partitio
     Produce 3-7   Fetch 4   ListOffsets 1   Metadata 1   ApiVersions 0
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 import sys

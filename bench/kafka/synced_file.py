@@ -4,8 +4,6 @@ One thread writes all that has come with one call. Meanwhile another syncs what 
 long.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable

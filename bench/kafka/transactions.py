@@ -1,7 +1,5 @@
 """How many transactions of 100 records one producer completes, one after the other."""
 
-from __future__ import annotations
-
 import time
 
 from confluent_kafka import Producer

@@ -3,8 +3,6 @@
 type u8 | channel u16 | size u32 | payload | 0xCE        the payload of a method starts with its class and its id
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 

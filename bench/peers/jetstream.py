@@ -5,8 +5,6 @@ r"""NATS JetStream as the generator speaks it.
 Each client has an inbox of its own, to which acknowledgements come. A refusal is such a message with an "error" in it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """LogMQ as it is installed, `sync=always`."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence

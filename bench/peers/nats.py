@@ -1,7 +1,5 @@
 """NATS JetStream on files, synced before every acknowledgement."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import socket

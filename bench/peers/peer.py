@@ -1,7 +1,5 @@
 """What a comparison needs of a broker."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Protocol

@@ -1,7 +1,5 @@
 """Server processes: started, awaited, stopped."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import subprocess

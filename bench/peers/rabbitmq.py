@@ -1,7 +1,5 @@
 """RabbitMQ as one node on the loopback interface. Its quorum queues sync their log before they act on a change."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

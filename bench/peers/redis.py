@@ -1,7 +1,5 @@
 """Redis Streams, by default with the append-only file synced before every acknowledgement."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 from collections.abc import Iterator

@@ -6,8 +6,6 @@ r"""Redis streams as the generator speaks them (RESP 2).
 An acknowledgement is two lines, the first one begins with `$`; an error is one line that begins with `-`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The same empty coroutine as a job of each library, with 50 at a time."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable

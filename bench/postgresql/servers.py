@@ -1,7 +1,5 @@
 """A PostgreSQL with default settings, and two brokers on it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tasks and an event handler that note when they run, in a file that the measuring process reads."""
 
-from __future__ import annotations
-
 import struct
 import time
 from pathlib import Path

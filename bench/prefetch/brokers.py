@@ -1,7 +1,5 @@
 """Brokers for which a worker has to wait: on a slow disk, far away, or in a cluster."""
 
-from __future__ import annotations
-
 import select
 import socket
 import time

@@ -1,7 +1,5 @@
 """What the workers are given to do. Each load returns its figures by name."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator

@@ -5,8 +5,6 @@
 The processor time includes the broker's, and depends little on what else the machine is doing.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

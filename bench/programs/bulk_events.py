@@ -6,8 +6,6 @@ confluent-kafka encodes and decodes with msgspec, or with pydantic for its model
 back equal. The two clients take turns, and each ratio is the median of the turns' ratios.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import defaultdict

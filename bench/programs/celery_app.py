@@ -1,7 +1,5 @@
 """A Celery app with default settings and tasks that do nothing. As a program, it measures so many of them."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -6,8 +6,6 @@ each program imports its library itself.
 
 # ruff: noqa: PLC0415
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

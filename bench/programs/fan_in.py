@@ -1,7 +1,5 @@
 """A job that sums the results of many others, on LogMQ or as Celery's chord. As a program, it measures one."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -4,8 +4,6 @@ The events are dicts of about 130 bytes, with 10,000 different keys. confluent-k
 with the standard library's and with msgspec's, which LogMQ uses. Only LogMQ checks that a value can be read back.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable, Iterator

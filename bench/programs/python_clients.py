@@ -8,8 +8,6 @@ memory      peak memory of a process that sends and then reads 100,000 messages,
 Messages have a key and 100 bytes, and the topics four partitions. All producers are idempotent and wait for the disk.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -3,8 +3,6 @@
 BENCH_KIND=tree|plain|chord python -m bench.programs.trees BRANCH_COUNT LEAF_COUNT
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

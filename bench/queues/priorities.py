@@ -1,7 +1,5 @@
 """Priorities in a long backlog: how soon an urgent job starts, and what a backlog of mixed priorities costs."""
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

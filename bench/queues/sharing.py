@@ -1,7 +1,5 @@
 """Share consumers of confluent-kafka that take batches of 100 jobs and acknowledge them."""
 
-from __future__ import annotations
-
 import time
 from concurrent.futures import ProcessPoolExecutor
 from multiprocessing import get_context

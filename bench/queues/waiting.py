@@ -1,7 +1,5 @@
 """Workers that wait: how soon they get a new job, and a delayed one among millions."""
 
-from __future__ import annotations
-
 import socket
 import time
 from pathlib import Path

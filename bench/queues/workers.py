@@ -4,8 +4,6 @@ Each sends the acknowledgement and the next request in one write, and waits for 
 them, and does as little as possible for each job.
 """
 
-from __future__ import annotations
-
 import re
 import select
 import socket

@@ -1,7 +1,5 @@
 """What a login and a thousand access rules add to the broker's processor time for producing."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a continuous backup to a directory costs producers, and the time and memory of a restore."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """A job that saves its bookmark in a loop: against one that sends, and against the steps of a DBOS workflow."""
 
-from __future__ import annotations
-
 import statistics
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Eight consumers catch up from a cold page cache while a producer writes, on LogMQ and on Apache Kafka."""
 
-from __future__ import annotations
-
 from statistics import median, quantiles
 
 from bench.kafka.brokers import ApacheKafka, warm_up_s

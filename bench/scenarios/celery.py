@@ -1,7 +1,5 @@
 """LogMQ and Redis as the broker and result backend of the same Celery app."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

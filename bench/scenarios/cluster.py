@@ -4,8 +4,6 @@ The engine alone, without a protocol around it: appends as the broker makes them
 Both services are the tests' own; neither syncs as one would let it in production, and all share the machine's cores.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import statistics

@@ -4,8 +4,6 @@ Counted in virtual time on the real engine, one broker of them at its share of t
 A lane has one leader, so that no more brokers than lanes carry anything. Prices are S3's and AWS' list prices.
 """
 
-from __future__ import annotations
-
 import asyncio
 import statistics
 from dataclasses import asdict, dataclass, replace

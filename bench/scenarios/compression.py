@@ -3,8 +3,6 @@
 The events are encoded in advance, so that the cost of compression is not hidden behind that of JSON.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """A broker inside a program: its start, its appends against sqlite3, and what one more test costs."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import subprocess

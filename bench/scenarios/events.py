@@ -4,8 +4,6 @@ Each broker is called through its own asyncio client, by the same code. Values h
 subject. Its logs are filled without waiting for each sync, and it is then restarted with `sync_interval: always`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable

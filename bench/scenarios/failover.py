@@ -1,7 +1,5 @@
 """How long the clients of a cluster wait under faults, which follow each other in the same cluster."""
 
-from __future__ import annotations
-
 import logging
 import time
 

@@ -3,8 +3,6 @@
 Of a hundred jobs, one has failed and one is retrying. The goals are 200 ms for a view, and 2 s for the search.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from contextlib import closing

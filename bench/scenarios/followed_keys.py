@@ -5,8 +5,6 @@ keys, or gives some of its messages to the followers. They are subscriptions of 
 The goal is less than a tenth of its rate, or a quarter if every message has a follower.
 """
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import time

@@ -1,7 +1,5 @@
 """How long a broker takes to start, empty and with 1 GiB of small messages, and its memory when idle."""
 
-from __future__ import annotations
-
 import threading
 import time
 from contextlib import ExitStack

@@ -4,8 +4,6 @@ The command is timed from its start to its exit. MirrorMaker is timed only from 
 without its exactly-once mode, and has large batches.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 Each job has a small result. Memory is compared with that of the broker before the first job.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from http.client import HTTPConnection
 from random import Random

@@ -1,7 +1,5 @@
 """The same Kafka client against LogMQ, Apache Kafka, and two sinks that show the limits of the client and disk."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from bench.kafka import client, consume, produce, transactions

@@ -4,8 +4,6 @@ One log serves all measurements: 100 keys have 100 events each, spread evenly, a
 It is filled without the clients, which would take longer than all the rest: LogMQ gets Kafka batches of 1,000 events.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import socket

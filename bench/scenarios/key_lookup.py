@@ -4,8 +4,6 @@ librdkafka fills four partitions of a real broker with values of 100 bytes. Half
 the topic, half for keys that it does not have. The figures are the broker's processor time and memory.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from http.client import HTTPConnection
 from random import Random

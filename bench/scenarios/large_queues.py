@@ -3,8 +3,6 @@
 Each case has a broker of its own, and its steps build on each other.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Iterator

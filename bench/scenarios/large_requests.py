@@ -6,8 +6,6 @@ exist, and by an administrator. The table has, for each request, the longest wai
 the processor time of the event loop's longest turn: on a busy machine, only that says something about the broker.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 import sys

@@ -4,8 +4,6 @@ Messages carry the moment at which they were sent. They are produced over a conn
 its time has come; subscribers are plain sockets in one process, read as soon as there is something.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import re
 import selectors

@@ -3,8 +3,6 @@
 Each age is synthesised (tests/simulation/old_broker.py), with its files in memory so that this takes only minutes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import tempfile

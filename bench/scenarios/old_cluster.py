@@ -4,8 +4,6 @@ One broker leads 64 partitions that have received 1 MB/s for a day or a year. Th
 object store is in memory and answers after 50 ms. bench/results/README.md has the counts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import resource
 

@@ -12,8 +12,6 @@ Both servers sync before each answer, redis-py parses with hiredis, and messages
 compared with `redis.asyncio`. `Broker` runs inside the measuring process, so its processor time counts as the client's.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

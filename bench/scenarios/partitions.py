@@ -1,7 +1,5 @@
 """What it costs a commit to touch 1,000 partitions instead of one."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 

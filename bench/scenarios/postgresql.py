@@ -1,7 +1,5 @@
 """Two brokers on PostgreSQL alone: beside PgQueuer and Procrastinate, and as a guest in the database."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 There is one worker with eight threads. The mixes of 1 ms and 5 s jobs have two workers with one thread each.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, closing
 from functools import partial

@@ -1,7 +1,5 @@
 """Producers without consumers, against Redis Streams: single messages, bulk sends from Python, and pipelining."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager

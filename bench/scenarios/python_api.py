@@ -1,7 +1,5 @@
 """The Python API against other Python clients of the same broker. Each measurement has a new process."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Queues: their throughput against other brokers, their latency, and long backlogs."""
 
-from __future__ import annotations
-
 from bench.kafka.brokers import ApacheKafka
 from bench.peers.logmq import LogMQ
 from bench.queues import sharing, waiting

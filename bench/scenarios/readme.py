@@ -1,7 +1,5 @@
 """The four rows of the README's table, in one short run."""
 
-from __future__ import annotations
-
 from bench.rounds import Rows, Run
 from bench.scenarios.produce import compare_sends
 from bench.scenarios.tasks import compare_threads

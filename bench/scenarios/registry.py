@@ -1,7 +1,5 @@
 """The schema registry's start and memory with few and many versions, and the processor time of a lookup."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

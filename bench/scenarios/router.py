@@ -1,7 +1,5 @@
 """Empty tasks with results, directly and through nginx with TLS. The router shares the machine with everything else."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

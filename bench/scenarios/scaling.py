@@ -3,8 +3,6 @@
 A cluster is as fast as its busiest broker, so this needs no more cores than one broker does.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ spread over 20 seconds; in the second all schedules are due at the same moment. 
 compared with that of the same broker before it had schedules.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The peak memory of one broker on PostgreSQL, with a small memory budget and with an ample one."""
 
-from __future__ import annotations
-
 import os
 from collections import deque
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Live traffic to one group and to ten: latency and processor time at a fixed rate, and the rate of a closed loop."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from importlib.metadata import version
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Messages per second of LogMQ, Redis Streams and NATS JetStream, which all sync before they acknowledge."""
 
-from __future__ import annotations
-
 from bench.peers.logmq import LogMQ
 from bench.peers.nats import Nats
 from bench.peers.redis import Redis

@@ -1,7 +1,5 @@
 """The processor time of single calls: converting an argument, and asking for a job's status."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Mapping

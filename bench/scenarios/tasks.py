@@ -6,8 +6,6 @@ column says otherwise.
 In `fan-in`, both servers sync before each answer.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """What exclusive keys cost: the rate of a backlog, another tenant's wait behind a large one, and a job's memory."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """What a broker with a small memory budget reads and holds in order to deliver records, jobs and results."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

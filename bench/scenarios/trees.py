@@ -1,7 +1,5 @@
 """A tree of 100,000 empty members in three levels, against the same jobs without a tree and against Celery's chord."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

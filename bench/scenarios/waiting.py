@@ -1,7 +1,5 @@
 """The processor time that a broker spends on clients that wait: idle workers, and consumers of many partitions."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

@@ -10,8 +10,6 @@ jobs that compute.
 arq needs an older redis-py than the other benchmarks, so the first run installs the peers into `.venv/job-queues`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """For each broker, a producer and the kinds of consumers, through its usual Python client."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable

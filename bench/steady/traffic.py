@@ -5,8 +5,6 @@ In the closed loop, the producer stays a fixed number of messages ahead of the h
 process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import multiprocessing

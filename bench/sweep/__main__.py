@@ -1,7 +1,5 @@
 """Time each feature through each interface at two sizes, and rank the rows. Saves no results."""
 
-from __future__ import annotations
-
 import argparse
 import gc
 import logging

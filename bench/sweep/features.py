@@ -1,7 +1,5 @@
 """The table of the sweep. Each action returns how many items it has dealt with, which must be all."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from operator import attrgetter, itemgetter
 from pathlib import Path

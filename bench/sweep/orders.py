@@ -1,7 +1,5 @@
 """The inputs of the sweep: irregular orders. A new seed gives inputs that no code has been tuned to."""
 
-from __future__ import annotations
-
 import csv
 import json
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Compares the rows of the sweep, and prints them with the worst ones."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from bench.results import format_number, row_line

@@ -1,7 +1,5 @@
 """What one measurement works with: its own topic, application and orders, and a client for each interface."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

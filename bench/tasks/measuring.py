@@ -3,8 +3,6 @@
 python -m bench.tasks.measuring MODULE BACKLOG_COUNT CALLS_S WORKER_COMMAND...
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

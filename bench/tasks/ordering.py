@@ -11,8 +11,6 @@ that enqueues quickly would take the processors from its own worker, for tasks t
 enqueue so many tasks a second, and one of them waits for its results.
 """
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 import os

@@ -1,7 +1,5 @@
 """A task with real arguments: it takes an order of five lines with unset defaults, and returns an invoice."""
 
-from __future__ import annotations
-
 import os
 from datetime import UTC, datetime
 from functools import cache

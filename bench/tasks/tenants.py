@@ -4,8 +4,6 @@ python -m bench.tasks.tenants BROKER_PID drain TASK COUNT
 python -m bench.tasks.tenants BROKER_PID enter KEY_COUNT COUNT
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -1,7 +1,5 @@
 """What the task does in every library. Its application, worker and caller share a working directory."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The largest HTTP requests, and those with the largest answers."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from collections.abc import Callable, Iterator

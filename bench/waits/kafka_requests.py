@@ -1,7 +1,5 @@
 """A large request for every Kafka API, made from its schema: its arrays have many items, and its texts are names."""
 
-from __future__ import annotations
-
 import dataclasses
 import struct
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The text commands with the largest answers."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Iterator
 from functools import partial

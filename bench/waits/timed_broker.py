@@ -5,8 +5,6 @@ time of the longest one so far. The words are those of the `logmq` command. The 
 cannot be measured from inside.
 """
 
-from __future__ import annotations
-
 import mmap
 import selectors
 import struct

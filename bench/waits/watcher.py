@@ -1,7 +1,5 @@
 """The client that waits: it sends PING every millisecond, from a process of its own."""
 
-from __future__ import annotations
-
 import multiprocessing
 import socket
 import time

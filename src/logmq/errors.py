@@ -39,8 +39,6 @@
 Details are attributes; the message is `str(error)`. Each front-end has one table from these classes to its own codes.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 

@@ -1,7 +1,5 @@
 """The types that all layers share: partitions, topics, their settings, and where a partition begins and ends."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from enum import StrEnum

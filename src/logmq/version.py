@@ -5,8 +5,6 @@ Wheels, source distributions and `git archive` have the commit written into this
 start, so an editable install is right after `git pull`. Sources that have neither are `0.2.0+unknown`.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import sys

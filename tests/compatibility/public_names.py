@@ -6,8 +6,6 @@ The reference is generated from the code, so a removed name would vanish from it
 command, call, metric or the like, and after a colon its flags, parameters or labels.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 

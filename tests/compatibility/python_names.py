@@ -1,7 +1,5 @@
 """Finds the public Python names, with those of constructors, parameters and attributes."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Iterable, Iterator
 from importlib import import_module

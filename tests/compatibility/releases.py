@@ -1,7 +1,5 @@
 """The list of the releases so far, and their sources from the git history."""
 
-from __future__ import annotations
-
 import subprocess
 import tarfile
 from functools import cache

@@ -1,7 +1,5 @@
 """Starts the processes of `shop.py`."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping

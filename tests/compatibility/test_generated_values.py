@@ -4,8 +4,6 @@ Only corrections may differ: a value that 0.10.0 refused may be accepted, and on
 was sent.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

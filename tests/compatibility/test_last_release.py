@@ -1,7 +1,5 @@
 """The last release's programs work with today's broker. Its broker is refused, and refuses today's data."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -1,7 +1,5 @@
 """The package is replaced under a running worker, whose next children would import another version."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 

@@ -1,7 +1,5 @@
 """Today's defaults for events apply to what the last release has stored, and its exports can be imported."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -6,8 +6,6 @@
 pydantic, so `pydantic` runs the tests of tasks' values with 2.12 and with the locked version.
 """
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Appends of record batches, and their offsets."""
 
-from __future__ import annotations
-
 from tests.support.batches import with_producer
 
 from logmq.model import TopicPartition

@@ -1,7 +1,5 @@
 """Appending to a plain log, and reading all of it."""
 
-from __future__ import annotations
-
 from tests.contract.stores import append
 
 from logmq.model import TopicPartition

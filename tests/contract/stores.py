@@ -1,7 +1,5 @@
 """The implementations of the storage contract, prepared for one test."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field

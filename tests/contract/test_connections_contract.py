@@ -1,7 +1,5 @@
 """Pausing, deadlines, draining and closing are the same for text, Kafka and HTTP."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import dataclass

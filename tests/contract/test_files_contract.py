@@ -1,7 +1,5 @@
 """The contract of `Files`, apart from power cuts, tested on a real directory and on the simulated disk."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Iterator
 from pathlib import Path

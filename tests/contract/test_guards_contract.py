@@ -1,7 +1,5 @@
 """The storage contract for guards: an append is stored only if no write since its verdict concerns it."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The contract of `Meta` for entries, tested locally and on a cluster whose services sometimes do not answer."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

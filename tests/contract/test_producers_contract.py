@@ -1,7 +1,5 @@
 """The storage contract for the expiry of idempotent producers, and for topics that are only compacted."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

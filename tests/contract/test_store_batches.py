@@ -1,7 +1,5 @@
 """The storage contract for the `batch` format: offsets are record numbers, idempotent producers are stored once."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

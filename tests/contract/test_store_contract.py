@@ -1,7 +1,5 @@
 """The storage contract, tested on every engine."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from pathlib import Path

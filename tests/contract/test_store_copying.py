@@ -1,7 +1,5 @@
 """What copying a log from another store requires of an engine: the same offsets, gaps and producers."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Deleted records are in no file and in no object once the documented time has passed, and nothing else is lost."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Iterable

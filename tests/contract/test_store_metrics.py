@@ -1,7 +1,5 @@
 """The counters and statistics of every engine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

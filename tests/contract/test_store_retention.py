@@ -1,7 +1,5 @@
 """Retention deletes all expired records and no others, on every engine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

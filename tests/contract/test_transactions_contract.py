@@ -1,7 +1,5 @@
 """The storage contract for transactions: what readers see, before and after a restart."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Builds the appends of transactional producers, and the markers of their coordinator."""
 
-from __future__ import annotations
-
 from tests.support.batches import in_transaction
 
 from logmq.model import TopicPartition

@@ -6,8 +6,6 @@ not sent, nothing lost that a reader has seen, and the files must consist of fra
 The clients end with each round, unlike those of `together/campaign.py` outlive their broker.
 """
 
-from __future__ import annotations
-
 import shutil
 import socket
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Show a broker's output when one of these tests fails."""
 
-from __future__ import annotations
-
 import pytest
 from tests.integration.on_failure import pytest_runtest_makereport
 

@@ -4,8 +4,6 @@ Each transaction has messages and the offsets to which they were read. So the co
 order, and nothing of transactions that were aborted, whoever ended them: those have messages in wrong partitions.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

@@ -3,8 +3,6 @@
 Every message contains its identity, so that a reader can recreate it and compare every byte.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from typing import NamedTuple

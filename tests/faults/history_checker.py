@@ -5,8 +5,6 @@ consumers read at any time, and the offsets from which groups continued. A messa
 not, and so may one that a restore has put in doubt.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, replace

@@ -3,8 +3,6 @@
 Jobs are known by their values, which are unique. All times are seconds of one monotonic clock.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field

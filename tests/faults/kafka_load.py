@@ -5,8 +5,6 @@ the client got anything. There are three kinds of producers: `exact` is idempote
 and `again` retries without idempotence.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from random import Random

@@ -1,7 +1,5 @@
 """Compares the answers that clients got with the files and with what the broker serves."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from pathlib import Path

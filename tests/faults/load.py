@@ -4,8 +4,6 @@ Every payload is identified by three numbers (round, client, and the client's co
 a file can be recreated and compared byte by byte.
 """
 
-from __future__ import annotations
-
 import re
 import selectors
 import socket

@@ -10,8 +10,6 @@ is shut down may return without an error although its data is lost. After a real
 it.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

@@ -1,7 +1,5 @@
 """What a broker's process uses: memory, disk and open files. Those are counted by kind, to show where a leak is."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass

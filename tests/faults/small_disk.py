@@ -1,7 +1,5 @@
 """File systems of a few megabytes, to test a disk that is really full."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

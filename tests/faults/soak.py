@@ -4,8 +4,6 @@ Each kind of client is a loop in its own thread: one visit after another, each w
 memory, descriptors and disk is sampled and must not grow.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import Callable

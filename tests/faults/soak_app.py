@@ -4,8 +4,6 @@ Each job has a token that no other has. Every attempt appends it to a file, so t
 the broker, and after retention has deleted the records.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -4,8 +4,6 @@ An injection names system calls, their result, and when it applies: `fdatasync:e
 of each thread, counted from the moment when strace is attached. With a path, only calls on that file count.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterator, Sequence

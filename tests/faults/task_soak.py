@@ -5,8 +5,6 @@ checks how they have ended. No scenario counts on anything being quick. If a job
 hour or its queue is paused, and the scenario releases it.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

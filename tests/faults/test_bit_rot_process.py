@@ -1,7 +1,5 @@
 """Bits that flip on the disk: the damage is reported for its exact range, and everything else is served."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

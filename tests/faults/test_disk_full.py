@@ -3,8 +3,6 @@
 Once on a real file system of 24 MiB (needs root), once with a limit on the size of files, which any user may set.
 """
 
-from __future__ import annotations
-
 import os
 import resource
 from collections.abc import Iterator

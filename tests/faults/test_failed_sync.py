@@ -3,8 +3,6 @@
 The errors are injected into a running broker by strace, and counted from then on.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from time import monotonic
 

@@ -1,7 +1,5 @@
 """On a real disk that is full, workers and consumers finish their backlog without an operator."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import httpx

@@ -3,8 +3,6 @@
 Each test runs in a process of its own, because writing to a mapped file on a full disk raises SIGBUS.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Callable, Iterator

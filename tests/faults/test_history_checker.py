@@ -1,7 +1,5 @@
 """The checker of Kafka histories finds each anomaly in a history that has it, and none in a good one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from copy import deepcopy
 

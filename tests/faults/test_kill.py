@@ -1,7 +1,5 @@
 """kill -9 at random moments under load, over and over on one growing data directory: see `campaign`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

@@ -1,7 +1,5 @@
 """Power cuts on real ext4 and xfs file systems under a loaded broker: see `campaign` and `loop_disk`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """G10 with a real broker under `kill -9`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A container whose only writable place is the data directory, as in compose.yaml."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Many threads read while the logs change under them, with a cold page cache and pauses at random lines (G2, G10)."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from bisect import bisect_left

@@ -1,7 +1,5 @@
 """Clients of all protocols come and go for a long time, and the broker's use of resources does not grow."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

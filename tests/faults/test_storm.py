@@ -1,7 +1,5 @@
 """Real workers on threads, in coroutines and in child processes are killed, suspended and redeployed: see `storm`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tasks of every kind run for a long time with the right outcomes, and the broker's use of resources levels off."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress

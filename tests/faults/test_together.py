@@ -1,7 +1,5 @@
 """Everything at once, with clients that outlive every fault: see `together/campaign.py`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Programs that read, change and write messages in transactions do it exactly once under kill -9: see `copying`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

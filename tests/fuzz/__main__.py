@@ -4,8 +4,6 @@ Atheris (https://github.com/google/atheris) is not among what `make` installs: `
 `--` goes to its libFuzzer, such as `-- -max_total_time=600`; new inputs are kept in the directory that --keep names.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from itertools import count

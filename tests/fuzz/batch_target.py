@@ -1,7 +1,5 @@
 """The fuzz target for record batches: they are validated, given offsets, found again and split into records."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """Runs a fuzz target on inputs from a seed, and checks that its memory does not grow."""
 
-from __future__ import annotations
-
 import ctypes
 import gc
 import os

@@ -1,7 +1,5 @@
 """The fuzz target for HTTP, from a connection's first byte to the broker: no request may get status 500."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable
 from random import Random

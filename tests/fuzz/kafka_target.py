@@ -1,7 +1,5 @@
 """Requests of the Kafka protocol, from their framing to the broker: each is answered or ends its connection."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import Awaitable, Callable

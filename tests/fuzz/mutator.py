@@ -1,7 +1,5 @@
 """Mutates a corpus. The seed and an input's number determine it, whatever inputs came before."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Sequence
 from random import Random

@@ -1,7 +1,5 @@
 """An in-process broker for targets that go beyond a parser, and a check that it logs no unexpected error."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator

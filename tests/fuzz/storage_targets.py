@@ -1,7 +1,5 @@
 """Fuzz targets for the files that recovery reads: journal, index and checkpoint."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress

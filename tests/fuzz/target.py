@@ -4,8 +4,6 @@ An input is fine if the parser takes it or refuses it with an error that it docu
 so is memory that grows with the number of inputs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from dataclasses import dataclass

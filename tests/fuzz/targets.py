@@ -1,7 +1,5 @@
 """The list of all fuzz targets."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from tests.fuzz.batch_target import BATCHES

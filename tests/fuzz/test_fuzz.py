@@ -1,7 +1,5 @@
 """Fuzzes each parser: an input is accepted or refused with a documented error, and memory use stays flat."""
 
-from __future__ import annotations
-
 from itertools import count
 from mmap import mmap
 

@@ -1,7 +1,5 @@
 """The fuzz target for the text parser: however input is split, it yields the same requests and buffers little."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any

@@ -3,8 +3,6 @@
 What a campaign found is added to it by hand, under a name that tells what it was.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import io
 import json

@@ -1,7 +1,5 @@
 """The directories that earlier releases have written."""
 
-from __future__ import annotations
-
 import tarfile
 from collections.abc import Iterator
 from contextlib import contextmanager

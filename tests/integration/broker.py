@@ -3,8 +3,6 @@
 Every broker that a test started is in `STARTED` until the test is over; when it fails, what they printed is shown.
 """
 
-from __future__ import annotations
-
 import os
 import resource
 import signal

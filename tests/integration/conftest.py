@@ -1,7 +1,5 @@
 """Brokers for integration tests."""
 
-from __future__ import annotations
-
 import multiprocessing
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A minimal client: a socket, lines, and a deadline for every wait. Independent of `logmq.client`."""
 
-from __future__ import annotations
-
 import select
 import selectors
 import socket

@@ -1,7 +1,5 @@
 """When a test fails, what its brokers printed is shown beside it."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from typing import Any
 

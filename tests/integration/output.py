@@ -1,7 +1,5 @@
 """What a child process prints, gathered while it runs, so that a test can wait for words instead of time."""
 
-from __future__ import annotations
-
 import json
 import re
 import threading

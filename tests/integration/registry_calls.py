@@ -1,7 +1,5 @@
 """Requests to a broker's schema registry."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import httpx

@@ -1,7 +1,5 @@
 """A broker that can lose its newest data and come back on its port, while its clients keep running."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import time

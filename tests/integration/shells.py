@@ -1,7 +1,5 @@
 """Runs a line in a shell, as a reader of the manual would."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 Written against docs/reference/formats.md and not with `logmq.records`, so that a mistake there is seen here.
 """
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The topic `events` of the stored directories, which has a `compression.type`."""
 
-from __future__ import annotations
-
 from tests.integration.broker import BrokerProcess
 
 from logmq import Client

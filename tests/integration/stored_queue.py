@@ -1,7 +1,5 @@
 """A queue with a job in every state, for tests that store it and open it again somewhere else."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from urllib.request import urlopen

@@ -1,7 +1,5 @@
 """LogMQ's own clients keep running while their broker loses its newest data, or all of it."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

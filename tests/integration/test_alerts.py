@@ -1,7 +1,5 @@
 """Healthy work fires none of the shipped alerts, and broken work does. Prometheus' own `promtool` evaluates them."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

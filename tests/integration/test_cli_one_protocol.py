@@ -1,7 +1,5 @@
 """`logmq consume` and `logmq work` on ports that accept only one protocol."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

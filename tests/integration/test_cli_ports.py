@@ -1,7 +1,5 @@
 """`logmq topic` and `logmq group` on ports that accept only one protocol."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

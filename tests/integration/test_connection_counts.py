@@ -1,7 +1,5 @@
 """How many connections each kind of program keeps. Operators size their limits by these counts, so none may grow."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`logmq consume` from and until a position that only the broker can find."""
 
-from __future__ import annotations
-
 import time
 from datetime import datetime
 

@@ -4,8 +4,6 @@
 rule for dead connections ends a wait before the test's own limit.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import select

@@ -1,7 +1,5 @@
 """What `logmq topic` and `logmq group` print about a real broker with compaction and transactions, and `group seek`."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

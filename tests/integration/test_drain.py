@@ -1,7 +1,5 @@
 """When the broker stops or the client quits under load, acknowledgements still reach the client."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import threading

@@ -1,7 +1,5 @@
 """`logmq topic empty`, and the call behind it."""
 
-from __future__ import annotations
-
 import pytest
 from confluent_kafka import Producer
 from tests.unit.cli.logmq_command import logmq

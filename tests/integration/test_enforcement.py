@@ -1,7 +1,5 @@
 """Superusers and access rules never look as if they protected a broker that lets everybody in."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import httpx

@@ -1,7 +1,5 @@
 """A newcomer can run the examples of the guides on one broker, whichever page comes first."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Topics as text: what the command line and HTTP export gives the same records when it is stored again."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """More partitions than the process may have open files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

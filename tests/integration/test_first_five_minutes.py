@@ -4,8 +4,6 @@ Commands are typed into a shell as they stand in the documents. The long tests b
 checkout and nothing installed.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The setting `initial_root_password`."""
 
-from __future__ import annotations
-
 import httpx
 import pytest
 from tests.integration.broker import BrokerProcess

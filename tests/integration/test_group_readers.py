@@ -1,7 +1,5 @@
 """`logmq consume --group`: others see who reads, cannot move the offsets meanwhile, and are not kept out."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import subprocess

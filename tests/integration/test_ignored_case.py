@@ -1,7 +1,5 @@
 """Topics whose names differ only in case, on file systems that distinguish them and on those that do not."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterator

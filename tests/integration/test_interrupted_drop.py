@@ -1,7 +1,5 @@
 """A drop that a crash cut off between Meta and the files."""
 
-from __future__ import annotations
-
 import sqlite3
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The examples of the README and of the guides to jobs and handlers work as a reader would run them."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """A broker from its start to its end: banner, refusals to start, settings, log lines, and stops that lose nothing."""
 
-from __future__ import annotations
-
 import re
 import signal
 import socket

@@ -1,7 +1,5 @@
 """No client, however many, slow, fast, greedy or mad, takes the broker down, fills its memory or holds up others."""
 
-from __future__ import annotations
-
 import random
 import resource
 from collections.abc import Iterator

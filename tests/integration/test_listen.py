@@ -1,7 +1,5 @@
 """More addresses than the port: each for every protocol, or for one alone."""
 
-from __future__ import annotations
-
 import re
 import socket
 import subprocess

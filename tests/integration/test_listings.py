@@ -1,7 +1,5 @@
 """`logmq topic list` and `group list` on a real broker: sizes and lag of everything, in a few requests."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

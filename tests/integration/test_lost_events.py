@@ -1,7 +1,5 @@
 """`logmq group` says what retention has deleted before a group had read it."""
 
-from __future__ import annotations
-
 import json
 
 from tests.support.waiting import until

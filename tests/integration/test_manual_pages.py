@@ -1,7 +1,5 @@
 """The tutorial and the concepts: a reader who follows them sees what they describe."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

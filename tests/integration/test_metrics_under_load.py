@@ -1,7 +1,5 @@
 """`GET /metrics` of a broker at work: what it says adds up with what its clients did."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing

@@ -5,8 +5,6 @@ What only concerns one protocol stands with it: `test_limits.py` (text), `http/t
 `tests/simulation/product/test_bystanders.py`.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Iterator

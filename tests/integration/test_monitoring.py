@@ -1,7 +1,5 @@
 """The dashboard and the alerts: each metric and label that they name is one that a broker serves."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Settings that had no effect when they were stored, or are older than the records, delete nothing."""
 
-from __future__ import annotations
-
 import base64
 import json
 import shutil

@@ -1,7 +1,5 @@
 """With default options and an outbox, total outages fire the shipped alerts in a running Prometheus."""
 
-from __future__ import annotations
-
 import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor

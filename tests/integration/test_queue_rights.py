@@ -1,7 +1,5 @@
 """What a user with few rights can make queues and backups do, on a broker with access rules."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A cached receipt of a blocking client, after a single broker has gone back to a copy of its directory."""
 
-from __future__ import annotations
-
 import pytest
 from tests.integration.restored import restorable
 

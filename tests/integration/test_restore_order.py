@@ -1,7 +1,5 @@
 """`logmq restore --into` keeps the order of keys that have moved between partitions."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 

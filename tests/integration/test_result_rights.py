@@ -1,7 +1,5 @@
 """Who may store and read the results of jobs, and cancel running ones, on a broker with access rules."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

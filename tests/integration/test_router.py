@@ -1,7 +1,5 @@
 """Every kind of client works with one wss:// address, behind a real nginx with TLS."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Schedules on a single broker, through the Python API, HTTP and the command line."""
 
-from __future__ import annotations
-
 import json
 import logging
 import subprocess

@@ -1,7 +1,5 @@
 """An import from an awkward registry copies all that it can, and keeps the meaning of ids and configs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """The schema registry of a real broker: Confluent's serializers, the command line, restores and lost files."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

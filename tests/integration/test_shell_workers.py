@@ -1,7 +1,5 @@
 """The shell workers of the documentation, as they stand there, against a real broker."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

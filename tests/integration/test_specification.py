@@ -1,7 +1,5 @@
 """The basic contract of the text protocol and of plain logs, byte for byte, with a real broker process."""
 
-from __future__ import annotations
-
 import random
 import signal
 import subprocess

@@ -4,8 +4,6 @@ One call of `rebuild` is done, and one was merged into a job that is due in 30 d
 that spells out its region, and two waiting ones.
 """
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta
 

@@ -1,7 +1,5 @@
 """What release 0.11.0 stored: five committed transactional ids, a converted topic, and a compacted one."""
 
-from __future__ import annotations
-
 import pytest
 from tests.integration.archives import unpack
 from tests.integration.broker import logmq as command

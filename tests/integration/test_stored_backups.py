@@ -1,7 +1,5 @@
 """A directory and its backup from an earlier version: both open whole, and a broker continues the backup."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

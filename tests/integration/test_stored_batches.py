@@ -4,8 +4,6 @@ One key has the events 0 to 63. In the group `failed`, three batches have raised
 succeeded. In the group `lost`, one batch of all events has lost a worker, and is locked by a second one that has died.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import pytest

@@ -3,8 +3,6 @@
 The last two would have expired by now, had they not started. Release 0.11.0 has stored a resumable job.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import pytest

@@ -4,8 +4,6 @@ Ten keys have the events 0 to 2, with a change of hash and a growth between them
 A periodic task has moved from the queue a to b.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """What 38c22497 stored, which was the first release to compress, and a codec that a832b4db stored but ignored."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Jobs that were waiting for other jobs when the first version with conditions was killed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.integration.archives import unpack

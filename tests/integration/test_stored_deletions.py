@@ -1,7 +1,5 @@
 """A directory and a cluster from before deleted records were erased: they open whole, and are erased afterwards."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What users stored opens in every later version, whole; of a data directory, the logs alone are enough."""
 
-from __future__ import annotations
-
 import base64
 import json
 import tarfile

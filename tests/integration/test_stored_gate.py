@@ -8,8 +8,6 @@ a key with `max_per_key=2`. "due" was delayed by an hour, and "delayed" by a day
 The broker closed blocks of its index after eight messages, so that one block has a gap of two days in its uuids.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from datetime import UTC, datetime

@@ -6,8 +6,6 @@
 - The outbox has `charge(6)`, which expires after ten minutes.
 """
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta
 

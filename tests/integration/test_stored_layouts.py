@@ -4,8 +4,6 @@ Each of 12 keys has the events 0, 1 and 2, one in each generation. A handler tha
 event of `order-0`, and has handled all other keys. The export for user 37 is retrying.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import pytest

@@ -5,8 +5,6 @@
 - `push` is exclusive with `rate_per_key=0.001`, in the queue "crm". "acme" has the jobs 0 to 2.
 """
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 

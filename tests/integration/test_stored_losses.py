@@ -1,7 +1,5 @@
 """What release 0.12.0 stored: one message of `bob` from before two losses of data, and one from between them."""
 
-from __future__ import annotations
-
 import pytest
 from tests.integration.archives import unpack
 from tests.integration.broker import logmq as command

@@ -5,8 +5,6 @@ three exports. Account 2 has a ready deposit. A call of `rebuild` was merged int
 `collect` runs after that call and a finished one. The group `billing` has handled two of four orders.
 """
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from uuid import UUID, uuid4

@@ -4,8 +4,6 @@ One key has the events 0 to 79. In each of two groups, a worker has died at even
 The locks of one group have expired.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """Queues that an earlier version stored, and queues whose directory has lost files."""
 
-from __future__ import annotations
-
 import tarfile
 from pathlib import Path
 

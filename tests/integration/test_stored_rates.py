@@ -6,8 +6,6 @@
 - The topic "customers" has `key.hash=fnv1a`, and a message for each of four keys.
 """
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta
 

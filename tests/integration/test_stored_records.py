@@ -5,8 +5,6 @@ the queue `later`. The job "stale" expires after ten minutes, and "fresh" after 
 so the ten minutes of "stale row" have not begun.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from datetime import UTC, datetime

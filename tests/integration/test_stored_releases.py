@@ -3,8 +3,6 @@
 Release v1 has run `connect` for ada, and failed for bob. Its job for eve is ready. `hang` was running at release v2.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """What 6f163af7 stored, which was the first release to keep the results and cancellations of jobs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

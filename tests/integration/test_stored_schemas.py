@@ -1,7 +1,5 @@
 """Schemas, schedules, priorities and a pause, as the first version that had them stored them, and a832b4db."""
 
-from __future__ import annotations
-
 import tarfile
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What 23754b51 stored for an application with tasks: in the broker, and in the outbox table of its database."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import UTC, date, datetime
 from pathlib import Path

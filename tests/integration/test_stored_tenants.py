@@ -4,8 +4,6 @@ The tenant "large" has the exports 0 to 6. Export 0 has failed once, and backs o
 of the key's places. Then "other" has enqueued the exports 1 to 3, and "small" the export 1.
 """
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 

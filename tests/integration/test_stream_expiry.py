@@ -1,7 +1,5 @@
 """Durable streams expire although no client asks for them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import httpx

@@ -1,7 +1,5 @@
 """TLS on the one port, as clients of every protocol see it, and what becomes of those that come the wrong way."""
 
-from __future__ import annotations
-
 import json
 import signal
 import socket

@@ -1,7 +1,5 @@
 """`logmq topic copy` on a real broker: what it makes, says and leaves behind."""
 
-from __future__ import annotations
-
 import json
 
 import httpx

@@ -1,7 +1,5 @@
 """How a topic gets its format and changes it, for clients of every protocol."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor

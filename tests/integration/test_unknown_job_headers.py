@@ -1,7 +1,5 @@
 """A new message with an unknown `logmq-job-` header is refused. A stored one stays readable and runnable."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing, contextmanager
 

@@ -1,7 +1,5 @@
 """Users as whoever runs a broker makes them: from the first one on, and what others see of passwords."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from contextlib import ExitStack

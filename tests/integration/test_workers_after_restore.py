@@ -1,7 +1,5 @@
 """Workers that hold a job while their broker loses it, and gives its id to a new one."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

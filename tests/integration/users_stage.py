@@ -1,7 +1,5 @@
 """A broker that requires logins, with users of limited rights."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

@@ -5,8 +5,6 @@ if it is imported from one, is an attribute of such an import, or is defined now
 nothing in src calls, or that calls itself on a base class of another package, overrides one.
 """
 
-from __future__ import annotations
-
 import ast
 import gc
 import sys

@@ -1,7 +1,5 @@
 """Each docstring in the source makes sense alone: it says what its subject does before it points to anything else."""
 
-from __future__ import annotations
-
 import ast
 import re
 from pathlib import Path

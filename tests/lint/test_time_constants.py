@@ -3,8 +3,6 @@
 Test timing in virtual time (tests/simulation), or move the clock (tests/support/moved_time.py).
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Compares LogMQ's answers with Kafka's, and recognises the differences that are deliberate."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from typing import NamedTuple

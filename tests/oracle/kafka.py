@@ -3,8 +3,6 @@
 `python -m tests.oracle.kafka` records the answers again, after a change to the scripts or to the version of Kafka.
 """
 
-from __future__ import annotations
-
 import json
 import tempfile
 from collections.abc import Collection, Iterator, Mapping

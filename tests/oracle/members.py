@@ -1,7 +1,5 @@
 """Members of a classic group and of a consumer group (KIP-848). Each public method is a step of a script."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 

@@ -15,8 +15,6 @@ A script is a list of steps, separated by commas. Most steps name an actor, one 
 look at the transaction, the records and the offsets.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Producers that send exactly the request that a script names, whether or not a real client would."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from datetime import timedelta

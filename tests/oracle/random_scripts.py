@@ -1,7 +1,5 @@
 """Scripts from a seed: transactions and rebalances as clients run them, mixed with retries, zombies and timeouts."""
 
-from __future__ import annotations
-
 import random
 
 from tests.oracle.playing import Script

@@ -1,7 +1,5 @@
 """Sends each request to the broker that is responsible for it, and retries it as clients do."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

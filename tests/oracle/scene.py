@@ -4,8 +4,6 @@ Answers are described in words that do not depend on a broker's choices: produce
 order in which they first appear.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Hashable
 from datetime import timedelta

@@ -4,8 +4,6 @@ They are written for the old protocol. For transaction version 2 the steps `add`
 Produce and TxnOffsetCommit do their work.
 """
 
-from __future__ import annotations
-
 import re
 
 from tests.oracle.playing import Script

@@ -7,8 +7,6 @@ range such as `0-3`, and a letter for each of its types: gap, accept, release, r
 range is shown with its delivery count: `0-1#1`. All records are in partition 0.
 """
 
-from __future__ import annotations
-
 import time
 from base64 import urlsafe_b64encode
 from collections.abc import Callable, Sequence

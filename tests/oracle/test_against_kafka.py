@@ -3,8 +3,6 @@
 LOGMQ_SEED selects a single random script.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """LogMQ answers the scripts as Apache Kafka did when its answers were recorded."""
 
-from __future__ import annotations
-
 import pytest
 from tests.oracle.comparison import RECOGNISERS, compare
 from tests.oracle.kafka import SHARE_RECORDING, recorded_answers

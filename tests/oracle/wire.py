@@ -1,7 +1,5 @@
 """A blocking connection that sends single Kafka requests, to LogMQ or to Apache Kafka alike."""
 
-from __future__ import annotations
-
 import select
 import socket
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A plugin for pytest: of the storage tests, only those with real files run. The others are alike on every system."""
 
-from __future__ import annotations
-
 import pytest
 
 _STORAGE = ("tests/contract/", "tests/unit/storage/")

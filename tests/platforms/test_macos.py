@@ -1,7 +1,5 @@
 """LogMQ without what Linux alone has: nobody here can run it on a Mac."""
 
-from __future__ import annotations
-
 import ast
 import importlib
 import json

@@ -1,7 +1,5 @@
 """On Windows, the client and the command line work, and `logmq serve` says what to do."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Compares everything that the logs serve, and every byte of their files, with the ledger."""
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.simulation.disk import SimulatedDisk

@@ -1,7 +1,5 @@
 """The crash campaign: one data directory through many processes and crashes, all drawn from a seed."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from copy import deepcopy

@@ -1,7 +1,5 @@
 """A compacted log on a simulated disk: random writes, checkpoints and compactions, and what must be left after each."""
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.simulation.disk import PowerCut, SimulatedDisk

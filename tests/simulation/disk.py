@@ -32,8 +32,6 @@ Not modelled: room is taken up by a file's size, so a hole costs as much as data
 room back at once, even while it is open; sectors are never half written; nothing is reordered across a sync.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import threading

@@ -1,7 +1,5 @@
 """Scheduled faults: the nth call of an operation on certain files fails with an errno."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from dataclasses import dataclass, field

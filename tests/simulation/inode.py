@@ -8,8 +8,6 @@
 Zeros written where there are zeros store nothing, so that preallocated files cost no memory.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 PAGE_SIZE = 4096

@@ -6,8 +6,6 @@ must lead back to one of them, no earlier than the last one that was synced, or 
 in each partition all of its records or none, and of an atomic commit all or none everywhere.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """A machine for single test cases: a data directory, the ledger of what was sent to it, and the current process."""
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.simulation.audit import audit

@@ -4,8 +4,6 @@ Whatever happens to the files around them, a message that was acknowledged and w
 its offset. Of the logs themselves, older copies are put back too; then this holds for what they have.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 from functools import lru_cache

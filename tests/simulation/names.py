@@ -5,8 +5,6 @@ at all, and only after all earlier operations on the same names: so a rename is 
 states in order, while operations on different names survive in any mixture.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from random import Random
 

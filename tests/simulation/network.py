@@ -1,7 +1,5 @@
 """TCP in memory and in virtual time: what is sent arrives in order and late, or the connection ends."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections import deque

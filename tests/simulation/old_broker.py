@@ -4,8 +4,6 @@ It runs the real engine on real files, and its backup goes to a bucket in memory
 are tiny, and the offsets of jobs jump over those that are not really sent.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, contextmanager

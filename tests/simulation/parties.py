@@ -3,8 +3,6 @@
 A task or a callback belongs to the party that has created it, since it inherits that party's context.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextvars import Context, ContextVar, copy_context

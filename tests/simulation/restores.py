@@ -1,7 +1,5 @@
 """A broker whose files are replaced by older ones between its runs."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path

@@ -6,8 +6,6 @@ journal record or span looks like a torn one, or records that a power cut took f
 A flip in an index or the checkpoint must lose nothing.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Literal
 

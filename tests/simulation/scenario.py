@@ -1,7 +1,5 @@
 """The parameters of a campaign on one data directory, drawn from its seed."""
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.simulation.disk import SimulatedDisk

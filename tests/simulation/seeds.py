@@ -1,7 +1,5 @@
 """The seeds of a campaign, and the report of a failure."""
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The life of one process: the engine's synchronous core on a simulated disk, with a ledger of what was sent."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 from typing import Literal

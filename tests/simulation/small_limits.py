@@ -1,7 +1,5 @@
 """Limits of the storage engine so small that a few hundred kilobytes reach all of them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

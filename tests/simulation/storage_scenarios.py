@@ -1,7 +1,5 @@
 """The stored scenarios for test_planted_bugs.py. They run with the limits of machine.py, and the campaigns' audits."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from contextlib import suppress

@@ -4,8 +4,6 @@ A campaign needs luck to meet a bug, and its seeds change their meaning with the
 a scenario whose steps are written down. The searches of the campaigns are long tests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any

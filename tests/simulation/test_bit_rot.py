@@ -1,7 +1,5 @@
 """One flipped bit at rest, anywhere: in a log, an index, the journal or the checkpoint."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import cache
 

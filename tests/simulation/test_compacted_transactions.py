@@ -1,7 +1,5 @@
 """Power cuts while compaction removes the records and markers of transactions."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Power cuts, full disks and flipped bits while a log is compacted."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import count

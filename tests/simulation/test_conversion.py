@@ -1,7 +1,5 @@
 """Converting a plain topic to batch while it is in use: with power cuts, a full disk, and brokers that come and go."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """What the simulated disk loses at a power cut, what it keeps, and how its injected failures work."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from random import Random

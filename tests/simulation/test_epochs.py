@@ -1,7 +1,5 @@
 """Which starts count as a loss of data, and what clients from before the loss are told (decision 18)."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from collections.abc import Callable

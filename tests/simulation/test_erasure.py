@@ -1,7 +1,5 @@
 """Power cuts and kills while deleted records are erased from segments and from the journal."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress

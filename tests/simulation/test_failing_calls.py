@@ -4,8 +4,6 @@ After an error that stops the store (a failed sync, or an unexpected error in `C
 once with the page cache as it is and once without; after any other error it continues.
 """
 
-from __future__ import annotations
-
 import errno
 from contextlib import suppress
 from copy import deepcopy

@@ -1,7 +1,5 @@
 """The disk fills up and is freed again, with power cuts in between."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from random import Random
 

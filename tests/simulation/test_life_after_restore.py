@@ -1,7 +1,5 @@
 """What is written after a restore: producers go on with a directory whose files are missing or of different ages."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """The rule for dead connections, in virtual time, on sockets whose counters the test sets."""
 
-from __future__ import annotations
-
 import asyncio
 from math import inf
 

@@ -1,7 +1,5 @@
 """Files that do not fit together: lost, restored from an older copy, or copied while the broker ran."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import cache
 

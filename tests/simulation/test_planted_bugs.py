@@ -1,7 +1,5 @@
 """Bugs planted on purpose, each of which the campaigns must find: a test that never fails proves nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The crash campaign: power cuts and kills at any change of the disk, again and again."""
 
-from __future__ import annotations
-
 from functools import cache
 
 import pytest

@@ -1,7 +1,5 @@
 """The reserve on the simulated disk: what is refused first, what is reported, and how space comes back."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager
 
 import pytest

@@ -1,7 +1,5 @@
 """Random sequences of calls on the local engine and on a simple model. A failing sequence is shrunk."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from random import Random
 

@@ -1,7 +1,5 @@
 """Transactions over several logs on a disk whose power is cut: decided everywhere or nowhere, and never forgotten."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from contextlib import suppress
 from random import Random

@@ -1,7 +1,5 @@
 """A random workload: the calls of clients and maintenance on a session, drawn from a seed."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 

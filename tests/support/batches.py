@@ -1,7 +1,5 @@
 """Record batches as Kafka clients send them."""
 
-from __future__ import annotations
-
 import struct
 
 from crc32c import crc32c

@@ -1,7 +1,5 @@
 """Certificates for tests: an authority, and what it signs, as PEM files."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """What `GET /metrics` said, read by Prometheus' own parsers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, cast
 

@@ -1,7 +1,5 @@
 """Members of groups in the process of a test, which may have to leave in the middle of a rebalance."""
 
-from __future__ import annotations
-
 from threading import Thread
 
 from confluent_kafka import Consumer

@@ -1,7 +1,5 @@
 """Does what another thread might do between any two instructions of a function, without depending on luck."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """A MariaDB server of the tests' own, which listens only on a Unix socket in a temporary directory."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

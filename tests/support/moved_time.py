@@ -1,7 +1,5 @@
 """Moves the time of ordinary event loops, for tests whose sockets, threads or processes rule out virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterator

@@ -1,7 +1,5 @@
 """A real nginx as the router of a hosting platform: it ends TLS, speaks only HTTP, and takes turns among brokers."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import subprocess

@@ -4,8 +4,6 @@ It resets the server's session after each transaction. So whatever relies on a s
 when it happens to get another connection to the server.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """Ports for the servers of tests, and for servers that must be absent."""
 
-from __future__ import annotations
-
 import socket
 
 

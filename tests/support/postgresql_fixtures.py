@@ -1,7 +1,5 @@
 """Fixtures for clusters on PostgreSQL. A test that uses them is marked `needs("postgresql")`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from uuid import uuid4
 

@@ -1,7 +1,5 @@
 """Requests as bytes, for tests that send them in pieces, or do not read the responses."""
 
-from __future__ import annotations
-
 import struct
 
 METADATA = struct.pack(">ihhih", 18, 3, 1, 7, 4) + b"test" + struct.pack(">i", -1)

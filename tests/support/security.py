@@ -1,7 +1,5 @@
 """Who may use a broker, for tests: users that are kept in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import cast
 

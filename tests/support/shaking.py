@@ -1,7 +1,5 @@
 """Makes rare interleavings of threads common, by pausing them at random lines."""
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

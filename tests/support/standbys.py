@@ -1,7 +1,5 @@
 """PostgreSQL servers that restart and fail over. They listen only on Unix sockets in a temporary directory."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

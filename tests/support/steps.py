@@ -1,7 +1,5 @@
 """Counts the steps that the product takes, for the budgets of a job. Unlike times, they are the same anywhere."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping
 from pathlib import Path

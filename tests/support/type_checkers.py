@@ -1,7 +1,5 @@
 """Runs the type checkers that users have on a program that uses LogMQ."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Plants bugs in the reads of a store, for the layers above it to notice."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """Stores that open and passwords that hash quickly: unit tests have hundreds of both, and none cuts the power."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A task that counts how often it gets a turn."""
 
-from __future__ import annotations
-
 import asyncio
 
 

@@ -1,7 +1,5 @@
 """Dates that are set while the broker runs."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """The Compose file, the Kubernetes manifests and the Helm chart of a cluster."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

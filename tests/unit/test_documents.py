@@ -1,7 +1,5 @@
 """The documents: their links, variables and commands exist, and the records and the changelog have their form."""
 
-from __future__ import annotations
-
 import ast
 import re
 import tomllib

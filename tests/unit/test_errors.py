@@ -1,7 +1,5 @@
 """What errors say, and that they can be passed between processes."""
 
-from __future__ import annotations
-
 import pickle
 import re
 import sys

@@ -1,7 +1,5 @@
 """The advice for installing an extra fits the environment."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 import tomllib

@@ -1,7 +1,5 @@
 """A callback that raises is logged, and keeps no other waiter from its answer."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -3,8 +3,6 @@
 What is fake: the interpreter (it makes an environment of logging scripts), and for .ci/run also `make` and apt.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Counters and histograms."""
 
-from __future__ import annotations
-
 from math import inf
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """The files an operator starts LogMQ with: they agree with each other, with pyproject.toml and with the settings."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Long runs of one character take no more than linear time in the code that matches a client's bytes."""
 
-from __future__ import annotations
-
 from itertools import count
 
 from tests.support.growth import assert_time_grows_little

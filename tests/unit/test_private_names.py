@@ -1,7 +1,5 @@
 """The lint for other packages' private names, and whether those that LogMQ uses still exist."""
 
-from __future__ import annotations
-
 import re
 from importlib.util import find_spec
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reporting and clearing lasting problems."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from logmq.diagnostics.problems import ProblemKind, Problems

@@ -1,7 +1,5 @@
 """Long work leaves the event loop to others every now and then."""
 
-from __future__ import annotations
-
 from tests.unit.other_task import Other
 
 from logmq.runtime.turns import Turns, in_turns

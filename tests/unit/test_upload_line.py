@@ -1,7 +1,5 @@
 """Uploads wait for their turn, and overtake in spare memory. Time stands still unless a test moves it."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

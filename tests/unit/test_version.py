@@ -1,7 +1,5 @@
 """The version names the git commit, however LogMQ was obtained and installed."""
 
-from __future__ import annotations
-
 import os
 import runpy
 import shutil

@@ -1,7 +1,5 @@
 """The numbers of a buffer's stored messages. Pickles of `SendError` name this module and class, so both must stay."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
 from typing import Any

@@ -1,7 +1,5 @@
 """What `Client.list_failures` returns."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 

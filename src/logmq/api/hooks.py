@@ -4,8 +4,6 @@ Hooks apply to all clients of a process, and are called in the program's own thr
 message, but cannot otherwise change its delivery. Without any, a message costs one test of `for_messages`.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractContextManager, nullcontext

@@ -1,7 +1,5 @@
 """What the API returns about queues (their counts, jobs and settings) and about schedules."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from typing import Any, Generic, Literal, TypedDict, TypeVar

@@ -1,7 +1,5 @@
 """What `Client.list_outboxes` returns."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import timedelta
 

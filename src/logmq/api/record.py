@@ -1,7 +1,5 @@
 """What the API returns: messages, receipts, and descriptions of topics and groups."""
 
-from __future__ import annotations
-
 from copy import copy
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Waiting for state that other tasks change, and finding out why a task was cancelled."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import Callable

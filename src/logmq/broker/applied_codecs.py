@@ -10,8 +10,6 @@ Release 38c22497 applied the setting without an entry. Its topics are recognised
 the codec, the consumers need it anyway.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping
 from contextlib import suppress

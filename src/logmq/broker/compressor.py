@@ -11,8 +11,6 @@ A high level can take seconds for one batch, so such topics share a thread of th
 everybody is waiting for them: when their backlog causes backpressure, and when the broker stops.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Sequence

@@ -12,8 +12,6 @@ Releases before 0.8 stored no boundaries. Their growths are read from the log id
 in which the hash has led to them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 A broker that has not opened its storage has no `Health`. In a cluster, server/fallback.py answers for it.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from logmq.storage.engine import LogStore, Membership

@@ -7,8 +7,6 @@
 Whoever has waited too long for step 3 lifts the pause, and step 3 then fails. Decision 44 has the reasons.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import ExitStack, suppress

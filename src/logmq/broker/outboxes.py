@@ -6,8 +6,6 @@ Only the fact that an outbox exists is stored, so that a missing relay is notice
 the memory of the coordinator of the application's group, since each is replaced within seconds.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from contextlib import suppress

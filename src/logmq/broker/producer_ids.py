@@ -5,8 +5,6 @@ The counter in `Meta` alone cannot promise that, because it may be lost or resto
 also kept ahead of the clock, and ids that the logs already know are skipped in case the clock was set back.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

@@ -9,8 +9,6 @@ The entry also says which topics the queue owns. Retention deletes nothing from 
 which are only in memory. See `queues/core/holds.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Collection, Container, Iterator, Mapping

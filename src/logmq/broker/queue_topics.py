@@ -1,7 +1,5 @@
 """The names of the topics that the broker creates for a queue: one for its results, and one for its dead letters."""
 
-from __future__ import annotations
-
 import re
 from hashlib import sha256
 

@@ -5,8 +5,6 @@ defaults, that topic would have other partitions than the program expects, and w
 as it was requested, without the refused settings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

@@ -7,8 +7,6 @@ A timer looks for progress, and each time it finds some, the clock may run on fo
 whatever runs first after a stall.
 """
 
-from __future__ import annotations
-
 import asyncio
 from math import inf
 

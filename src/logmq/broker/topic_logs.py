@@ -1,7 +1,5 @@
 """The topics and their records, on whichever broker they are: what every feature of the broker builds on."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress

@@ -4,8 +4,6 @@ A relay gets a question with a random ticket, looks at its table, and sends the 
 an answer is never older than its question, even if it was meant for a broker that has since restarted.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Requests that wait for one job or one key. An event reaches only its own waiters, however many others there are."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from contextlib import contextmanager

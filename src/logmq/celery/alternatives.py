@@ -4,8 +4,6 @@ When kombu switches to another URL, it passes the URL's options to `Connection` 
 for every option of ours. So kombu gets the alternatives without their options.
 """
 
-from __future__ import annotations
-
 import kombu
 
 from logmq.results.namespace import Url

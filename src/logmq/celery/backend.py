@@ -1,7 +1,5 @@
 """The result backend: Celery's results and chords on the shared `ResultStore`, and waiting for them."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator

@@ -4,8 +4,6 @@ A row's key is `[exchange, routing key, queue]` in JSON, and its value is the ty
 not listed, so they leave nothing behind. Instead, an exchange that has ever had one gets a single row without a queue.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 import re

@@ -1,7 +1,5 @@
 """What Celery is doing in this process. Nothing here imports Celery, because kombu may be used without it."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

@@ -11,8 +11,6 @@ A part that is delivered twice also finds the chord complete, but not by its own
 close the chord, and takes its place if that does not happen, as the other part has then probably died.
 """
 
-from __future__ import annotations
-
 import time
 import zlib
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ An outage is not reported to Celery, which would drop its prefetched tasks and c
 ones. Locks outlive a restart of the broker, so the thread just tries again.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

@@ -1,7 +1,5 @@
 """Durable queues: each is a topic, on which the namespace's group has a work queue."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import logmq

@@ -1,7 +1,5 @@
 """LogMQ's errors as those that kombu and Celery expect."""
 
-from __future__ import annotations
-
 import functools
 import time
 from collections.abc import Callable, Iterator

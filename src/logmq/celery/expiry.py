@@ -4,8 +4,6 @@ Each has a lease in a compacted topic, under its name. Declaring the queue, cons
 renew the lease; messages that arrive through an exchange do not. Any process that finds a lease over deletes the queue.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

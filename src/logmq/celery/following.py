@@ -1,7 +1,5 @@
 """A thread that reads a topic from given offsets, and carries on where it was after an outage."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 The header `celery` has the rest as a JSON object: content type and encoding, headers, and properties.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ Celery reacts to an error of its backend by storing that error, with a traceback
 fails too, the task stays pending, and a worker without child processes may exit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, TypeVar
 

@@ -1,7 +1,5 @@
 """Routes messages to topics, as an AMQP broker would route them to queues."""
 
-from __future__ import annotations
-
 import atexit
 import hashlib
 import threading

@@ -5,8 +5,6 @@ it ignores them, and without a choice it refuses them. All others concern Redis'
 visibility timeout, and mean nothing here. The manual lists them all.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from bisect import bisect

@@ -4,8 +4,6 @@ Runs are sent in batches, on a thread that exists only while there are any. No t
 cannot be reported leaves its job `acknowledged`.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import deque

@@ -5,8 +5,6 @@ after it, however long they then wait. Forgetting the task's result ends that pe
 again: the record is replaced by one whose header `revoked` has the time of the first.
 """
 
-from __future__ import annotations
-
 import enum
 import zlib
 

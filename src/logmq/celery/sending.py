@@ -5,8 +5,6 @@ whether a message is a repetition, nor what its arguments were. So importing thi
 Celery sends tasks. Other transports are not affected.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from functools import cached_property

@@ -8,8 +8,6 @@ has confirmed the acknowledgement. Acknowledging earlier would lose the tasks th
                  <--yes/no--
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import secrets

@@ -4,8 +4,6 @@ The broker knows nothing of them, so a process that dies leaves nothing behind. 
 an exchange go to one topic. A queue is an offset in that topic, and skips the messages that its bindings do not match.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import threading

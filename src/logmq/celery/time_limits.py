@@ -4,8 +4,6 @@ The broker keeps the locks of a connected worker that is silent, since a task ma
 that for longer than its time limit. So after the longest limit the locks expire, also those of prefetched tasks.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 

@@ -1,7 +1,5 @@
 """The kombu transport. A connection opens no socket of its own: it is a set of channels on the process's client."""
 
-from __future__ import annotations
-
 import socket
 import time
 from contextlib import suppress

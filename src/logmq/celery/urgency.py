@@ -3,8 +3,6 @@
 The broker itself compares priorities only within a queue, and serves the queues of a worker in turn.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Each command is a module of `commands/`, and a function of the same name there. 
 line of help for each, so that neither `logmq --help` nor `logmq serve` loads what the other commands need.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Runs the broker of `logmq serve`, and parses its flags without click when they are simple."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path

@@ -3,8 +3,6 @@
 docs/reference/cli.md has the same table.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import sys

@@ -5,8 +5,6 @@ are parsed here if they are simple. Anything else, such as `--help` or a misspel
 knows the same flags and has better error messages.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

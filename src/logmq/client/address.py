@@ -13,8 +13,6 @@ wss://alice@example.com:8443/logmq?ca=ca.pem             with a user, a port, th
 wss://mq.example.com?proxy=env                           through the proxy in HTTPS_PROXY
 """
 
-from __future__ import annotations
-
 import re
 import socket
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Downloads a one-off backup from a broker."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 

@@ -1,7 +1,5 @@
 """What the connections of all protocols share. It is apart from the text protocol, which most programs never load."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """The environment variables that say where the broker is and who logs in, for the command line and the Python API."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

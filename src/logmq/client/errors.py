@@ -19,8 +19,6 @@ A `ServerError` is also an instance of the broker's class for its code, so `exce
 `except ServerError` both match. A name that cannot be sent at all raises the `RequestError` that the broker would use.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Mapping, Sequence

@@ -5,8 +5,6 @@ needs. An exchange takes its replies even when nobody awaits the future any more
 answers of later ones.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Sequence

@@ -1,7 +1,5 @@
 """An HTTP connection to a broker. It is opened on demand, and carries one request at a time."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 from collections.abc import AsyncGenerator, Coroutine

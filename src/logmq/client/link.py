@@ -1,7 +1,5 @@
 """One TCP connection to a broker: sends bytes, passes replies to waiting exchanges, and controls flow both ways."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from functools import partial

@@ -1,7 +1,5 @@
 """Lists of topics, groups, queues, jobs and schedules, which the HTTP API returns in pages."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, TypeVar

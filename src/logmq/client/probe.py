@@ -1,7 +1,5 @@
 """Finds out whether a broker answers on a new connection, for the rule in `runtime/liveness.py`."""
 
-from __future__ import annotations
-
 from logmq.client.address import Address
 from logmq.client.errors import CannotConnect, ConnectionLost
 from logmq.client.transport import check_connected, open_streams

@@ -1,7 +1,5 @@
 """Follows long calls that report their progress as Server-Sent Events, such as copies of topics."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import TypeVar

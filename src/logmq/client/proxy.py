@@ -4,8 +4,6 @@ The proxy is asked to CONNECT (RFC 9110, 9.3.6), so TLS still runs from the clie
 by itself, because a pool of threads takes no work while the program exits, and under gevent never starts it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import socket

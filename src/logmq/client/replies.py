@@ -16,8 +16,6 @@ r"""Answers of the text protocol: bytes in, values out, no I/O.
 Lines of TOPIC, SETTING, PARTITION and OFFSET with a partition may grow more words at their end; those are skipped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple

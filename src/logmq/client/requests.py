@@ -4,8 +4,6 @@ Anything that could break out of its line is handled here: topic and group names
 not fit into a line (it contains a newline, or ends in `\\r`, which would be lost) is sent by WRITE, with its length.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 

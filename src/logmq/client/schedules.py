@@ -1,7 +1,5 @@
 """The request that sets a schedule, which the Python API and the command line share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

@@ -1,7 +1,5 @@
 """Reads many messages in order, on a separate connection, so that the original one stays free."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """How a client verifies the broker's certificate, and which one it presents itself."""
 
-from __future__ import annotations
-
 import ssl
 from dataclasses import dataclass
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """A transaction of the low-level client: messages for several topics and offsets of groups, stored atomically."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import msgspec

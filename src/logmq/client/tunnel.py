@@ -4,8 +4,6 @@ Nothing of the inner connection is sent before a broker has accepted the handsha
 instead, no request has been carried out, and the caller may try again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from contextlib import suppress

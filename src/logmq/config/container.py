@@ -1,7 +1,5 @@
 """The memory limit of the container or service in which this process runs, from Linux's control groups."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -9,8 +9,6 @@ format = "batch"
 retention.ms = "7d"
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any

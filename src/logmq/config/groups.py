@@ -4,8 +4,6 @@ A group that only Kafka clients have used gets Kafka's defaults, except that eve
 only committed messages. Once any other worker takes a job, the group gets the defaults for jobs, such as a back-off.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any

@@ -7,8 +7,6 @@ noticed as it would be with Kafka. Names, types, bounds and defaults are those o
 accepted, but not stored: Kafka 4 does not describe them either.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The kinds of settings: each parses text, formats values, and describes what it accepts."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from pathlib import Path

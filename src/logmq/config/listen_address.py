@@ -6,8 +6,6 @@
 On an address for one protocol, other clients get an explanation, if their protocol has text, and are disconnected.
 """
 
-from __future__ import annotations
-
 import re
 
 from msgspec import Struct

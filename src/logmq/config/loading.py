@@ -1,7 +1,5 @@
 """Loads the settings from flags, environment and file; any mistake there prevents the start."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from pathlib import Path

@@ -8,8 +8,6 @@ json:order.schema.json           JSON, checked by a JSON Schema
 protobuf:shop.desc:shop.Order    by a message type in a file that protoc made
 """
 
-from __future__ import annotations
-
 import re
 
 from msgspec import Struct

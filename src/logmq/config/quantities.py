@@ -1,7 +1,5 @@
 """Times and sizes as text: `7d`, `100ms`, `1GiB`, `64MB`, `4096`; formatted so that they parse back exactly."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """The one table of the broker's settings, each with its kind, default and meaning."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Generic, Literal, TypeVar

@@ -1,7 +1,5 @@
 """When appends reach the disk: `always`, `never` or an interval."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from logmq.config.quantities import show_duration

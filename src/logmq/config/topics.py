@@ -1,7 +1,5 @@
 """Settings of single topics, under Kafka's names; the broker's settings are their defaults."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any
 

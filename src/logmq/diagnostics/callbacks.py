@@ -1,7 +1,5 @@
 """Calls the callbacks of independent waiters, so that a bug in one callback does not leave the others waiting."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import TypeVarTuple
 

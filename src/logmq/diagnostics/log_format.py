@@ -6,8 +6,6 @@
 Fields are given with `extra=`, as usual: `log.info("listening", extra={"port": 8080})`.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import time

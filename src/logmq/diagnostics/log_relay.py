@@ -6,8 +6,6 @@ which therefore must not wait for the handler. All modules get their logger from
 It also keeps the program's record factory, filters and handlers from failing the code that logs.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import traceback

@@ -11,8 +11,6 @@ A reader on the loop may see a commit half counted. Counters never decrease.
 What follows from the broker's state (sizes, offsets, members) is not counted here.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence, Sized
 from itertools import accumulate

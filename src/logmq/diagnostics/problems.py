@@ -4,8 +4,6 @@ Any part of the broker reports a problem when it meets it, and clears it when it
 `logmq cluster status`, the HTTP API and the console, and are counted in the metric `logmq_problems`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import StrEnum
 from typing import NamedTuple

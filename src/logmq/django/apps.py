@@ -1,7 +1,5 @@
 """The application in `INSTALLED_APPS`, which provides the management command and the system check."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 from contextlib import suppress

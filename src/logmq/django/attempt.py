@@ -4,8 +4,6 @@ The result is stored before the job is acknowledged. A worker that dies in betwe
 SUCCESSFUL, which is then not run again. The exception is a job whose bookmark a restore has set back.
 """
 
-from __future__ import annotations
-
 import hashlib
 import inspect
 import threading

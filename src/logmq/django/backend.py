@@ -1,7 +1,5 @@
 """`TaskBackend`, through which Django enqueues tasks and looks up their results."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 from datetime import datetime

@@ -1,7 +1,5 @@
 """How a Django task waits for a worker with other code. See `api/task_queue/deployments.py`."""
 
-from __future__ import annotations
-
 from django.tasks.exceptions import InvalidTask
 from msgspec.structs import replace
 

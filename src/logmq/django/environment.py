@@ -1,7 +1,5 @@
 """What surrounds the backend's tasks in a worker's process: logging, and the project's set-up."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterator

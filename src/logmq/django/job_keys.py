@@ -8,8 +8,6 @@ A task from the outbox has no result until a worker starts it. The relay cannot 
 own key, since a worker may already be writing that, and a relay may also write late, or twice.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 

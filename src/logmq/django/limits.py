@@ -1,7 +1,5 @@
 """The option `TASK_LIMITS`, which gives Django's tasks a `logmq.Limit`."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Finds the task of a call in this process's code, which may be older or newer than that of its sender."""
 
-from __future__ import annotations
-
 import inspect
 from typing import Any
 

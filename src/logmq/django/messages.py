@@ -6,8 +6,6 @@
 Only `task` is required in a job, so a schedule or any other producer can send one.
 """
 
-from __future__ import annotations
-
 import json
 from datetime import datetime
 from typing import Any, Literal, TypeVar

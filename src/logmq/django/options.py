@@ -1,7 +1,5 @@
 """The `OPTIONS` of a backend in Django's setting `TASKS`."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Collection, Mapping

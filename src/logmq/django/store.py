@@ -15,8 +15,6 @@ Beside the results, `waited:<id>` has the seconds for which workers that lack th
 no attempt, so it has no record. job_keys.py has the other keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

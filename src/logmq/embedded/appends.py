@@ -4,8 +4,6 @@ Each thread checks and encodes its messages itself. The event loop only stores t
 the disk becomes the next commit. The thread sleeps on a lock, which costs a fraction of a coroutine and its future.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import ExitStack, suppress

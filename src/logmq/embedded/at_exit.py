@@ -3,8 +3,6 @@
 Their last checkpoint makes the next start quick, and their temporary directories are deleted.
 """
 
-from __future__ import annotations
-
 import atexit
 import sys
 import threading

@@ -5,8 +5,6 @@ may be years old, and after `move_time` those of all clients are behind. The rec
 which they expire is moved.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 

@@ -3,8 +3,6 @@
 Everything here runs on the broker's event loop.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ directory locked and the port bound after the broker has stopped. So the child p
 which leaves their numbers to the objects that own them, and the parent waits for that.
 """
 
-from __future__ import annotations
-
 import _socket  # unlike `socket`, gevent leaves it alone
 import os
 import stat

@@ -1,7 +1,5 @@
 """Gives a broker the calls of `logmq.Client` and `logmq.AsyncClient`, by being its own client."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from logmq.api.arguments.settings import TIMEOUT_S

@@ -1,7 +1,5 @@
 """The event loop of a broker inside a program, which depends on nothing that the program may change or shut down."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import selectors

@@ -1,7 +1,5 @@
 """One connection of a load: moves bytes between a non-blocking socket, an exchange and a window."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections import deque

@@ -9,8 +9,6 @@ A value of up to 8 significant bits has its own bucket; a larger one keeps its 8
 so that a percentile is never off by more than 1/128 (0.8 %), always to the high side.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 _LOW_BITS = 7

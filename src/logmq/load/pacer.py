@@ -1,7 +1,5 @@
 """Tells the clients of a paced load when a request of theirs is due."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

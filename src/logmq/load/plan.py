@@ -1,7 +1,5 @@
 """What a run is to do: which loads, against which address, for how long."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from logmq.client.address import Address

@@ -1,7 +1,5 @@
 """Waits for many sockets: with epoll where there is one, and otherwise with the system's default selector."""
 
-from __future__ import annotations
-
 import select
 import selectors
 from typing import Protocol

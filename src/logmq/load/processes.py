@@ -1,7 +1,5 @@
 """Runs a plan in several processes at once, for brokers that are faster than one generator process."""
 
-from __future__ import annotations
-
 import multiprocessing
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What came out of a run: counts, latencies and errors of each load."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Runs a plan in this process: one loop over all connections."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Callable

@@ -9,8 +9,6 @@ Answers are counted, not parsed: lines by their newline, good ones by the word t
 piece in which the two differ is taken apart line by line, to see what was refused. Payloads hold no newline.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, replace
 from functools import cache

@@ -9,8 +9,6 @@ Three ways to press, all without a clock of their own:
 - `StreamWindow`: one request, answered without end.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Protocol
 

@@ -4,8 +4,6 @@ A `LoadProtocol` is a description that can be sent to another process; it opens 
 An exchange works in bulk: it sends many requests at once and counts the responses in whatever was received.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Protocol
 

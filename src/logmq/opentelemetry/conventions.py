@@ -3,8 +3,6 @@
 The attributes are spelled out, since their constants are in a private package until the conventions are stable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Where spans begin and end: around a send, a handler, the body of a loop, or the `with` block of a job."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any

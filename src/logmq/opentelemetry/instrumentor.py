@@ -1,7 +1,5 @@
 """`LogMQInstrumentor`, which `opentelemetry-instrument` finds through an entry point."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The span around the program's work on a message, a batch or a job."""
 
-from __future__ import annotations
-
 import time
 from typing import Any, cast
 

@@ -1,7 +1,5 @@
 """The spans of producers. `send` lasts until the messages are durable; `create` is for one that is sent later."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """Limits on decoded values, since a few bytes can expand to a huge or deeply nested value."""
 
-from __future__ import annotations
-
 import math
 
 from logmq.limits import DECODED_DEPTH_MAX, DECODED_SIZE_MAX

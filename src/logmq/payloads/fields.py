@@ -10,8 +10,6 @@ The encoding of the topic says what it is. With `auto` that is found out:
     everything else                                                 binary
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple

@@ -13,8 +13,6 @@ Avro's single-object encoding needs no registry:
     C3 01 | fingerprint of the schema, 8 bytes | data
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 from uuid import UUID

@@ -1,7 +1,5 @@
 """Encodings without a schema: JSON, MessagePack, text, numbers, and bytes as such."""
 
-from __future__ import annotations
-
 import re
 import struct
 from datetime import datetime

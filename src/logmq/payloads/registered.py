@@ -1,7 +1,5 @@
 """Loads a schema from a registry, the built-in one or another, together with those that it refers to."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple, Protocol

@@ -1,7 +1,5 @@
 """Schemas in the files of one directory, which the settings of topics may name."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Hashable

@@ -1,7 +1,5 @@
 """The interface of schemas, and a cache for them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable
 from typing import Any, NamedTuple, Protocol

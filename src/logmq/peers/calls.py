@@ -3,8 +3,6 @@
 Each answer includes the bounds of its partitions, so that the caller knows them without asking again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

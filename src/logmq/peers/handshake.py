@@ -15,8 +15,6 @@ therefore need not be signed by an authority.
 The version covers the whole protocol between brokers. A broker with another version is refused with a message.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import hmac

@@ -7,8 +7,6 @@ The question does not contain the name, so no other server can give the answer. 
 answers. The name grants nothing: members still prove themselves with handshake.py.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Callable

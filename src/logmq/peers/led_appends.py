@@ -5,8 +5,6 @@ are refused too, even if this broker has become the leader meanwhile, until the 
 again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 
 from logmq.errors import NotLeader

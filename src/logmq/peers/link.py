@@ -6,8 +6,6 @@ out, the other side is notified and stops, unless it is changing something.
 Since answers overtake each other, a ping tells a dead connection from a slow call. Only the pings are watched.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Iterable

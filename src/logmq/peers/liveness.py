@@ -4,8 +4,6 @@ The operating system closes the connections of a dead process and refuses new on
 gives no such sign: its lease expires, and then the calls that still wait for it are ended.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 from typing import Protocol

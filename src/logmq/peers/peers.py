@@ -1,7 +1,5 @@
 """The connections from this broker to others: one to each, opened when needed and reopened when it has ended."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Awaitable, Callable, Iterable

@@ -1,7 +1,5 @@
 """Waiting for partitions that other brokers lead. One call to each leader serves all waiters of this broker."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 

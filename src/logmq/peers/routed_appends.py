@@ -7,8 +7,6 @@ leader, and later ones wait for it. If the connection ends before the answer, th
 again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -4,8 +4,6 @@ So callers need not know where a partition is. `bounds` and `statistics` cannot 
 elsewhere they return the last known values. Every answer of a leader updates these, and `refresh_bounds` asks for them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress

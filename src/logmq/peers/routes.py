@@ -1,7 +1,5 @@
 """Finds the leader of a partition, and waits for changes of leaders."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

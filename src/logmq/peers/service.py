@@ -4,8 +4,6 @@ The requests of a connection are begun in the order in which they arrive. Each r
 waits does not block the others. While too many requests or bytes are in progress, the connection is not read.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Answers other brokers' calls from this broker's store, only for partitions that it leads: there is no second hop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 

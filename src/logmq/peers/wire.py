@@ -14,8 +14,6 @@
 Integers are big-endian.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import Iterable

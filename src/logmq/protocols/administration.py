@@ -1,7 +1,5 @@
 """What all protocols do before an administrative request, such as one that changes a user or deletes a topic."""
 
-from __future__ import annotations
-
 import asyncio
 
 from logmq.broker.broker import BrokerCore

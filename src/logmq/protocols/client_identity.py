@@ -1,7 +1,5 @@
 """What a connection shows of its two ends: the client's address and certificate, and the broker's address."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Any

@@ -13,8 +13,6 @@ Closing a socket with unread input resets the connection, and the client loses a
 (RFC 1122, 4.2.2.13). So if it may still be sending, the broker closes its own side first and reads on for a moment.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from enum import Enum, auto

@@ -11,8 +11,6 @@ is assumed after a while to be a person with `nc`. One that sends nothing is lef
 before they need them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from enum import StrEnum

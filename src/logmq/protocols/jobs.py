@@ -12,8 +12,6 @@
 | delete queues                                | delete        | read, to delete a single queue   |
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 

@@ -3,8 +3,6 @@
 Limits on what is in progress, and those that only make the broker forget or wait, are not among them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The answers to clients whose protocol a port does not accept, each in that protocol. Kafka has none for this."""
 
-from __future__ import annotations
-
 import json
 from http import HTTPStatus
 

@@ -1,7 +1,5 @@
 """The rights that a command, a call or an API needs: a part of its row in the protocol's table."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from logmq.wire.acl import Operation, ResourceType, parse_operation, parse_type, word_of

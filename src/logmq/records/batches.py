@@ -15,8 +15,6 @@ records.py looks inside.
 Source: Kafka's DefaultRecordBatch, KIP-98.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Mapping, Sequence
 from enum import IntEnum

@@ -3,8 +3,6 @@
 Each format has a small codec; the log, its index and its recovery are the same for all.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 

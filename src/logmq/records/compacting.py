@@ -5,8 +5,6 @@ bytes. Where whole batches go, an empty one fills their offsets, so that each ba
 ends: that tells what compaction has removed from what a disk has lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator
 
 from logmq.limits import DECOMPRESSED_SIZE_MAX

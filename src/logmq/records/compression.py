@@ -10,8 +10,6 @@ but many Kafka clients read only the first.
 A few kilobytes can expand to gigabytes, so nothing is decompressed without `size_max`.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 import sys

@@ -6,8 +6,6 @@
 Values and headers may contain the same bytes. So a match counts only if it is shown to be a record's own key.
 """
 
-from __future__ import annotations
-
 from logmq.records.batches import BatchHeader
 from logmq.records.records import BatchRecord, MalformedRecord, decode_record, varint, varint_at
 

@@ -10,8 +10,6 @@ A frame has no padding and no checksum; the index and the journal hold checksums
 many frames at once, since one call for each frame would cost more than the frame.
 """
 
-from __future__ import annotations
-
 import struct
 from bisect import bisect_left
 from collections.abc import Sequence

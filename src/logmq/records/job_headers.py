@@ -45,8 +45,6 @@ message with any other header that begins with `logmq-job-`. In stored messages 
 such a header is ignored.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import datetime

@@ -4,8 +4,6 @@ An exclusive key belongs to the job's task. A limit belongs to the application, 
 The hashes are stored, so the functions that make them must never change.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from hashlib import blake2b
 

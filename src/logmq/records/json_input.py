@@ -1,7 +1,5 @@
 """Explains the usual mistakes in JSON that people send, in the same words for HTTP and the command line."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime
 

@@ -6,8 +6,6 @@
 Source: KIP-98.
 """
 
-from __future__ import annotations
-
 import struct
 
 from logmq.model import Octets

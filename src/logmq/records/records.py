@@ -7,8 +7,6 @@
 Varints are zigzag; a length of -1 is null. Source: Kafka's DefaultRecord.
 """
 
-from __future__ import annotations
-
 import struct
 from array import array
 from collections.abc import Iterator, Sequence

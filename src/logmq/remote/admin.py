@@ -4,8 +4,6 @@ Reports are JSON documents. Without HTTP they have fewer fields: the text protoc
 lag or open transactions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, TypeVar, cast

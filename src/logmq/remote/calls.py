@@ -1,7 +1,5 @@
 """Single requests, over HTTP or the text protocol. They are not retried."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 

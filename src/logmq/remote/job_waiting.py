@@ -1,7 +1,5 @@
 """Waits for the end of a job over HTTP, through restarts of the broker and moves of its queue."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from math import ceil

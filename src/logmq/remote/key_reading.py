@@ -1,7 +1,5 @@
 """Reads the messages with one key, over HTTP. With `decodes`, the broker decodes them if it can."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Iterator
 from itertools import groupby

@@ -1,7 +1,5 @@
 """Compares names that a user has typed with those that the broker lists for this user."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Stores a record whose JSON is too large for an HTTP request. The Python API sends its bytes as they are."""
 
-from __future__ import annotations
-
 import msgspec
 
 from logmq.api.client import Client

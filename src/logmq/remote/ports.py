@@ -1,7 +1,5 @@
 """Finds out which protocols a port serves. A proxy in front of a broker may serve only HTTP."""
 
-from __future__ import annotations
-
 import asyncio
 
 from logmq.client.address import Address

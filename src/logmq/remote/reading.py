@@ -8,8 +8,6 @@ HTTP             records that the broker decodes; whole records if the leaders o
                  everything on a port that has no other protocol
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left
 from collections import deque

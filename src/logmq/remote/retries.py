@@ -1,7 +1,5 @@
 """Lets commands that use the low-level client wait for a broker that has gone away, as the Python API does."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import sys

@@ -1,7 +1,5 @@
 """Where `logmq work` gets its jobs: from the Python API, or by long polls if the port serves only HTTP."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -17,8 +17,6 @@ A process looks at these every few seconds while it uses them. If the broker has
 sets them up again (`api/admin/restoring.py`).
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -4,8 +4,6 @@ A value is whatever its backend has encoded. Its header `expires` has the time a
 milliseconds since 1970; retention removes it later.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

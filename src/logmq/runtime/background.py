@@ -1,7 +1,5 @@
 """Background tasks that belong to one owner and end with it, and waiting for one that others share."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine, Iterator
 from typing import Any, TypeVar

@@ -3,8 +3,6 @@
 The date may be set while the broker runs: machines without a battery for their clock start with an old one.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Makes Ctrl-C and SIGTERM work while an event loop is running."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import socket

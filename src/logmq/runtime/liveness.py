@@ -9,8 +9,6 @@ that has forgotten the connection. Only a request that may be repeated is given 
 the next one wait five times as long.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager

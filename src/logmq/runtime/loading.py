@@ -4,8 +4,6 @@ Python runs its garbage collector after every few hundred new objects. Importing
 thousands, and hardly any is garbage, so collecting would only waste a tenth of the time.
 """
 
-from __future__ import annotations
-
 import _thread
 import builtins
 import gc

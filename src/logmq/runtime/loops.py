@@ -1,7 +1,5 @@
 """The event loop that a broker, or the thread of a blocking client, runs on."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -1,7 +1,5 @@
 """The two ways in which LogMQ slows something down: a token bucket, and pauses that double. Neither reads a clock."""
 
-from __future__ import annotations
-
 
 class TokenBucket:
     """Gains `rate` tokens a second, up to `capacity`. Its owner subtracts from `tokens`, which may become a debt."""

@@ -4,8 +4,6 @@ Time comes from `clock.SYSTEM_CLOCK` or from the event loop, and random values c
 salts of passwords and nonces, do not: they come from the module `secrets`, which nothing can replace.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """What the kernel knows about a TCP connection. It counts the bytes on the wire, so TLS makes no difference."""
 
-from __future__ import annotations
-
 import socket
 import struct
 import sys

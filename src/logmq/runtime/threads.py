@@ -4,8 +4,6 @@ The standard library's pools refuse work as soon as the main thread returns, alt
 handlers may still use the broker. These do not keep the process alive, so their owner has to shut them down.
 """
 
-from __future__ import annotations
-
 import _thread
 import queue
 import sys

@@ -17,8 +17,6 @@ The broker reads whole batches, so a read of a topic is large if its first batch
 the size after decompression counts.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable

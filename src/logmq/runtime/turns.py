@@ -1,8 +1,6 @@
 """Cooperative scheduling: long work that yields to the event loop so that other clients are served, and changes that
 are shielded from cancellation."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Coroutine, Iterable, Iterator

@@ -1,7 +1,5 @@
 """The asynchronous calls of this package."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager

@@ -8,8 +8,6 @@ SchemaError
 └── CheckerUnavailable      no fault of the schema: the same call may work later
 """
 
-from __future__ import annotations
-
 
 class SchemaError(Exception):
     """The root of this package's errors."""

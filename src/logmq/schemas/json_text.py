@@ -1,7 +1,5 @@
 """Reads and writes the JSON of schemas. Numbers with a fraction are `Decimal`s, so that they keep their digits."""
 
-from __future__ import annotations
-
 import json
 import math
 from decimal import Decimal

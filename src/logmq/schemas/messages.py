@@ -1,7 +1,5 @@
 """What the broker and a worker process send each other: four bytes with the size, then MessagePack."""
 
-from __future__ import annotations
-
 import struct
 
 import msgspec

@@ -1,7 +1,5 @@
 """What a worker process does, as plain functions. Each returns a list of texts, and may raise a `SchemaError`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import lru_cache
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """What callers pass in and get back."""
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple, get_args
 
 import msgspec

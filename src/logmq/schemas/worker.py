@@ -1,7 +1,5 @@
 """What a worker process runs: it answers requests on the socket that is its standard input, one at a time."""
 
-from __future__ import annotations
-
 import os
 import resource
 import select

@@ -4,8 +4,6 @@ A thread would hold the GIL, and could not be stopped. `multiprocessing` would i
 embeds the broker, or fork its threads' locks. So a worker is a new interpreter, with a socket as its standard input.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

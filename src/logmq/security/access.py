@@ -3,8 +3,6 @@
 `Access` itself allows everything, for brokers without authentication; `RuledAccess` follows the rules.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from typing import NoReturn, TypeVar

@@ -4,8 +4,6 @@ To find rules with `*` or a prefix, the requested name is looked up once as `*` 
 prefixes have. A decision therefore takes some microseconds, however many rules there are.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator

@@ -7,8 +7,6 @@ Changes are limited by their cost, since each is stored. Refusals cost nothing, 
 a certain rate they are counted, and an occasional line reports how many there were. Passwords and tokens never appear.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from typing import Any, Protocol

@@ -7,8 +7,6 @@ A user's previous password is refused like any other, but does not count as a gu
 that still have it would otherwise lock out those at the same address that have the new one.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import NoReturn

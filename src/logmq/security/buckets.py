@@ -6,8 +6,6 @@ The size of a request is unknown until it has arrived, and it cannot be split. A
 size, if its user owes nothing; its debt then delays the next one. Over time no more than `rate` bytes a second pass.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable

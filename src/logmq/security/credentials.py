@@ -7,8 +7,6 @@
 Passwords are taken as UTF-8 without SASLprep, as Kafka's clients send them. Source: RFC 5802, RFC 7677.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import secrets

@@ -5,8 +5,6 @@ even the right password is refused. An attacker could lock a user out that way, 
 logged in before has a separate bucket, which only its own failures empty.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Hashable
 from ipaddress import IPv6Address, ip_address

@@ -5,8 +5,6 @@ So requests wait while the copy is old. They are not refused, since most such pa
 A slow database's answer is old when it arrives, but counts for the requests that came before the question.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from logmq.errors import RetriableError

@@ -1,7 +1,5 @@
 """Hashing a password takes 10 ms: a thread for it, and a cache for HTTP, where each request carries a password."""
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import secrets

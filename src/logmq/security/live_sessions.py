@@ -3,8 +3,6 @@
 Long-lived requests, such as live streams, notice it by their session's `access`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from weakref import WeakSet
 

@@ -1,7 +1,5 @@
 """The proxies whose `X-Forwarded-For` the broker believes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network

@@ -5,8 +5,6 @@
 Each rate is looked up separately, as in Kafka (KIP-13, KIP-257). All sessions of a user share its rates.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator, Mapping

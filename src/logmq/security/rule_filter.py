@@ -1,7 +1,5 @@
 """Selects access rules for DescribeAcls, DeleteAcls, and `GET` and `DELETE /acls`. Source: KIP-290."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Access rules as stored: entries of kind `acl` in `Meta`, keyed by the rule's text, and the table built from them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from operator import attrgetter

@@ -8,8 +8,6 @@
 The server's random is new each time, so that a recorded conversation proves nothing. Source: RFC 5802.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import re

@@ -1,7 +1,5 @@
 """The interface of this package: opened by the server and shared by the connections of every protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Who a client is and what it may do: one session per connection, or per request over HTTP."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from logmq.security.access import Access, Operation, ResourceType

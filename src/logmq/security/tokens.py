@@ -6,8 +6,6 @@
 256 random bits cannot be guessed, so the hash needs no salt and no iterations.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

@@ -4,8 +4,6 @@ entry user/<name>     JSON: superuser, created_ms, scram: the credential for eac
                       after a change also change_count, and previous: the credentials that were replaced last
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

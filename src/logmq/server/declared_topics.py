@@ -1,7 +1,5 @@
 """Creates the topics of the setting `topics` at a start. One that exists is never changed; a difference is reported."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

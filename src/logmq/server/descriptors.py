@@ -1,7 +1,5 @@
 """Divides the process's file descriptors between connections and log files."""
 
-from __future__ import annotations
-
 import logging
 import resource
 import sys

@@ -1,7 +1,5 @@
 """Superusers and access rules have no effect without logins, so the operator of such a broker has to choose."""
 
-from __future__ import annotations
-
 from logmq.config import Config
 from logmq.errors import InvalidConfig
 from logmq.storage.engine import RULE_KIND, Meta

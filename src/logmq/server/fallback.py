@@ -11,8 +11,6 @@ Each answer ends the connection, so that a router may choose another broker for 
 so the answers are fixed texts, and the details are in the log.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable

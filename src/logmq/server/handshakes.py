@@ -3,8 +3,6 @@
 That byte is left in the socket (MSG_PEEK), because the event loop's TLS needs the whole handshake.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

@@ -1,7 +1,5 @@
 """Makes glibc's allocator thrifty, for a broker with little memory. With other C libraries, this does nothing."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

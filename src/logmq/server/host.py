@@ -1,7 +1,5 @@
 """The contract between a broker and its host: `logmq serve` (process.py), or a program that embeds the broker."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from typing import Protocol

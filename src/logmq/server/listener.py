@@ -1,7 +1,5 @@
 """Accepts connections: a limited number at a time, and without spinning when the process is out of descriptors."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

@@ -1,7 +1,5 @@
 """The logs of the broker: text on a terminal, otherwise one JSON object per line."""
 
-from __future__ import annotations
-
 import logging
 import os
 import select

@@ -1,7 +1,5 @@
 """This broker's connections with the others of its cluster, and how they authenticate each other."""
 
-from __future__ import annotations
-
 import ssl
 from contextlib import AsyncExitStack
 from functools import partial

@@ -1,7 +1,5 @@
 """The host for `logmq serve`, where the broker owns the process: signals, limits, the banner and garbage collection."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import signal

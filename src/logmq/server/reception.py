@@ -1,7 +1,5 @@
 """Assembles everything that serves network clients: listeners, TLS handshakes, connections and access control."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Iterable

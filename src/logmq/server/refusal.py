@@ -3,8 +3,6 @@
 The limit per address keeps one client from using up all connections. A refused client is told why in its own protocol.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ until it reaches the cluster's services, and starts again in the same process, o
 open all the while, and fallback.py answers them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Sequence

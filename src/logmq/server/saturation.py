@@ -4,8 +4,6 @@ A broker runs Python on one core at a time. The time in which it waits for a cor
 half a core can also be saturated.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, deque
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 Clients can connect as soon as a socket is bound; they wait in its backlog until the broker accepts them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """Checks the operating system. Call it before importing the broker, which fails on Windows."""
 
-from __future__ import annotations
-
 from importlib.util import find_spec
 
 from logmq.errors import StartupError

@@ -4,8 +4,6 @@ A connection keeps the certificate it began with. If the new files are unusable,
 says so: a renewal writes two files, which do not match in between.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import ssl

@@ -6,8 +6,6 @@
 The address that a client names only selects among the members. A single broker answers to every address.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any, cast

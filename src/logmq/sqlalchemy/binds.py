@@ -3,8 +3,6 @@
 Such a session is configured by the application's classes and tables, among which the outbox's own are not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ An engine's listeners may select a schema or a role. MySQL and SQLite keep that 
 forget it at the end of the transaction, after SET LOCAL or behind PgBouncer, so there the relay chooses a `_Mode`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -3,8 +3,6 @@
 That is inside a transaction that the test will roll back, or in a test database that replaces the application's.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from contextlib import suppress

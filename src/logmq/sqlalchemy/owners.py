@@ -6,8 +6,6 @@ That is a last header in MessagePack, whose fixed size lets SQL find it.
 A row without an owner belongs to every application.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 import msgspec

@@ -1,7 +1,5 @@
 """The outbox table, the statements of its relay, and the lookup of a job."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import closing
 from functools import partial

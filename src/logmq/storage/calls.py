@@ -1,7 +1,5 @@
 """Calls of `RecordStore.append` until they have their results, the same for every engine."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Generator, Sequence
 from typing import Any

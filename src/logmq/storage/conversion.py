@@ -13,8 +13,6 @@ need no translation, and the converted log has gaps between offsets, like a comp
 Appends that were encoded before the switch and arrive after it are converted by `fitted`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence

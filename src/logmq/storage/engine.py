@@ -7,8 +7,6 @@ All methods are called on the event loop's thread. Offsets count bytes in the `p
 ranges are `[start, end)`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import (
     AsyncGenerator,

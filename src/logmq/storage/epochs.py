@@ -15,8 +15,6 @@ No leader of a cluster removes what another one has shown, so a cluster opens an
 This module does no I/O and reads no clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

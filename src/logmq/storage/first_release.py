@@ -3,8 +3,6 @@
 Each engine recognises that release by what it did not store yet, and calls this before it stores any of that.
 """
 
-from __future__ import annotations
-
 from logmq.diagnostics.log_relay import logger
 from logmq.model import Format
 from logmq.storage.engine import Meta

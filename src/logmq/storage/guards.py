@@ -10,8 +10,6 @@ always safe: the broker then looks at the log again.
 `Guards` does no I/O and reads no clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from logmq.errors import LogMQError, Throttled

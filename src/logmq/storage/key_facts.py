@@ -5,8 +5,6 @@
 They are stored apart from the rest of the topic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

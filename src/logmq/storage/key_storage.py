@@ -4,8 +4,6 @@ The files are derived data, which backups and migrations leave out (decision 33)
 batches are stored one after another: a segment on a single broker, and a range of an object in a cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple, Protocol
 

@@ -8,8 +8,6 @@
 Every phase can end in *leaving*. A single broker only joins, serves, and leaves or fails. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Callable
 from enum import Enum, auto

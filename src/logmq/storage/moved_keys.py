@@ -3,8 +3,6 @@
 A store sees only the logs that it leads, so the broker finds this out and the store asks for it before each round.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Sequence
 

@@ -3,8 +3,6 @@
 Records in memory are read fastest one after another. So these helpers do nothing until a read has been slow.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Generic, TypeVar

@@ -15,8 +15,6 @@ has ended since the coordinator verified it. This check is made where appends ar
 it and the write. Source: KIP-890.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple

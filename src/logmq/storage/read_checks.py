@@ -4,8 +4,6 @@ That is a bug in LogMQ, not damage: the records are still there. So the read fai
 try again at the same offset, and none move on.
 """
 
-from __future__ import annotations
-
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import Unavailable
 from logmq.model import TopicPartition

@@ -4,8 +4,6 @@ The brokers of a cluster learn of each other's changes in the background, within
 whose next request goes to another broker, as it does behind a load balancer.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

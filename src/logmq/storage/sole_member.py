@@ -1,7 +1,5 @@
 """`Membership` of a broker without a cluster: it leads every partition."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The statistics of a store, for metrics and reports."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from logmq.diagnostics.metrics import ClusterMetrics

@@ -8,8 +8,6 @@
 | forget what is in memory | posix_fadvise(DONTNEED) | nothing |
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from contextlib import suppress

@@ -11,8 +11,6 @@ A log's transactions are a value that is replaced by the next one and never chan
 no lock, and a commit that fails is undone by putting the former value back.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Waiting until one of several partitions grows, once or again and again."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any

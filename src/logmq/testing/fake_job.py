@@ -1,7 +1,5 @@
 """`logmq.testing.FakeJob`: lets a test call a task that uses `current_job`, without a broker or a worker."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any, Literal, Self

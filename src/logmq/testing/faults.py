@@ -1,7 +1,5 @@
 """A store that refuses, or takes long, when a test wants it to."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any, cast

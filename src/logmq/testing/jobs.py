@@ -4,8 +4,6 @@ A worker of the Python API renews its locks by its own clock, which does not mov
 have renewed them, so their ends move along with the broker's clock. The locks of all other workers expire.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 from math import inf

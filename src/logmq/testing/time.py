@@ -1,7 +1,5 @@
 """Time that a test can move forward, for the broker's clock and its timers alike."""
 
-from __future__ import annotations
-
 from logmq.embedded.loop import StandardLoop
 from logmq.runtime.clock import SYSTEM_CLOCK
 

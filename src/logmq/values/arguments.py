@@ -4,8 +4,6 @@ A wrong argument raises; it is never converted. A NumPy scalar counts as the Pyt
 use what a check returns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import timedelta
 from typing import Any, TypeAlias

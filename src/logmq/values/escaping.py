@@ -1,7 +1,5 @@
 """Makes users' text harmless in a terminal or a log: it can neither control the one nor forge a line in the other."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 

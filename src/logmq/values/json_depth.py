@@ -4,8 +4,6 @@ Python's parsers give up at a depth that depends on the interpreter and on their
 could parse may still be too deep for a client, which would then fail on a whole response that contains it.
 """
 
-from __future__ import annotations
-
 from array import array
 from itertools import accumulate
 

@@ -1,7 +1,5 @@
 """The rule for a new password."""
 
-from __future__ import annotations
-
 from logmq.errors import InvalidPassword
 from logmq.limits import PASSWORD_SIZE_MAX, PASSWORD_SIZE_MIN
 

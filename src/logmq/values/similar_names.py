@@ -1,7 +1,5 @@
 """Finds the name that somebody has probably meant, after a typo or a name without its prefix."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from difflib import get_close_matches

@@ -1,7 +1,5 @@
 """Turns bytes into text: as UTF-8 with or without a byte-order mark, or in an encoding that the user has named."""
 
-from __future__ import annotations
-
 import codecs
 import io
 

@@ -7,8 +7,6 @@
 Numbers and meaning are Kafka's: KIP-11, KIP-290 (prefixed names).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import IntEnum
 from ipaddress import ip_address

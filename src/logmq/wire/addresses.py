@@ -1,7 +1,5 @@
 """The addresses of clients, as access rules write them."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 
 

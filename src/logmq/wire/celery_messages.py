@@ -8,8 +8,6 @@ A Celery worker acknowledges a task whether or not it succeeds, and reports the 
 a task, it sends a new message with the same id.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice

@@ -9,8 +9,6 @@ field in acknowledgements, rows or the results topic, no value can be taken for 
 know the mark gets the plain value.
 """
 
-from __future__ import annotations
-
 _TO_BLANKS = bytes.maketrans(b"01", b" \t")
 _TO_BITS = bytes.maketrans(b" \t", b"01")
 

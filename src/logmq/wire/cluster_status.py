@@ -1,7 +1,5 @@
 """The state of a cluster: which brokers are alive, and which of them leads what."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import UNSET, Struct, UnsetType, to_builtins

@@ -4,8 +4,6 @@ AppendIf is framed and encoded like the requests in job_messages.py. Like Produc
 connection. Each of its appends succeeds or fails by itself.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

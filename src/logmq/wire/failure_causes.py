@@ -8,8 +8,6 @@ After `raise ... from error`, or an exception in an `except` block, a traceback 
 the cause, and the others are its *chain*, which divides the failures further.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import NamedTuple

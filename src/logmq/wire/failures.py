@@ -4,8 +4,6 @@ Any subclass of LogMQError arrives as itself, wherever it is defined. One that t
 runs an earlier version, becomes its nearest base class that it does.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

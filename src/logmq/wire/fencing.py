@@ -3,8 +3,6 @@
 GetFencingTokens is framed and encoded like the requests in job_messages.py.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from logmq.errors import ProducerError

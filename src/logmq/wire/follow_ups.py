@@ -1,7 +1,5 @@
 """Follow-ups: the messages that running jobs send. They may use a part of a full disk's reserve (decision 41)."""
 
-from __future__ import annotations
-
 from contextvars import ContextVar
 
 FOLLOW_UP_TAG = 10_001

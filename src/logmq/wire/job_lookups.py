@@ -4,8 +4,6 @@ It is framed and encoded like the requests in job_messages.py, and has no errors
 cannot answer quickly, and the client then asks over HTTP.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from logmq.wire.jobs import JobReport

@@ -40,8 +40,6 @@ A worker that does not follow a delivery with a request within `follow_up_ms` ge
 The same holds once the broker has stopped renewing a lock of the silent worker.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

@@ -5,8 +5,6 @@ The broker adds the header `WAITED` when it sends a job that it has parked. The 
 Both pass unchanged between a worker and its child processes.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterable

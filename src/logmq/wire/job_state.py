@@ -1,7 +1,5 @@
 """The states of jobs, and their counts. They are apart from jobs.py so that the command line need not load records."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from enum import StrEnum
 from typing import Literal, Protocol, TypeAlias, cast, get_args

@@ -4,8 +4,6 @@ MessagePack arrays, so new fields go at the end, with a default.
 Offsets are those of the text protocol and HTTP: in a plain topic, the position of a message's first byte.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from enum import IntEnum

@@ -8,8 +8,6 @@
 Source: https://kafka.apache.org/protocol
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Any
 

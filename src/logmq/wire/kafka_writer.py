@@ -1,7 +1,5 @@
 """Writes the types of Kafka's protocol that have a length, for brokers and clients alike. See kafka_reader.py."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Sequence
 from typing import Any

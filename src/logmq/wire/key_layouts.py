@@ -1,7 +1,5 @@
 """Key layouts in clients: how producers name theirs, and how readers follow its boundaries (decision 44)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple

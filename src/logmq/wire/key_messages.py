@@ -9,8 +9,6 @@ and end, and ends the wait of the request before it. `broker/consuming/key_watch
 A watch may also be for a job. It then reports once, when the job is finished or dead, and ends with that.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

@@ -1,7 +1,5 @@
 """The ways in which a client can log in."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 

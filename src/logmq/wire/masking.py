@@ -7,8 +7,6 @@ since it may be a secret under a misspelt keyword.
 A call of Celery has secrets if its `argsrepr` or `kwargsrepr` leaves something out (celery_messages.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import Any, TypeAlias

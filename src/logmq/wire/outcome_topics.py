@@ -4,8 +4,6 @@ Each is named `<namespace>.<kind>` (results/namespace.py), but a user's topic ca
 `purpose=outcomes` in its settings. Those that cannot are known by the settings that they give a new topic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

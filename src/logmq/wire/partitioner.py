@@ -8,8 +8,6 @@ Source: Kafka's BuiltInPartitioner and Utils.murmur2; librdkafka's rd_kafka_msg_
 hashPartitioner.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Callable, Collection, Iterable, Mapping

@@ -1,7 +1,5 @@
 """Names of the broker's clients."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 _KIND = "User:"

@@ -18,8 +18,6 @@ The number travels with requests that a client makes anyway:
 docs/adr/0046-the-protocol-number.md has the reasons. What only the previous number needs is in `protocol_3.py`.
 """
 
-from __future__ import annotations
-
 from logmq.limits import MIB
 
 PROTOCOL = 4

@@ -3,8 +3,6 @@
 Delete this module, and the code that uses it, when the protocol number becomes 5.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeAlias
 from urllib.parse import parse_qsl

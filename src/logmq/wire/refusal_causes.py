@@ -1,7 +1,5 @@
 """What LogMQ's own client is told about a refused Produce, where Kafka has one error code for several causes."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from logmq.errors import RetriableError

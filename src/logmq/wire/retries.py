@@ -4,8 +4,6 @@ A broker applies it with the policy of the job's group. A worker first applies i
 brokers do not know.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from logmq.limits import JOB_ATTEMPTS_MAX, JOB_FORGIVEN_FAILURES_MAX

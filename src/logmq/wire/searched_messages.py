@@ -4,8 +4,6 @@ The names of a task's parameters are in each of its jobs, so they would make a s
 field or header that the sender has not asked for belongs here too.
 """
 
-from __future__ import annotations
-
 import re
 
 import msgspec

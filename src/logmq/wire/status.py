@@ -1,7 +1,5 @@
 """What a broker reports about its own state, its backup and its cluster."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ It is framed and encoded like the requests in job_messages.py, and has no errors
 Versions can only be compared for equality, and only if they have come on the same connection.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 GET_TOPIC_VERSION = 10_007

@@ -1,7 +1,5 @@
 """What clients and brokers say about a *tree*: a root job, and all the jobs that it has started, directly or not."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Literal, TypeAlias
 

@@ -8,8 +8,6 @@
 docs/adr/0040-connections.md has the reasons.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ The arguments and results of tasks mark an unset field of a model with a tab bef
 after it (api/task_queue/conversion/unset/marked_json.py). A string in JSON cannot contain a tab, so no value changes.
 """
 
-from __future__ import annotations
-
 import re
 
 _MARK = re.compile(r'"\t:[\t ]*')

@@ -3,8 +3,6 @@
 Version `n` adds the task `square_n`, and gives `square_{n-1}` the argument `plus`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

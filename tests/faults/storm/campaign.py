@@ -4,8 +4,6 @@ Nothing depends on the machine's speed. Each step waits for jobs to start, and l
 expire. So the history knows exactly which attempts a fault has cost, and excuses no others.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """What has happened to the jobs of a storm, and which repeats and used attempts its faults excuse."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field

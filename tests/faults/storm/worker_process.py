@@ -1,7 +1,5 @@
 """One `logmq worker` of the storm."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

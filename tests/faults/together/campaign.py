@@ -9,8 +9,6 @@ After each fault every client has to make progress again. In the end the history
 told with what is stored. A client that fails and a traceback in a broker's log are findings, too.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections import Counter

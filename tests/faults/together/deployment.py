@@ -4,8 +4,6 @@ Clients reach each broker only through its relay, whose address the broker adver
 own ports, and so can look and write while the clients are cut off.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sys

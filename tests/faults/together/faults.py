@@ -1,7 +1,5 @@
 """The faults of the campaign. Each returns when the brokers are back. Their tables are at the end of the file."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import time

@@ -1,7 +1,5 @@
 """What the workloads of the campaign share: their connections, their threads, and the history that they write."""
 
-from __future__ import annotations
-
 import threading
 import time
 import traceback

@@ -4,8 +4,6 @@ Each has a script beside this file. It runs in namespaces of its own, so it reac
 behind. `APPLICATIONS_DIR` names a directory in which to keep the environments for the next run.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

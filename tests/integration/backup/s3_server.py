@@ -1,7 +1,5 @@
 """A small S3 server with the faults and missing features of real ones, which SeaweedFS cannot imitate."""
 
-from __future__ import annotations
-
 import re
 import threading
 import time

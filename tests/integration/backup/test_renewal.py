@@ -1,7 +1,5 @@
 """Temporary credentials from an agent on the machine, which is down at times."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Each test has a namespace of its own on the broker of its file."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """A Celery project with real workers, each a process group of its own."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

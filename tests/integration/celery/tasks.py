@@ -3,8 +3,6 @@
 Tasks note in files that they have run, and wait for files, so that tests need not guess how long anything takes.
 """
 
-from __future__ import annotations
-
 import ctypes
 import json
 import os

@@ -1,7 +1,5 @@
 """A Celery worker and a caller keep running while the broker loses its newest data, or all of it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The result backend without a worker: storing, expiry, waiting, and the counting of chords."""
 
-from __future__ import annotations
-
 import pickle
 import random
 import re

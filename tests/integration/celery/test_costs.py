@@ -1,7 +1,5 @@
 """What one task costs, in requests and commits, with Celery's default settings. Neither number may grow unnoticed."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import partial, reduce

@@ -1,7 +1,5 @@
 """The first send of a process costs mostly imports, so a sender must not load what only other programs need."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

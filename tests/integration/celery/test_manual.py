@@ -1,7 +1,5 @@
 """The examples of docs/integrations/celery.md, run as a user's project."""
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The records and counts of tasks that real workers have run."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 from uuid import uuid4

@@ -1,7 +1,5 @@
 """The options that an application has set for Redis. With `conventions=redis`, a real Redis gives the same results."""
 
-from __future__ import annotations
-
 import logging
 import subprocess
 from collections.abc import Iterator

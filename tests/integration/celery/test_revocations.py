@@ -1,7 +1,5 @@
 """Revocations are stored whatever the serializer of the application, which Celery also uses for its commands."""
 
-from __future__ import annotations
-
 import uuid
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The option `max_message_bytes` of the URL."""
 
-from __future__ import annotations
-
 import logging
 import os
 from pathlib import Path

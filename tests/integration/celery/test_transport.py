@@ -1,7 +1,5 @@
 """The transport through kombu's own API, without a worker: routing, acknowledgements, URLs and errors."""
 
-from __future__ import annotations
-
 import json
 import sys
 import time

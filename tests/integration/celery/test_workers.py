@@ -1,7 +1,5 @@
 """Real workers. Each takes more than a second of processor time to start, so most of these tests are long."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -1,7 +1,5 @@
 """Requests to any broker of a cluster, as text and over HTTP."""
 
-from __future__ import annotations
-
 import json
 import urllib.error
 import urllib.request

@@ -1,7 +1,5 @@
 """The brokers of a cluster of a test's own, on ports that are known beforehand; what ends can be started again."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections import Counter

@@ -1,7 +1,5 @@
 """A consumer group that commits, and looks whether what it committed stays."""
 
-from __future__ import annotations
-
 import threading
 import time
 from types import TracebackType

@@ -1,7 +1,5 @@
 """The services of a cluster for a file of tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """An etcd of three nodes, as a cluster should have it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """An HTTP proxy in front of an object store that loses requests and answers, on the order of a test."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import Counter

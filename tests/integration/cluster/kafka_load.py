@@ -1,7 +1,5 @@
 """A load by Kafka clients, and its audit: what was acknowledged is there, once, in order, unchanged."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Sequence

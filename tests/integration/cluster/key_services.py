@@ -1,7 +1,5 @@
 """The services that can hold a cluster's keys, behind one interface for the tests of their contract."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager, contextmanager
 from random import Random
 from urllib.parse import quote

@@ -1,7 +1,5 @@
 """A data directory and a cluster to migrate between."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

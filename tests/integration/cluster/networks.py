@@ -8,8 +8,6 @@ The tests themselves are `clients`. What the brokers take for the object store m
 machine's too, but can be cut off by itself.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Brokers and commands for a cluster on PostgreSQL. None of them may mention etcd or the password."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Tells from `GET /cluster` whether a cluster has finished moving its lanes."""
 
-from __future__ import annotations
-
 import httpx
 
 from logmq.storage.cluster.formats import LANE_COUNT

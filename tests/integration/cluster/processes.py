@@ -1,7 +1,5 @@
 """etcd and an S3 server as processes of their own, for tests; both are real, neither is ours."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -4,8 +4,6 @@ SeaweedFS makes buckets that are not there, has no tokens that expire, and takes
 Codes and status: https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html
 """
 
-from __future__ import annotations
-
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import TracebackType

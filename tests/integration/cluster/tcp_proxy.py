@@ -1,7 +1,5 @@
 """A TCP proxy in front of a service: what it passes on can be cut, held or lost, as networks do."""
 
-from __future__ import annotations
-
 import selectors
 import socket
 import threading

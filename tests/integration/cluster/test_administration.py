@@ -1,7 +1,5 @@
 """Administration behind a load balancer: each request goes to another broker, and sees what the last one changed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from itertools import cycle

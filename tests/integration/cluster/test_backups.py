@@ -1,7 +1,5 @@
 """Backups and doubtful recoveries of real clusters, and what the commands say when the object store refuses."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

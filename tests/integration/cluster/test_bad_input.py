@@ -1,7 +1,5 @@
 """Addresses, credentials and services that do not do: the broker says in a sentence what to do, and touches nothing."""
 
-from __future__ import annotations
-
 import json
 import signal
 import time

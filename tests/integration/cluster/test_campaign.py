@@ -3,8 +3,6 @@
 Kafka clients produce, read and commit all the while. After each accident they must get on; in the end all is audited.
 """
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Callable, Iterator

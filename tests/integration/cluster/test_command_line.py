@@ -1,7 +1,5 @@
 """`logmq cluster`: one command for a cluster on this machine, and some that look at one."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

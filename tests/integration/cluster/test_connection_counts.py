@@ -1,7 +1,5 @@
 """How many connections the brokers of a cluster keep to etcd and to each other. None of the counts may grow."""
 
-from __future__ import annotations
-
 from operator import le
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """An object that is missing or damaged: its range is an error in every protocol, what lies around it is served."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing

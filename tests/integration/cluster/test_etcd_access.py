@@ -1,7 +1,5 @@
 """etcd with certificates, with a user and a password, and full."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from base64 import b64encode

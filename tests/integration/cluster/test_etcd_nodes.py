@@ -1,7 +1,5 @@
 """Three nodes of etcd, of which some are away: one that is missed costs nothing, two cost what is said in docs."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import socket

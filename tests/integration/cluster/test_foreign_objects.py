@@ -1,7 +1,5 @@
 """What other tools leave in a bucket is neither an error nor garbage."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

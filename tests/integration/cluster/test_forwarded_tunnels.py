@@ -1,7 +1,5 @@
 """A tunnel is forwarded only to a member, which treats its client as if it had connected there."""
 
-from __future__ import annotations
-
 import os
 import socket
 import ssl

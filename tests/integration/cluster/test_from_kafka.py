@@ -1,7 +1,5 @@
 """`logmq migrate from-kafka` with a cluster as its target."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

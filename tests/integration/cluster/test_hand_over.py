@@ -1,7 +1,5 @@
 """Lanes move between real brokers that come, stop and are drained, while somebody writes to all of them."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

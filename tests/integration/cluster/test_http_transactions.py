@@ -1,7 +1,5 @@
 """POST /transactions over the partitions of three brokers: when many arrive at once, and when their broker dies."""
 
-from __future__ import annotations
-
 import signal
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """Jobs with conditions on a cluster."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Results, progress, waiting and cancelling through every broker of a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A Kafka client that knows both brokers of a cluster, across a takeover."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager

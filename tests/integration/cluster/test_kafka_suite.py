@@ -1,7 +1,5 @@
 """The scenarios that every Kafka client goes through on one broker, on three that all lead partitions and groups."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Keys are looked up and placed through a broker that leads only some partitions of the table."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

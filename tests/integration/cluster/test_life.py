@@ -1,7 +1,5 @@
 """Real brokers under a supervisor's health checks: outages of their database, and overlapping deployments."""
 
-from __future__ import annotations
-
 import socket
 import sys
 import threading

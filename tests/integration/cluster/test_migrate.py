@@ -1,7 +1,5 @@
 """`logmq migrate` as people run it: a directory into a cluster and back, with a Kafka group that goes on."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """An object store that refuses, loses answers, and freezes, behind a proxy: nothing is lost or stored twice by it."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator

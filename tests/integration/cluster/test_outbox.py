@@ -1,7 +1,5 @@
 """The relays of outboxes under faults, on a cluster whose brokers are killed."""
 
-from __future__ import annotations
-
 import pytest
 import sqlalchemy as sa
 from tests.integration.cluster.brokers import Brokers

@@ -1,7 +1,5 @@
 """Every broker of a cluster answers for an outbox, and a new coordinator still expects its relay."""
 
-from __future__ import annotations
-
 import httpx
 import sqlalchemy as sa
 from tests.integration.cluster.brokers import Brokers

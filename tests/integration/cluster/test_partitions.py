@@ -1,7 +1,5 @@
 """Networks that part: a broker from etcd, from the object store, from both; a node of etcd from the others."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """What clients that still wait are told when a broker stops without its services."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 from pathlib import Path

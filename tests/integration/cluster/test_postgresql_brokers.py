@@ -1,7 +1,5 @@
 """Brokers on PostgreSQL: with a pooler, an outage, a full disk and a bucket, and on the dump of an earlier release."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from concurrent.futures import ThreadPoolExecutor

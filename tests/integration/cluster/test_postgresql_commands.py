@@ -1,7 +1,5 @@
 """What operators do with a cluster on PostgreSQL alone."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Applications on two brokers, while those and real PostgreSQL servers die, restart and fail over."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """What only PostgreSQL can do to a cluster's keys and objects. Their contract is in test_services.py."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A broker whose database has its socket in a directory with colons, as Cloud SQL's is."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from urllib.parse import quote

@@ -3,8 +3,6 @@
 These take real time. tests/simulation/product/test_database_troubles.py has quick counterparts.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

@@ -1,7 +1,5 @@
 """The contract of the Python API on a cluster, and its load while brokers stop and die."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path

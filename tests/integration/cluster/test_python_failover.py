@@ -1,7 +1,5 @@
 """The Python client leaves a frozen broker as soon as the cluster has replaced it."""
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Callable, Iterator

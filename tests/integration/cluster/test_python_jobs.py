@@ -1,7 +1,5 @@
 """Jobs through the Python API on a cluster, also while its brokers stop and die."""
 
-from __future__ import annotations
-
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

@@ -1,7 +1,5 @@
 """G10 in a real cluster whose brokers are killed, paused and stopped."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Workers of the text protocol and HTTP share a queue through every broker of a cluster, whichever coordinates it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import httpx

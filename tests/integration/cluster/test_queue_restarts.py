@@ -1,7 +1,5 @@
 """Queues while the brokers of a real cluster are restarted, one by one or all together."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Commands that only look at a cluster: they change nothing, and ask nobody but the services that they are given."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """G13 with real brokers and etcd. The tests are long, since each recovery waits for 12 s."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from pathlib import Path

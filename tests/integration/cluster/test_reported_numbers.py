@@ -1,7 +1,5 @@
 """Every broker of a cluster reports the same counts, offsets and open transactions, also while brokers restart."""
 
-from __future__ import annotations
-
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress

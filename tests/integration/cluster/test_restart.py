@@ -1,7 +1,5 @@
 """A broker that was killed and is started again, as by a supervisor."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

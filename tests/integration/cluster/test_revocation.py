@@ -1,7 +1,5 @@
 """A broker that is cut off from etcd does not serve users whom the others may have deleted."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

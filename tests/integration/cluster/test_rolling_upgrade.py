@@ -1,7 +1,5 @@
 """A cluster is upgraded from the last release while its clients go on, as docs/running/clusters.md promises."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Schedules in a cluster: failovers, migrations, and brokers of an earlier version."""
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from itertools import pairwise

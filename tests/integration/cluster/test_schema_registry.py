@@ -1,7 +1,5 @@
 """The schema registry in a cluster: failovers, migrations, and brokers of an earlier version."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 

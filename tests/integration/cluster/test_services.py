@@ -1,7 +1,5 @@
 """The contract with the cluster's services, for each that there is; and the storage contract on the real ones."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """etcd or the object store away for a while, and all brokers at once: what was acknowledged is there afterwards."""
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Iterator

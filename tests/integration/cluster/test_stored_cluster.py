@@ -1,7 +1,5 @@
 """Stored clusters open whole. One of a832b4db, whose checkpoints hold the whole index, migrates while it runs."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

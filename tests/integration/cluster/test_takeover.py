@@ -1,7 +1,5 @@
 """Two brokers of a cluster as people run them: whatever becomes of the first, the other one serves."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Three brokers that all lead something: whichever a client asks, it gets the same; and it goes on when brokers go."""
 
-from __future__ import annotations
-
 import json
 import re
 import socket

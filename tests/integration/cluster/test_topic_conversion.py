@@ -1,7 +1,5 @@
 """A plain topic is converted while Kafka clients write to it and read it; then a broker is killed."""
 
-from __future__ import annotations
-
 import threading
 from collections import defaultdict
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A writer by the text protocol, for tests that say which broker is asked."""
 
-from __future__ import annotations
-
 import threading
 import time
 

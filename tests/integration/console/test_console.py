@@ -3,8 +3,6 @@
 The tests themselves are in `console/tests`, in TypeScript. `.ci/console` installs what they need; without it they skip.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import os

@@ -5,8 +5,6 @@ It has a root directory of its own, with the programs of this machine and the en
 loopback device.
 """
 
-from __future__ import annotations
-
 import resource
 import shlex
 import signal

@@ -1,7 +1,5 @@
 """What the shipped files say of the broker's process, read as Docker, Compose, systemd and Kubernetes read them."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """What happens on a hosting platform, one event at a time. test_platforms.py has them in one scenario."""
 
-from __future__ import annotations
-
 import json
 import signal
 import socket

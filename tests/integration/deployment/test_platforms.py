@@ -1,7 +1,5 @@
 """The recipes of docs/running/platforms.md, with the variables, commands and queries that the page has."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

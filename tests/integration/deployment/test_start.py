@@ -1,7 +1,5 @@
 """Every shipped way to run the broker starts it, in the surroundings that the file asks for."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """`@mq.task` in a Django project, on the oldest and the newest version of Django."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The option `max_message_bytes` in the URL of the backend for `django.tasks`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """An installed package may have a `tasks.py` for another task queue, which cannot be imported."""
 
-from __future__ import annotations
-
 import sys
 
 from tests.integration.broker import run

@@ -1,7 +1,5 @@
 """Django's tasks framework. It needs Django 6, so the cases in `project/` run in a process that has it."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The low-level calls raise for a wrong argument instead of storing or reading something else."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

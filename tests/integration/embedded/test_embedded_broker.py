@@ -1,7 +1,5 @@
 """`logmq.Broker`: a broker inside a program, for its clients and for direct calls."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The fixtures that pytest finds when LogMQ is installed, and the faults of `logmq.testing.Broker`."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

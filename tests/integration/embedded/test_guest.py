@@ -1,7 +1,5 @@
 """`logmq.Broker` does not disturb the program that it runs in, and the usual test tools do not disturb it."""
 
-from __future__ import annotations
-
 import logging
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """The embedded broker puts a key where Kafka's clients put it, and starts to read where it is told to."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import islice
 from threading import Event, Thread

@@ -1,7 +1,5 @@
 """An embedded broker with a sync interval."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import logmq

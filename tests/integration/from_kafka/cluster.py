@@ -1,7 +1,5 @@
 """Any broker that speaks Kafka's protocol, as tests fill it and compare it with its copy."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from typing import NamedTuple

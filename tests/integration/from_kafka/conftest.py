@@ -1,7 +1,5 @@
 """The sources: a LogMQ broker for every commit, and Apache Kafka before a release."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from uuid import uuid4

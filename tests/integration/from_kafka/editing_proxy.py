@@ -1,7 +1,5 @@
 """A proxy that changes responses, so that a broker behaves as a cluster with faults or as a hosted service."""
 
-from __future__ import annotations
-
 import io
 import socket
 import struct

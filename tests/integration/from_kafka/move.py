@@ -1,7 +1,5 @@
 """The runs of one migration, in this process, so that a test can move the clock and act between the steps of a run."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack, contextmanager

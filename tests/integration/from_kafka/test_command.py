@@ -1,7 +1,5 @@
 """The options of `logmq migrate from-kafka`, logins at the source, and a cluster as the target."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

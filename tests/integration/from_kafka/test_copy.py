@@ -1,7 +1,5 @@
 """What `logmq migrate from-kafka` copies, and what it does about each change in Kafka between two runs."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """The move from a cluster that moves leaders, closes connections, hides groups and loses records."""
 
-from __future__ import annotations
-
 import shutil
 import struct
 import time

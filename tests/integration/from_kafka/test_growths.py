@@ -1,7 +1,5 @@
 """The copy of a topic that has got more partitions keeps each key in order, or the report says that it may not."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 

@@ -1,7 +1,5 @@
 """The recipes of docs/events/kafka-clients.md for moving in and out, with Apache Kafka 3.9 and MirrorMaker."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

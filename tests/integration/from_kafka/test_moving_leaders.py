@@ -1,7 +1,5 @@
 """The move from three brokers of Apache Kafka, while their leaders and coordinators move."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 

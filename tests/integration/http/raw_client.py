@@ -1,7 +1,5 @@
 """The least HTTP client there can be: bytes as a test writes them, answers taken apart without a library's help."""
 
-from __future__ import annotations
-
 import json
 import socket
 from contextlib import suppress

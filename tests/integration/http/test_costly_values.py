@@ -1,7 +1,5 @@
 """A real broker with limited memory, and values that are small to store but costly to decode."""
 
-from __future__ import annotations
-
 import json
 import resource
 import signal

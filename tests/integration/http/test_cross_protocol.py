@@ -1,7 +1,5 @@
 """HTTP, the text protocol and Kafka clients on one topic, in both formats."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Its runner is Node's; .ci/durable-streams installs it where $DURABLE_STREAMS_DIR says. Without it these tests skip.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

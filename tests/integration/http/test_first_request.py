@@ -1,7 +1,5 @@
 """The first HTTP clients of a broker, which imports its HTTP modules only when they connect."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.integration.broker import MIB, BrokerProcess

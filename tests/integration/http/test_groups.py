@@ -1,7 +1,5 @@
 """Groups over HTTP with a real Kafka consumer as their member, by both protocols of groups."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

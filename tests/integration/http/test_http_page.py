@@ -4,8 +4,6 @@
 any text.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

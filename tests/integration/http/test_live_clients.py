@@ -1,7 +1,5 @@
 """Live streams from a real broker, with many clients, clients that reconnect, and a client that does not read."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """Long polls for jobs over real sockets, where a client that has gone looks like one that has closed its side."""
 
-from __future__ import annotations
-
 import socket
 
 import httpx

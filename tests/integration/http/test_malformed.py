@@ -1,7 +1,5 @@
 """Malformed HTTP sent to a real broker gets a problem document. It affects no other client, and logs no traceback."""
 
-from __future__ import annotations
-
 import json
 import socket
 import struct

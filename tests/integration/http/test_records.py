@@ -1,7 +1,5 @@
 """Records over HTTP on a real broker: durability, memory limits, and clients that disconnect."""
 
-from __future__ import annotations
-
 import json
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Requests for several partitions, of which the file system lets only some grow."""
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Iterator
 from pathlib import Path

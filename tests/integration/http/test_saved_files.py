@@ -1,7 +1,5 @@
 """JSON as Python, pandas and people write it, sent over HTTP."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 

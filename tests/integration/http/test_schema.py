@@ -4,8 +4,6 @@ Half of them are what the document allows, half are not. No answer is an error o
 type and a form that the document has, and nothing is logged as an accident.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Who gets a tunnel, and what it does with bad input. The client here is that of `websockets`."""
 
-from __future__ import annotations
-
 import base64
 import logging
 from socket import create_connection

@@ -3,8 +3,6 @@
 What no package of Python brings (.ci/kafka-clients installs it) lies in $KAFKA_CLIENTS_DIR.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field

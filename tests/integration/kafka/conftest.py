@@ -1,7 +1,5 @@
 """A broker for each file of scenarios, and each client in turn."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack
 

@@ -4,8 +4,6 @@ Test and driver exchange lines of JSON: `{"op": "produce", ...}` one way, `{"res
 other. What a driver must be able to do is what the methods here say; each is an operation of the same name.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import queue

@@ -1,7 +1,5 @@
 """Java programs of `frameworks`, with jars that `.ci/kafka-programs` or `.ci/kafka-clients` installs."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager

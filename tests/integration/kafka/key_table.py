@@ -1,7 +1,5 @@
 """The scenario of lookups by key, for either engine."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Any
 

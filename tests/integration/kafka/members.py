@@ -1,7 +1,5 @@
 """Messages for a consumer group, and what its members have read."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from itertools import chain

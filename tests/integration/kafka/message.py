@@ -1,7 +1,5 @@
 """A record as every driver understands it, and its form in the lines between a test and a driver."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import Any, Self
 

@@ -1,7 +1,5 @@
 """A broker that wants to know its clients, with TLS beside plaintext, and the ways in which clients log in there."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

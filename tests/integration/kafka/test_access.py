@@ -1,7 +1,5 @@
 """Rules of access with Kafka's real clients, over SASL: allowed, denied, by prefix, by host, invisible, taken away."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Admin clients: topics come, change and go; groups are listed, described and deleted."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

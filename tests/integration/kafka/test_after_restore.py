@@ -1,7 +1,5 @@
 """Kafka clients that keep running while their broker loses its newest data."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A compacted topic, as every kind of client and tool sees it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from urllib.request import urlopen

@@ -1,7 +1,5 @@
 """Text protocol and Kafka clients on one topic, in both formats, and what a plain topic cannot hold."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

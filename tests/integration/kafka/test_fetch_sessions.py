@@ -1,7 +1,5 @@
 """Kafka's clients on a topic that is wide enough for fetch sessions. Those of Java and kafka-python use them."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

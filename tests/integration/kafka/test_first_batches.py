@@ -1,7 +1,5 @@
 """Idempotent producers in partitions that do not know them."""
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.integration.kafka.clients import Client

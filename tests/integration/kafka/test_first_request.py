@@ -1,7 +1,5 @@
 """The first Kafka clients of a broker, which has loaded nothing of Kafka until they come."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from contextlib import ExitStack

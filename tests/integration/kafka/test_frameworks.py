@@ -1,7 +1,5 @@
 """Frameworks on top of Kafka clients ask more of a broker than these do: settings, changelogs, admin."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

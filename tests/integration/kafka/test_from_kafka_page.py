@@ -1,7 +1,5 @@
 """The first examples of docs/events/kafka-clients.md print what the page shows."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

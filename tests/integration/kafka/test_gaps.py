@@ -1,7 +1,5 @@
 """Clients read over the empty batches of compacted logs, wherever these are."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Consumer groups as client libraries drive them: members join, leave and crash, and nothing is skipped."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from time import monotonic

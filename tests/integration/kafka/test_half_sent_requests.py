@@ -1,7 +1,5 @@
 """Many clients that begin large requests and do not finish them: memory stays bounded, and others go on."""
 
-from __future__ import annotations
-
 import socket
 import struct
 import time

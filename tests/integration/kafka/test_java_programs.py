@@ -1,7 +1,5 @@
 """Java programs that write in transactions: what they promise to write once is there once, also after kill -9."""
 
-from __future__ import annotations
-
 import json
 import urllib.request
 from pathlib import Path

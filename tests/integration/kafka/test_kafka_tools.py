@@ -1,8 +1,6 @@
 """Kafka's own command line tools, of the Java distribution: topics, console producer and consumer, groups, load,
 and those for several brokers."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A table that librdkafka writes, with keys looked up and placed by the broker, on both engines."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.integration.broker import BrokerProcess

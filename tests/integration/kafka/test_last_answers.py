@@ -1,7 +1,5 @@
 """The end of a connection that the broker closes while its client is still sending."""
 
-from __future__ import annotations
-
 import socket
 import struct
 

@@ -1,7 +1,5 @@
 """Fifty producers at once, each with connections of its own."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 import pytest

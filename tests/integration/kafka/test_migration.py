@@ -1,7 +1,5 @@
 """A group moves from the classic protocol to KIP-848's while it reads: processes are replaced one after the other."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 

@@ -1,7 +1,5 @@
 """The id of a single broker is a setting."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from pathlib import Path
 

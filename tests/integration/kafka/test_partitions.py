@@ -1,7 +1,5 @@
 """Topics of twelve partitions, as a broker makes them whose default says so."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

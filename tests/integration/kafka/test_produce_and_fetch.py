@@ -1,7 +1,5 @@
 """Every client produces and reads: keys, headers, nulls, codecs, sizes, partitions, times."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -3,8 +3,6 @@
 A machine may be busy, so only upper bounds of rates are asserted: less is always right.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

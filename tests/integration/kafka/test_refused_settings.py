@@ -1,7 +1,5 @@
 """What becomes of a topic that is requested with settings that LogMQ lacks, as MirrorMaker does."""
 
-from __future__ import annotations
-
 import pytest
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource

@@ -1,7 +1,5 @@
 """Clients get all that is left of a topic which is not compacted, although its first batch has lost records."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

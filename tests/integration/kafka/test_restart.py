@@ -1,7 +1,5 @@
 """Clients outlive their broker: it stops, is killed and starts again on its port, and they go on."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

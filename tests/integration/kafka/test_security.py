@@ -1,7 +1,5 @@
 """Real clients log in: by each mechanism, with TLS and without, and not with a wrong password."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

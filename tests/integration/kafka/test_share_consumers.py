@@ -1,7 +1,5 @@
 """The share consumers of confluent-kafka, Java and franz-go, on a single broker and in a cluster."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections import Counter

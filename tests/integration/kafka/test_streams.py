@@ -1,7 +1,5 @@
 """Kafka Streams counts every word exactly once, however often it and its broker are killed."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from pathlib import Path
 from random import Random

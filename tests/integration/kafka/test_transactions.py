@@ -1,7 +1,5 @@
 """Transactions as client libraries run them: records and the offsets they were made from count together."""
 
-from __future__ import annotations
-
 import json
 import urllib.request
 from collections.abc import Callable

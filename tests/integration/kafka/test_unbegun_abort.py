@@ -1,7 +1,5 @@
 """librdkafka aborts a transaction of which its coordinator has not heard."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 

@@ -1,7 +1,5 @@
 """Every way to read a log, and what it must return for those of trimmed_logs.py."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Iterator

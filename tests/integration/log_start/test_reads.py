@@ -3,8 +3,6 @@
 Batches are stored and sent whole, so each kind of read has to leave out the beginning of the first one.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager

@@ -7,8 +7,6 @@ Each message has its number in its key and value. The deleted messages 1 and 2 h
 are kept, and 1 has the latest of all.
 """
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass
 

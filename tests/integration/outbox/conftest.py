@@ -1,7 +1,5 @@
 """Each test that takes `database_url` runs on SQLite, PostgreSQL and MariaDB."""
 
-from __future__ import annotations
-
 from uuid import uuid4
 
 import pytest

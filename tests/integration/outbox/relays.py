@@ -1,7 +1,5 @@
 """Real relays that advance one step at a time, so that a test can freeze or kill them between any two."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import suppress
 from queue import SimpleQueue

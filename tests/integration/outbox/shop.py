@@ -3,8 +3,6 @@
 python -m tests.integration.outbox.shop BROKER DATABASE_URL STEP
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

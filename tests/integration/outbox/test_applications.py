@@ -1,7 +1,5 @@
 """Applications that share an outbox table relay their own rows, and those that nobody else would."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import msgspec

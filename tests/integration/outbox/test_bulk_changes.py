@@ -1,7 +1,5 @@
 """`cancel_jobs` and `retry_jobs` also reach the jobs that still wait in the client's outbox."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import count
 

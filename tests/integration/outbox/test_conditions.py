@@ -1,7 +1,5 @@
 """Dependencies, unique keys, delays and expiry times hold for jobs that go through the outbox."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from tests.integration.outbox.shop import new_shop, relay_batch

@@ -1,7 +1,5 @@
 """The relay and the application do not get in each other's way, whatever the database, the pool and the isolation."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import threading

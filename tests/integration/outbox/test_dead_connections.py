@@ -1,7 +1,5 @@
 """A relay replaces a database connection that a proxy has forgotten."""
 
-from __future__ import annotations
-
 import threading
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,7 +1,5 @@
 """Django's outbox on each database. The cases are in django/outbox_project, and run in a process that has Django 6."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -1,7 +1,5 @@
 """The tools see the outboxes of Django too. The cases are in django/outbox_project/reports.py."""
 
-from __future__ import annotations
-
 import pytest
 from tests.integration.outbox import test_django
 

@@ -1,7 +1,5 @@
 """Trees wait for the outboxes of Django too. The cases are in django/outbox_project/trees.py."""
 
-from __future__ import annotations
-
 import pytest
 from tests.integration.outbox import test_django
 

@@ -1,7 +1,5 @@
 """A relay finds the table where the application does, however the engine is configured, and also behind PgBouncer."""
 
-from __future__ import annotations
-
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing

@@ -1,7 +1,5 @@
 """Events that are sent through an outbox, and outboxes that a factory creates again."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 import sqlalchemy as sa

@@ -1,7 +1,5 @@
 """The job that an outbox returns can be asked about from the commit on, in any process."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import contextmanager
 from uuid import uuid4

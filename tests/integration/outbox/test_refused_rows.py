@@ -1,7 +1,5 @@
 """A row that cannot become a job stays in the table, is reported, and holds up no other."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import msgspec

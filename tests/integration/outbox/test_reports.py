@@ -1,7 +1,5 @@
 """The broker's tools see an outbox: its backlog, its refused rows, and that no worker relays it."""
 
-from __future__ import annotations
-
 import json
 from datetime import timedelta
 

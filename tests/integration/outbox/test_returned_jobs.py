@@ -1,7 +1,5 @@
 """A task that ends with `return outbox.enqueue(...)` has done its work, and must not fail."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 from uuid import UUID

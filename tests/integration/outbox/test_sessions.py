@@ -1,7 +1,5 @@
 """However SQLAlchemy's manual configures a session, a job is committed and rolled back with the application's rows."""
 
-from __future__ import annotations
-
 import pytest
 import sqlalchemy as sa
 from flask import Flask

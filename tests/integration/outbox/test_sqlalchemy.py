@@ -1,7 +1,5 @@
 """A job in the outbox exists if and only if its transaction commits, and then exactly once."""
 
-from __future__ import annotations
-
 import signal
 import sys
 import threading

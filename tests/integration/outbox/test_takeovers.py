@@ -1,7 +1,5 @@
 """Each row is stored once and in order, wherever its relays are frozen or killed (decision 37)."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """A tree does not end while one of its members may be in an outbox."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

@@ -1,7 +1,5 @@
 """Tests as the author of a FastAPI application would write them, with each of the usual database fixtures."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """examples/web_app.py does what it shows. `make lint` checks its types."""
 
-from __future__ import annotations
-
 import json
 import queue
 import sys

@@ -4,8 +4,6 @@ Each run combines all kinds of tasks. The additions run all at once and also alo
 another: a middleware that adds a header changes what tracing has to do.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

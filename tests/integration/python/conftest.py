@@ -1,7 +1,5 @@
 """One broker for each file of tests, and each kind of log for it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 from uuid import uuid4

@@ -1,7 +1,5 @@
 """Bringing about, counting and interrupting a client's direct calls."""
 
-from __future__ import annotations
-
 import signal
 import threading
 from collections.abc import Callable, Iterator

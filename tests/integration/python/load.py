@@ -1,7 +1,5 @@
 """Threads that use the Python API while brokers fail, and record what they are told for the history checker."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor

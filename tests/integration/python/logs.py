@@ -1,7 +1,5 @@
 """The four kinds of log behind one blocking interface, so that each test is written once."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import threading

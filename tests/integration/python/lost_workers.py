@@ -1,7 +1,5 @@
 """A worker that dies with its jobs."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """A proxy that stops passing on the requests of single connections, as a congested or forgetful network does."""
 
-from __future__ import annotations
-
 import select
 import socket
 import threading

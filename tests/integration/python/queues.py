@@ -1,7 +1,5 @@
 """Queues with jobs in them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Calls that have to succeed on a client whose timeout is so short that a busy machine can exceed it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TypeVar

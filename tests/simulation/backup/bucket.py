@@ -1,7 +1,5 @@
 """An object store in memory, and the unreliable connections to it."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
 from random import Random

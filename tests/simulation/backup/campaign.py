@@ -4,8 +4,6 @@ Clients, retention, compaction and conversions work between any two steps of the
 The broker is killed, loses power, or is replaced by a restored one while it keeps running. Restores lose power too.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

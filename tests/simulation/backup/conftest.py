@@ -1,7 +1,5 @@
 """A broker's storage with a backup in memory, for single test cases."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

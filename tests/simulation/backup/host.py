@@ -1,7 +1,5 @@
 """A broker's storage on a simulated disk, with random work for it, and everything that clients can learn from it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """The stored scenarios for the planted bugs of backups. Each ends with the campaign's restore and comparison."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Awaitable, Callable
 from pathlib import Path

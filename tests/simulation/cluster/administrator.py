@@ -1,8 +1,6 @@
 """A client that creates, changes and drops topics while brokers come and go, and remembers the answers; and one that
 writes to dropped topics, through any broker that still accepts it while their lanes move."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from random import Random

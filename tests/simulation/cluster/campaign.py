@@ -5,8 +5,6 @@ from each other and from the object store. Producers repeat what was not answere
 administrator changes topics, and an audit checks the result.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """A `World` as a database that restarts, fails over, goes back in time, is slow, and runs out of connections."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar, copy_context

@@ -1,7 +1,5 @@
 """Makes a store write what a cluster of format 2 has stored, for the tests of its migration."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager

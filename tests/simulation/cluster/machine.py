@@ -1,8 +1,6 @@
 """One machine of a simulated cluster, on which a broker is restarted again and again, and ends in every possible
 way."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

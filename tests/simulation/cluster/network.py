@@ -1,7 +1,5 @@
 """The connections between the brokers of a simulated cluster, as far as they show whether a broker is alive."""
 
-from __future__ import annotations
-
 import asyncio
 
 from logmq.errors import PeerUnreachable

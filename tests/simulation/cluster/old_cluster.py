@@ -4,8 +4,6 @@ The engine is the real one, over services in memory. A year has too many objects
 last pages of each level exist, with their segments. Reading any other fails the run, and listings count all of them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """The stored scenarios for test_planted_cluster_bugs.py. Brokers do nothing unless a step tells them to."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

@@ -3,8 +3,6 @@
 The engine is the real one. The broker is alone, with all its partitions in the lanes that it would lead, so that its
 commits move as many heads as in the cluster; the load of a cluster is that of one broker times their number."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """A tool that leads nothing and keeps collecting garbage, as `logmq cluster gc` or a deposed leader does."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.simulation.cluster.world import Link, LinkObjects

@@ -1,7 +1,5 @@
 """G13: backups that are made amid the faults of the campaign have everything that was acknowledged before them."""
 
-from __future__ import annotations
-
 import asyncio
 from copy import deepcopy
 

@@ -1,7 +1,5 @@
 """Whatever brokers and services do, acknowledged records are stored once, in order and unchanged."""
 
-from __future__ import annotations
-
 import pytest
 from tests.simulation.cluster.campaign import SHORT_S, SHORT_SEEDS, live
 

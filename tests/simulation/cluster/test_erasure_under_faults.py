@@ -1,7 +1,5 @@
 """The campaign of cluster faults, while every leader keeps moving its records out of shared objects."""
 
-from __future__ import annotations
-
 import pytest
 from tests.simulation.cluster.campaign import live
 from tests.simulation.seeds import more_at_length

@@ -4,8 +4,6 @@ Each scenario runs real members in virtual time, with an object store that answe
 end show that the scenarios can fail.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager

@@ -3,8 +3,6 @@
 Each run begins in format 2 and migrates. In the end the store must have exactly the objects that the logs need.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The campaign on a database that writes a small object in the transaction that commits it."""
 
-from __future__ import annotations
-
 import pytest
 from tests.simulation.cluster.campaign import SHORT_S, Campaign
 from tests.simulation.cluster.virtual_time import run

@@ -1,7 +1,5 @@
 """G13: amid all faults of the campaign, etcd is replaced by an empty or an older one, twice in each run."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from random import Random

@@ -1,7 +1,5 @@
 """A year of history costs no more than a day, and cold partitions are read together. Times are virtual."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

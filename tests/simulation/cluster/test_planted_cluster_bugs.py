@@ -1,7 +1,5 @@
 """The campaign finds the bugs that it is meant to find: each is planted, and the audit must fail."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence

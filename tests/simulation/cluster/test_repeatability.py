@@ -1,7 +1,5 @@
 """A seed alone repeats a simulation of a cluster, in any process. Run as a program, it prints a digest of one run."""
 
-from __future__ import annotations
-
 import sys
 from hashlib import sha256
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The number of writes depends on time and bytes, not on partitions; an idle cluster costs nothing."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 

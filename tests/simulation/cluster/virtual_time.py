@@ -1,7 +1,5 @@
 """An event loop in virtual time: two runs with the same seed are identical."""
 
-from __future__ import annotations
-
 import asyncio
 import selectors
 from collections.abc import Coroutine

@@ -3,8 +3,6 @@
 Each broker reaches them through a `Link`, which delays calls, loses answers, carries calls out after they have timed
 out, repeats writes of objects, freezes and ends. A call that was begun continues whatever happens to its broker."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field

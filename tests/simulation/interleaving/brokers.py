@@ -1,7 +1,5 @@
 """Real brokers without sockets: one on a simulated disk, or a cluster whose services and network are in memory."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """One seeded run: producers, zombies, group members and HTTP-style transactions at once, then the checks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from itertools import count

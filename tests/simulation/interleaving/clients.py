@@ -4,8 +4,6 @@ Requests are delayed and duplicated, and a client that waits too long gives up a
 its way. Nobody tells a producer that another has taken its transactional id: it goes on as a zombie until it is fenced.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Every transaction consumes one offset of an input partition, and writes records 
 that the visible transactions of an input are those of its offsets 0, 1, 2 and so on, up to the committed one.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Runs a scenario on a simulated cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

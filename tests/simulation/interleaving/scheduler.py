@@ -4,8 +4,6 @@ What a broker or a client gives to a thread runs on the loop instead, and their 
 simulation. So one seed decides everything.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import Executor, Future

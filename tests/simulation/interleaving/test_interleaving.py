@@ -1,7 +1,5 @@
 """Exactly-once processing under race conditions: the real coordinators and engines with a seeded scheduler."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

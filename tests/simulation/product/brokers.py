@@ -3,8 +3,6 @@
 A host runs one process after another, as a supervisor would.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Iterator

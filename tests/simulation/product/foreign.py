@@ -1,7 +1,5 @@
 """A producer that places keys as librdkafka does."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from tests.simulation.product.simulation import Simulation

@@ -1,7 +1,5 @@
 """The files of the index of keys, on either engine: tiny limits for them, and the harm that they can come to."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Removes what else would make two runs of one seed differ, besides time, random ids and threads."""
 
-from __future__ import annotations
-
 import gc
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """An HTTP router on the simulated network. It gives each connection to any broker, and cuts it when it likes."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing, suppress
 

@@ -10,8 +10,6 @@
 Nothing here has real threads, so only `AsyncClient` works. slots.py simulates those of a worker, and its processes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json

@@ -4,8 +4,6 @@ A function without `async` runs in a greenlet, and lets time pass with `block_on
 the party of their worker, so they are frozen and killed with it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

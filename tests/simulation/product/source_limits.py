@@ -5,8 +5,6 @@ If its name says that it only divides work into steps, it gets tiny values from 
 table or in `KEPT`, which test_source_limits.py checks.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from functools import cache

@@ -1,7 +1,5 @@
 """A hosting platform that replaces the brokers whose health checks fail, with the times of our image's check."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Every broker masks the secret parameters that a worker has once announced."""
 
-from __future__ import annotations
-
 import asyncio
 
 from pydantic import SecretStr

@@ -1,7 +1,5 @@
 """Workers with `prefetch="auto"`, a round trip of 40 ms away from their broker."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A handler keeps its batches through trouble for which no event is to blame, and with every other option."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque

@@ -1,7 +1,5 @@
 """Handlers that take lists: how batches are formed, and how a bad event is found without harm to the others."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import chain, count
 

@@ -1,7 +1,5 @@
 """Jobs that have run before: their bookmarks, their counts, and the rules for expiry and duplicates."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Compaction, histories, conditions, copies and groups agree on when a topic's keys have moved."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import timedelta
 from functools import partial

@@ -1,7 +1,5 @@
 """What one task with default options costs, in steps. `test_worker_budget.py` has the rest."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Tasks that are acknowledged one by one, as Celery's are, share the commits of a sender in a loop."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

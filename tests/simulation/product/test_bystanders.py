@@ -3,8 +3,6 @@
 Computing takes no virtual time, so `tests/integration/test_misbehaving.py` limits the broker's processor time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import struct

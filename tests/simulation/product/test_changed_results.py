@@ -1,7 +1,5 @@
 """A result that JSON has changed is the plain JSON for every reader, and keeps its mark."""
 
-from __future__ import annotations
-
 import asyncio
 from decimal import Decimal
 

@@ -1,7 +1,5 @@
 """A task's `unique`, `exclusive`, `debounce` and rates also hold for callers that do not know the task."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import pairwise
 from typing import Any

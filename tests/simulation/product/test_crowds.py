@@ -4,8 +4,6 @@ The small calls must be as quick as they were before the crowd came, and the cro
 Computing takes no virtual time, so every delay here is a wait.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 import tracemalloc

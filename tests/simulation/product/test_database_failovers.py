@@ -1,7 +1,5 @@
 """Whole brokers and their clients, while the cluster's database restarts, fails over and goes back in time."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from random import Random

@@ -1,7 +1,5 @@
 """Whole brokers, while their database is slow, at its connection limit, away for a minute, or at a new address."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from itertools import permutations

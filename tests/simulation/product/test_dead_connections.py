@@ -1,7 +1,5 @@
 """After silent drops, all that a client does continues within five seconds. Slow links and brokers are no drops."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

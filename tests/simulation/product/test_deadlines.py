@@ -1,7 +1,5 @@
 """Each call of `AsyncClient` has its own deadline, and a call that has ended sends nothing later."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """No cache serves a message that has been deleted, however it was deleted and whichever broker is asked."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Workers with old and new code serve one queue."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The copies of users' data in internal tables leave all files and objects in the documented time, unprompted."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from base64 import b64encode

@@ -1,7 +1,5 @@
 """The automatic dead letter of a task's job is erased once the job has ended, and never before."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from random import Random

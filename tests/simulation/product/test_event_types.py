@@ -1,7 +1,5 @@
 """Handlers choose their types of event, and can be kept from ever going past one."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated, Literal
 

@@ -1,7 +1,5 @@
 """For how long the senders to a cluster wait when a leader fails."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Once a topic's fencing tokens are revoked, what was sent with them is either readable or never stored."""
 
-from __future__ import annotations
-
 import asyncio
 from operator import call
 

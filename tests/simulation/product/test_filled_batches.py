@@ -1,7 +1,5 @@
 """`batches(size, wait=...)` waits for a list to fill, and loses or repeats nothing while it does."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A follower gets the history of its key and then its new messages, each once. The log's model has more cases."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import aclosing, asynccontextmanager

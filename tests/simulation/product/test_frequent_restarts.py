@@ -1,7 +1,5 @@
 """Deleted data is erased in time on brokers that never run for long."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A task with a time limit stops its whole worker, which also has a task without one."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -4,8 +4,6 @@ Each row of `TABLE` multiplies one thing. At both sizes, the same deployment is 
 small work: ten tasks up to their results, and ten messages up to a subscriber. Run with `-s` to see the counts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import cProfile
 import gc

@@ -1,7 +1,5 @@
 """Declared handlers keep the order of each key through faults, and several groups share a worker's slots fairly."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from itertools import groupby

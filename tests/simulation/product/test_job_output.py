@@ -1,7 +1,5 @@
 """`subscribe(job=...)`, with each way to get a job, and at each age of it."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from uuid import UUID

@@ -1,7 +1,5 @@
 """When the jobs of tasks start and expire, by the broker's clock, to within the latency of the network."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import UTC, datetime, timedelta
 

@@ -1,7 +1,5 @@
 """A key keeps its order in histories, conditions and handlers while its topic grows and its hash changes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from contextlib import suppress

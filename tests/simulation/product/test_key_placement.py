@@ -1,7 +1,5 @@
 """Sends to topics with strays, and with fewer partitions than before."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

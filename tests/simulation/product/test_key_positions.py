@@ -1,7 +1,5 @@
 """Each form of `start`, `until` and `partition` together with `key`."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import timedelta
 from itertools import product

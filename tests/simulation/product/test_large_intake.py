@@ -1,7 +1,5 @@
 """What it costs a queue to take in many jobs, and what a client that waits too long for it is told."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

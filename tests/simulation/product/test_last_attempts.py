@@ -1,7 +1,5 @@
 """A job whose last attempt has lost its worker fails, and no job waits at a worker in its last attempt."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A write that lingers in its producer arrives in the former partition, with a time before that of the newest one."""
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 from datetime import timedelta

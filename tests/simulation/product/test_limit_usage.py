@@ -1,7 +1,5 @@
 """A limit that fills up is reported before it refuses work."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """A long poll over HTTP ends as soon as there is something to say, and otherwise when its time is up."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

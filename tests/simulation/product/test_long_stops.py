@@ -1,7 +1,5 @@
 """After a stop that outlasts a retention, nothing is deleted before its owner has said that it may be."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What retention deletes before a group has read it is reported, also once the group has moved on."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

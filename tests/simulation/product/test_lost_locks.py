@@ -1,7 +1,5 @@
 """A worker starts no job whose lock may be gone, and none beside a job that has lost its lock."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

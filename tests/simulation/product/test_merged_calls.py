@@ -1,7 +1,5 @@
 """What an application sees of merged calls, days later and across restarts."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

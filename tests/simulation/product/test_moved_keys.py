@@ -1,7 +1,5 @@
 """Copies, parts of histories and conditions, for keys that have moved between partitions."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """A broker that stalls, and connections that are dropped silently, cost healthy clients no lock and no partition."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Which topics may use the reserve of a full disk."""
 
-from __future__ import annotations
-
 from tests.simulation.product.simulation import on_both_engines, on_one_broker
 
 from logmq.limits import MIB

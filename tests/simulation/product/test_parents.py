@@ -1,7 +1,5 @@
 """A child and its parent meet at every point of the parent's lookup."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A changed bookmark is progress: what that means for attempts, time limits, suspects, health and restores."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from contextvars import copy_context

@@ -1,7 +1,5 @@
 """A receipt identifies its message, so a history does not continue after a message that a restore has lost."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import pickle

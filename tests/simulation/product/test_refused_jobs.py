@@ -1,7 +1,5 @@
 """Jobs whose arguments the code of some workers does not take. All these workers have the same name."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from typing import Literal

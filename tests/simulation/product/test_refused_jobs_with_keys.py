@@ -1,7 +1,5 @@
 """A job that a worker has refused gives up its place if its key admits several jobs, and needs a place to run."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Literal
 

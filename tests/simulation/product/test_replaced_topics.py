@@ -1,7 +1,5 @@
 """A busy worker goes on when the topic of its queue is deleted, and a new job creates the topic again."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

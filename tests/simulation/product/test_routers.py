@@ -1,7 +1,5 @@
 """Behind an HTTP router that cuts connections and has no broker at times, nothing is lost or repeated."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

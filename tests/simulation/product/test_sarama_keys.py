@@ -1,7 +1,5 @@
 """Topics that LogMQ's producers share with Go's Sarama, which places keys by FNV-1a."""
 
-from __future__ import annotations
-
 import asyncio
 from base64 import b64encode
 

@@ -1,7 +1,5 @@
 """Through random faults, each user's schedule makes jobs whose uuids stand for exactly one tick."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

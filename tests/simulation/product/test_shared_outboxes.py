@@ -1,7 +1,5 @@
 """The broker lets a relay move the rows of another application for as long as that has no relay."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.simulation.product.simulation import Simulation, on_both_engines

@@ -1,7 +1,5 @@
 """Every limit in the code that a model covers gets tiny values there, or has a reason not to."""
 
-from __future__ import annotations
-
 import pytest
 from tests.simulation.product import index_files
 from tests.simulation.product.jobs import tiny_limits as of_jobs

@@ -1,7 +1,5 @@
 """Brokers that cannot reach each other: only one serves, and the others stand by."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

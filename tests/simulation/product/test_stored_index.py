@@ -1,7 +1,5 @@
 """The stored index of keys: what it saves, and that it follows its log and is never believed when it should not be."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from random import Random

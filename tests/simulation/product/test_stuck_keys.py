@@ -1,7 +1,5 @@
 """A thread that goes on after its time limit keeps its key."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """When a subscription with a `timeout` ends, what an outage does to it, and when a group's offsets expire."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """With a sync interval, readers see a message only later. A read that does not wait still finds all of them."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

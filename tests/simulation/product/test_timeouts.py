@@ -1,7 +1,5 @@
 """How long a worker waits for a broker that is away, and which time does not count against a client's timeout."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

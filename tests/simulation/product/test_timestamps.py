@@ -1,7 +1,5 @@
 """The timestamp that a sender gives a record is kept, or its loss is reported. It does not move a delay."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import UTC, datetime
 

@@ -1,7 +1,5 @@
 """What a worker that is taking jobs does when somebody deletes the topic of its tasks, and creates it again."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Waiting for a tree lasts for as long as the caller has asked."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.simulation.product.simulation import Simulation, on_one_broker

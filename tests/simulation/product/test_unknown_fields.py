@@ -1,7 +1,5 @@
 """A job with a field that a worker's class lacks waits for other code, whoever has sent it."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import make_dataclass
 

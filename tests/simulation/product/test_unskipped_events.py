@@ -1,7 +1,5 @@
 """By default, no event with a key is skipped. Where one is, a retry does not undo the later events unasked."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Waits for jobs and for keys: how soon they end, how they outlast an outage, and what they log."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

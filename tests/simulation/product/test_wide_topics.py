@@ -1,7 +1,5 @@
 """The Python API on topics that are wide enough for fetch sessions, and for lookups by version."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """What workers tell the broker about themselves, and what it does with that: routing, explanations and records."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import pickle

@@ -1,7 +1,5 @@
 """What the tools say about workers that die or take no jobs, and about tasks that fail."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

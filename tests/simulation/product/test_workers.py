@@ -1,7 +1,5 @@
 """The timers of a worker: heartbeats, locks, time limits, and how long a job that has lost its worker runs alone."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

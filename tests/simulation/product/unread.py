@@ -1,7 +1,5 @@
 """A client that does not read, on a network whose buffers are otherwise endless."""
 
-from __future__ import annotations
-
 from tests.simulation.network import End
 
 BUFFER_SIZE = 64 * 1024

@@ -1,7 +1,5 @@
 """The clients of a queue against a single broker that loses power, or a cluster that loses brokers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext, suppress

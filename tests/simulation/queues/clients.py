@@ -1,7 +1,5 @@
 """The producers, workers and administrator of one queue. They outlive their brokers, and write a history."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress

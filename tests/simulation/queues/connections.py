@@ -1,7 +1,5 @@
 """The Python API's workers and a single broker, connected in memory and in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager

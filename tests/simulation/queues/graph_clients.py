@@ -1,7 +1,5 @@
 """Clients whose jobs run after each other, share keys and expire, in several queues and partitions."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What the clients of jobs with conditions have seen, and the promises that it must not contradict."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import combinations

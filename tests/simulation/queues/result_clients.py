@@ -1,7 +1,5 @@
 """Clients whose workers store results and snooze jobs, while running jobs are cancelled and waited for."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """The stored scenarios for the planted bugs of queues. Each gets a broker with an empty topic."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Dependencies, keys and expiry under power cuts, a full disk, a stepping clock and failovers; and planted bugs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Workers that are frozen and continue later, or wait for a slow disk, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

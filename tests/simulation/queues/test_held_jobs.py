@@ -1,7 +1,5 @@
 """Workers that hold jobs for long, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

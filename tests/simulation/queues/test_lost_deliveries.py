@@ -1,7 +1,5 @@
 """A job whose delivery was lost gets its attempt back, whatever happens to the request that says so."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Real workers against a real broker in virtual time: every outcome is stored, tried again, or gives up its lock."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from random import Random

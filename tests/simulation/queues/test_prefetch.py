@@ -1,7 +1,5 @@
 """Workers that take jobs in advance, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """G10 under power cuts, a full disk, a stepping clock, lost state and failovers; and planted bugs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from copy import copy
 from pathlib import Path

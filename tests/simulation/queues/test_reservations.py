@@ -1,7 +1,5 @@
 """On a single broker, the lock of a job with a key shares the commit of the outcome that has made room for the job."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

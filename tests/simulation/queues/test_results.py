@@ -1,7 +1,5 @@
 """Results, snoozing and cancelling under power cuts, a full disk, a stepping clock and failovers; and planted bugs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """How many commits and deliveries jobs need, in virtual time; and that sharing them loses nothing."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from itertools import count, pairwise

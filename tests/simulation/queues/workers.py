@@ -1,7 +1,5 @@
 """The driver of `work` in virtual time, with jobs that only take time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """The client's bulk encodings give the same results as the broker's functions for one record or key."""
 
-from __future__ import annotations
-
 import tracemalloc
 from itertools import product
 

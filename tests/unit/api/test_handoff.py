@@ -1,7 +1,5 @@
 """No job waits while a thread is idle, and few threads are woken."""
 
-from __future__ import annotations
-
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from itertools import count

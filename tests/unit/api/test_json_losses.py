@@ -1,7 +1,5 @@
 """The quick check of a dict accepts nothing that the comparison of all its parts would refuse."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from math import inf, nan
 from typing import Any

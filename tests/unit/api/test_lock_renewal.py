@@ -1,7 +1,5 @@
 """A worker may hold more jobs than a broker accepts in one request."""
 
-from __future__ import annotations
-
 import pytest
 
 from logmq.api.jobs.attempt import Attempt

@@ -1,7 +1,5 @@
 """The worker's decisions, with events and time that the test supplies."""
 
-from __future__ import annotations
-
 from math import inf
 from random import Random
 from types import SimpleNamespace

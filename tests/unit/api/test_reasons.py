@@ -1,7 +1,5 @@
 """The reason that a failed job gets for an exception."""
 
-from __future__ import annotations
-
 import traceback
 
 import pytest

@@ -1,7 +1,5 @@
 """How long a worker's child may take to get ready."""
 
-from __future__ import annotations
-
 import pytest
 
 from logmq.api.worker.slots.process.starting import Start, StartRetries

@@ -1,7 +1,5 @@
 """Tasks whose keywords are declared by `Unpack` or by `object`."""
 
-from __future__ import annotations
-
 import socket
 from typing import Annotated, Generic, NotRequired, Required, TypedDict, TypeVar, Unpack
 from uuid import UUID

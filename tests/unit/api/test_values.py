@@ -1,7 +1,5 @@
 """What `send` accepts is read back without loss, and the arguments may be what people have at hand."""
 
-from __future__ import annotations
-
 import math
 from collections import OrderedDict
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The batches and the sink that the Kafka comparison uses."""
 
-from __future__ import annotations
-
 import os
 import struct
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Figures of a busy machine are refused, or marked so that they are not published."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

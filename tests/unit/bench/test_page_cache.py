@@ -1,7 +1,5 @@
 """Free memory is filled with page cache before a broker is measured."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Records given field by field."""
 
-from __future__ import annotations
-
 import pytest
 
 from logmq.broker.producing.contents import Content

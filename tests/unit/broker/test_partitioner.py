@@ -1,7 +1,5 @@
 """Where records go: Kafka's hash, and turns."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

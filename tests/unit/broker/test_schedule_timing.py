@@ -1,7 +1,5 @@
 """When the ticks of cron expressions and intervals are."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """Every table, while some of its rows cannot be read, when they come back, and when they are given up."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Coordinated tables, shown with a whole feature of thirty lines: named counters on a cluster of two brokers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterable
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """The topics of a broker: changes that are refused, and lookups."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Which questions about trees a relay gets, and which answers count."""
 
-from __future__ import annotations
-
 from logmq.broker.tree_questions import TreeQuestions
 from logmq.limits import OUTBOX_QUESTIONS_MAX
 from logmq.wire.http.outboxes import Look

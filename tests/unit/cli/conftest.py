@@ -1,7 +1,5 @@
 """A broker for the commands to talk to, found through LOGMQ_SERVER as a person would set it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

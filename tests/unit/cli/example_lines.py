@@ -1,7 +1,5 @@
 """Runs the command lines of the manual."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """Runs `logmq` inside the test's process: what it prints goes through pytest's capture, its exit code comes back."""
 
-from __future__ import annotations
-
 import pytest
 
 from logmq.cli.main import main

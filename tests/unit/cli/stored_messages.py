@@ -1,7 +1,5 @@
 """A broker with messages for `logmq consume`."""
 
-from __future__ import annotations
-
 import httpx
 import pytest
 

@@ -1,7 +1,5 @@
 """The flags of `logmq serve` mean the same to the fast parser and to click."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """`logmq acl`: the requests that it sends, and its output as a table and as JSON."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """`logmq consume`: what it prints, where it starts, and when it exits."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

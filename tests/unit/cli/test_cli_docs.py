@@ -1,7 +1,5 @@
 """The flags of `logmq serve` are the settings, as the manual says."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -4,8 +4,6 @@ Blocks marked `sh` or `console` are run, and what a `console` block shows is com
 login, a cluster or minutes of load.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Results, progress, waiting and cancelling on the command line, and in `logmq work` on both kinds of port."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`logmq produce`: messages from the command line and from standard input."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`logmq work` with real commands, and what the other commands show and do for queues."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

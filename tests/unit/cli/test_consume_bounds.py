@@ -1,7 +1,5 @@
 """Where `logmq consume` starts and ends, and what it keeps in memory."""
 
-from __future__ import annotations
-
 import gc
 import io
 import re

@@ -1,7 +1,5 @@
 """`logmq consume --decode`, `--schema` and `--registry`."""
 
-from __future__ import annotations
-
 import json
 import socket
 import sys

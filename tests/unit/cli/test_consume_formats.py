@@ -1,7 +1,5 @@
 """`logmq consume --format` and `--grep`, on records with everything that a record can have."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

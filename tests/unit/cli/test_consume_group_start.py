@@ -1,7 +1,5 @@
 """Where `logmq consume --group` starts while the group has no offsets."""
 
-from __future__ import annotations
-
 import pytest
 from tests.unit.cli.logmq_command import logmq
 from tests.unit.cli.stored_messages import server, store  # noqa: F401

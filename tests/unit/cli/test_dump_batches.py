@@ -1,7 +1,5 @@
 """`logmq dump` on segments of record batches."""
 
-from __future__ import annotations
-
 import json
 import os
 import tracemalloc

@@ -1,7 +1,5 @@
 """`logmq dump` on the checkpoint."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`logmq dump` on a file of the index of keys."""
 
-from __future__ import annotations
-
 import json
 
 from click.testing import CliRunner

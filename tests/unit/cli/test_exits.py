@@ -1,7 +1,5 @@
 """Exit codes: which error leads to which code and message, and that docs/reference/cli.md lists them."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

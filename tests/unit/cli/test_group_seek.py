@@ -1,7 +1,5 @@
 """`logmq group seek` by time, on a real broker."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta, timezone

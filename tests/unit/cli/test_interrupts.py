@@ -1,7 +1,5 @@
 """Ctrl-C during work on an event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

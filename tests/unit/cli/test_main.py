@@ -1,7 +1,5 @@
 """The table of commands: each one exists and is loaded only when it runs, and an unknown one gets a helpful error."""
 
-from __future__ import annotations
-
 import gc
 import subprocess
 import sys

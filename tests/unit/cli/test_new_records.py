@@ -1,7 +1,5 @@
 """Lines as records: where the key, the partition and the headers come from."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

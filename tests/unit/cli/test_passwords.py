@@ -1,7 +1,5 @@
 """Passwords from files, as people save them."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`logmq produce --file`, and input as people save it, on a real broker."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

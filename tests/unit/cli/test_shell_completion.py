@@ -1,7 +1,5 @@
 """Tab completion: what is installed, and the answers to the scripts."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

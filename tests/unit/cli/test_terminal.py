@@ -1,7 +1,5 @@
 """Tables and progress bars, which are formatted only on a terminal."""
 
-from __future__ import annotations
-
 import io
 import sys
 

@@ -1,7 +1,5 @@
 """`logmq top`: the rates between two samples, and how the screen fits a terminal."""
 
-from __future__ import annotations
-
 import io
 import os
 import subprocess

@@ -3,8 +3,6 @@
 It speaks the text protocol as docs/reference/text-protocol.md says, on a real socket. Topics have one partition.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Iterator

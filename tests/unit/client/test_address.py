@@ -1,7 +1,5 @@
 """Addresses as people write them."""
 
-from __future__ import annotations
-
 import pytest
 
 from logmq.client.address import Address, parse_address

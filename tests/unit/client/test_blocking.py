@@ -1,7 +1,5 @@
 """The client without asyncio: the same calls, against a broker that runs in a thread."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Iterator
 

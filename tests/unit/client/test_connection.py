@@ -1,7 +1,5 @@
 """The asyncio client, tested against a small scripted broker on a real socket."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`HttpLink`: responses, errors, and connections that the broker has closed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

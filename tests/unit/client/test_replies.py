@@ -1,7 +1,5 @@
 """The reply parser: every kind of reply, any split of the stream, and invalid replies."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

@@ -1,7 +1,5 @@
 """Request bytes: the grammar of the text protocol, and that nothing can break out of its line."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

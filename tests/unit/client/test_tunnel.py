@@ -1,7 +1,5 @@
 """Addresses of routers, and what a client makes of their answers."""
 
-from __future__ import annotations
-
 import socket
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Kafka's topic settings that LogMQ ignores: checked, stored and returned."""
 
-from __future__ import annotations
-
 import pytest
 
 from logmq.config.ignored_settings import IGNORED_SETTINGS, parse_overrides

@@ -1,7 +1,5 @@
 """Parsing the settings `listen` and `advertise`."""
 
-from __future__ import annotations
-
 import pytest
 
 from logmq.config import SETTINGS, ListenAddress

@@ -1,7 +1,5 @@
 """The precedence of flags, variables and the file, and the messages for invalid settings."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The memory budget: where it comes from, and what follows from it."""
 
-from __future__ import annotations
-
 import pytest
 
 from logmq.config import Config, config_of, loading

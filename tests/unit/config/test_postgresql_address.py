@@ -1,7 +1,5 @@
 """The address of a cluster on PostgreSQL, and the defaults that follow from it."""
 
-from __future__ import annotations
-
 import traceback
 
 import pytest

@@ -1,7 +1,5 @@
 """docs/reference/settings.md matches the settings in the code."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """How sync modes are printed."""
 
-from __future__ import annotations
-
 from logmq.config import SYNC_ALWAYS, SYNC_NEVER, SyncMode
 
 

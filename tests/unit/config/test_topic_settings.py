@@ -1,7 +1,5 @@
 """Parsing the settings of a topic, and combining them with the broker's."""
 
-from __future__ import annotations
-
 import pytest
 
 from logmq.config import SETTINGS, TOPIC_SETTINGS, Config, parse_topic_settings, topic_settings

@@ -1,7 +1,5 @@
 """A time or a size whose unit is missing or misleading deletes no messages."""
 
-from __future__ import annotations
-
 import pytest
 from tests.support.ports import refusing_address
 from tests.unit.cli.logmq_command import logmq

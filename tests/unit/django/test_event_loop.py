@@ -1,7 +1,5 @@
 """How much time a task gets back because others have blocked the shared event loop. Only the tasks move the clock."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """A server that answers as a broker would, from memory, in a thread."""
 
-from __future__ import annotations
-
 import socketserver
 import threading
 from collections.abc import Iterator

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from logmq.load.histogram import LatencyHistogram
 from logmq.load.text import TextFollow
 from logmq.load.window import ClosedWindow, PacedWindow, StreamWindow

@@ -1,7 +1,5 @@
 """A schema registry on the loopback: the calls that serializers and readers use, as Confluent's and Karapace answer."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import uuid

@@ -10,8 +10,6 @@ message Order {
 }
 """
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

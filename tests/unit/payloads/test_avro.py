@@ -1,7 +1,5 @@
 """Decoding Avro that fastavro has written."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

@@ -1,7 +1,5 @@
 """Decoding records for display: choosing the encoding, fetching schemas, and reporting failures."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import io

@@ -1,7 +1,5 @@
 """Small inputs that expand to large values: the response, the work and the memory are limited."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import threading

@@ -1,7 +1,5 @@
 """Encodings without a schema."""
 
-from __future__ import annotations
-
 import struct
 from datetime import UTC, datetime
 from typing import Any

@@ -1,7 +1,5 @@
 """Decoding Protobuf with descriptors from a registry or from protoc."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

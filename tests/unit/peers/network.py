@@ -3,8 +3,6 @@
 Questions and answers are encoded and decoded as on a connection; what the network does to them is up to the test.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Two brokers on a real connection: they authenticate, make many calls at a time, and survive invalid input."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

@@ -1,7 +1,5 @@
 """After a leader has refused an append, it also refuses the ones that follow it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import cast
 

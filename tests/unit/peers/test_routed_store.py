@@ -1,7 +1,5 @@
 """A store over several brokers: each leader is asked for its partitions, even when leaders change."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

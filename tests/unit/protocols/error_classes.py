@@ -1,7 +1,5 @@
 """Finds the subclasses of an error."""
 
-from __future__ import annotations
-
 from logmq.errors import LogMQError
 
 

@@ -1,7 +1,5 @@
 """Every protocol writes changes and refusals to the audit log, but never a password."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

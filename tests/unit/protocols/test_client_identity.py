@@ -1,7 +1,5 @@
 """The names of clients: the subject of a certificate, and the address."""
 
-from __future__ import annotations
-
 import pytest
 
 from logmq.protocols.client_identity import client_name, distinguished_name, own_address

@@ -1,7 +1,5 @@
 """A client's protocol is detected from its first bytes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """On uvloop and a real socket, a response that its client has not read takes only the memory that is counted for it."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import tracemalloc

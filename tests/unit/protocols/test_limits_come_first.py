@@ -1,7 +1,5 @@
 """A request over a size limit is refused before the work that grows with that size."""
 
-from __future__ import annotations
-
 import json
 import sys
 from contextlib import contextmanager

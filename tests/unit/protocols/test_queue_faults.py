@@ -1,7 +1,5 @@
 """What workers of the text protocol and HTTP see when something goes wrong around their queue. No job is lost."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

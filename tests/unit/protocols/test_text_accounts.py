@@ -1,7 +1,5 @@
 """AUTH, users and tokens in the text protocol."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

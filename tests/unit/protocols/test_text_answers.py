@@ -1,7 +1,5 @@
 """The lines that clients read, the table of error codes, and the page that documents them."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import pkgutil

@@ -1,7 +1,5 @@
 """Conversations with the text protocol, byte for byte."""
 
-from __future__ import annotations
-
 import asyncio
 import tracemalloc
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The metrics of the text protocol's requests."""
 
-from __future__ import annotations
-
 from tests.unit.protocols.text_broker import start_broker
 from tests.unit.protocols.text_session import REQUESTS, Session, connect
 

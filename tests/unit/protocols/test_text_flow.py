@@ -1,7 +1,5 @@
 """Limits on what one client may use: memory while it sends or does not read, and time."""
 
-from __future__ import annotations
-
 import asyncio
 import tracemalloc
 

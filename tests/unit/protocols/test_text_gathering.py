@@ -1,7 +1,5 @@
 """Single messages of many clients are gathered, stored together and answered individually."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import pairwise
 

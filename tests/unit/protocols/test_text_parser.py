@@ -1,7 +1,5 @@
 """The parser, with chunks cut anywhere, lines of any length and bytes of any kind."""
 
-from __future__ import annotations
-
 import random
 import sys
 import tracemalloc

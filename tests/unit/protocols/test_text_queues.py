@@ -1,7 +1,5 @@
 """Queues over the text protocol, on the real broker with a clock that the tests move."""
 
-from __future__ import annotations
-
 import asyncio
 from base64 import b64decode
 from collections.abc import AsyncIterator

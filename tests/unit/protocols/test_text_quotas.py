@@ -1,7 +1,5 @@
 """The answers to a client whose user has exceeded its quota are delayed."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.support.clocks import MovedClock

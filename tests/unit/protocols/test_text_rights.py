@@ -1,7 +1,5 @@
 """The rights that each text command needs, and what a client without them can find out."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Transactions of Kafka clients, as readers of the other protocols see them: whole and decided, or not at all."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, cast
 

@@ -1,7 +1,5 @@
 """All protocols draw from one account for data in transit. Its time stands still unless a test moves it."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import contextmanager
 

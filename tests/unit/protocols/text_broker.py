@@ -1,7 +1,5 @@
 """The real broker on a simulated disk, with switches that delay or fail its storage, for tests of the text protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Awaitable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The client side of a text connection: a transport in memory, a manual clock, and the real broker."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """A text client that has logged in."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.support.waiting import eventually

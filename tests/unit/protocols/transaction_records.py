@@ -1,7 +1,5 @@
 """Stores the records and markers of transactions."""
 
-from __future__ import annotations
-
 from tests.unit.protocols.http.http_session import HttpStage
 
 from logmq.storage.engine import Append, Appended

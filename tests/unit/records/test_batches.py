@@ -1,7 +1,5 @@
 """Record batches: what is checked before one is stored, what a broker changes, and the records inside."""
 
-from __future__ import annotations
-
 import random
 import struct
 from contextlib import suppress

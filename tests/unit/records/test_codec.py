@@ -1,7 +1,5 @@
 """The codec of the plain format: offsets are positions."""
 
-from __future__ import annotations
-
 from logmq.model import Format
 from logmq.records import frames
 from logmq.records.codec import CODECS, Boundaries

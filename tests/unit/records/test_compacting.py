@@ -1,7 +1,5 @@
 """What stays of a batch when its log is compacted."""
 
-from __future__ import annotations
-
 import pytest
 from tests.support.batches import with_producer
 

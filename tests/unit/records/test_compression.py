@@ -1,7 +1,5 @@
 """Codecs: what clients send is decompressed, and never to more than is allowed."""
 
-from __future__ import annotations
-
 import gzip
 import struct
 import tracemalloc

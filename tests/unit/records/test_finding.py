@@ -1,7 +1,5 @@
 """Finding a key's records by its bytes gives what decoding the whole batch gives."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Frames: the README's example, and each function against one that takes frames one by one."""
 
-from __future__ import annotations
-
 import struct
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """One record of a batch, without decoding the others."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Sample .proto files."""
 
-from __future__ import annotations
-
 WRITTEN = r"""// Orders
 syntax = 'proto3';
 import "google/protobuf/timestamp.proto"; import "confluent/meta.proto";

@@ -1,7 +1,5 @@
 """Avro schemas: their texts, what is refused, and which changes are compatible."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The checker with its real worker processes: levels, limits, and what happens to the processes."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """JSON schemas: their texts, their references, what is refused, and which changes are compatible."""
 
-from __future__ import annotations
-
 import copy
 import json
 import random

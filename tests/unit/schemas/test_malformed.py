@@ -1,7 +1,5 @@
 """Whatever is done to the text of a schema, it is accepted or refused as invalid, and never causes another error."""
 
-from __future__ import annotations
-
 import base64
 import json
 import random

@@ -1,7 +1,5 @@
 """Protobuf schemas: their texts and descriptors, what is refused, and which changes are compatible."""
 
-from __future__ import annotations
-
 import base64
 from importlib import import_module
 from pathlib import Path

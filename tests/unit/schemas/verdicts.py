@@ -1,7 +1,5 @@
 """Calls the schema formats in this process, without a worker."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Entries of `Meta` that are far away, and a clock that a test moves."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """What a session may do."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

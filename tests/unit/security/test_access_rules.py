@@ -1,7 +1,5 @@
 """The table of rules against the plainest way to say what Kafka's rules mean."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Rules of access: their texts, and what is refused because it would never match."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

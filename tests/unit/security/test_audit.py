@@ -1,7 +1,5 @@
 """Who did what, in lines."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass, field

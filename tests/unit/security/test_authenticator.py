@@ -1,7 +1,5 @@
 """Who somebody is: passwords, tokens, SCRAM; what failures cost, and what they tell."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

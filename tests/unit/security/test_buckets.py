@@ -1,7 +1,5 @@
 """A rate of bytes, kept by counting."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.support.clocks import MovedClock

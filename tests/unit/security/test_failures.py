@@ -1,7 +1,5 @@
 """How often logins may fail."""
 
-from __future__ import annotations
-
 import pytest
 from tests.support.clocks import MovedClock
 

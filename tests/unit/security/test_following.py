@@ -1,7 +1,5 @@
 """What other brokers of a cluster change in users and rules is taken over."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import cast

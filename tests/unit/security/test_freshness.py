@@ -1,7 +1,5 @@
 """Requests wait while etcd has not confirmed the users and rules."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

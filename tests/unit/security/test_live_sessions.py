@@ -1,7 +1,5 @@
 """Sessions end with what they stand on, and looking for that costs nothing where there are none."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from logmq.limits import SESSION_CHECK_INTERVAL_S

@@ -1,7 +1,5 @@
 """The table of quotas."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import cast
 

@@ -1,7 +1,5 @@
 """Which rules a filter means."""
 
-from __future__ import annotations
-
 import pytest
 
 from logmq.security.rule_filter import EVERY_RULE, NameMatch, RuleFilter, exactly

@@ -1,7 +1,5 @@
 """Rules as they are kept: durable when they hold, and the same after a start."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 

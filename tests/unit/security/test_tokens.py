@@ -1,7 +1,5 @@
 """Tokens."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import cast
 

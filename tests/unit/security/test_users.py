@@ -1,7 +1,5 @@
 """Users and what is kept of their passwords."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import cast

@@ -1,7 +1,5 @@
 """How many connections each address has."""
 
-from __future__ import annotations
-
 import pytest
 
 from logmq.server.refusal import Addresses

@@ -1,7 +1,5 @@
 """When certificates expire, read from their bytes."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from pathlib import Path
 

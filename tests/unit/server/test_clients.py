@@ -1,7 +1,5 @@
 """Clients of a broker that loads what serves them with the first one."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

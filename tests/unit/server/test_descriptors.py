@@ -1,7 +1,5 @@
 """Connections never take the descriptors that files need."""
 
-from __future__ import annotations
-
 import resource
 
 import pytest

@@ -1,7 +1,5 @@
 """What a broker tells the others of where it is."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from typing import Any

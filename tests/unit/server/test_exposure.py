@@ -1,7 +1,5 @@
 """A broker does not stand open on a network by mistake."""
 
-from __future__ import annotations
-
 import platform
 import socket
 from pathlib import Path

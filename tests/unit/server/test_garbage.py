@@ -1,7 +1,5 @@
 """The garbage collector's pauses stay short, and everything is looked at when much has piled up."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import sys

@@ -1,7 +1,5 @@
 """From an accepted socket to a transport, on asyncio's loop and on uvloop's."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

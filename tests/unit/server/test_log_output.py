@@ -1,7 +1,5 @@
 """Log lines and whoever reads them, or does not."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Iterator

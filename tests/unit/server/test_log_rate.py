@@ -1,7 +1,5 @@
 """What clients do wrong is logged, but not as often as they do it."""
 
-from __future__ import annotations
-
 import logging
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The audit log's own file."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Background work goes on whatever happens to it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import cast

@@ -1,7 +1,5 @@
 """Brokers that take nothing but TLS reach each other by it, and notice who stands in between."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncIterator

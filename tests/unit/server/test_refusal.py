@@ -1,7 +1,5 @@
 """How a client that is one too many learns it."""
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 import pytest

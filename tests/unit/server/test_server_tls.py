@@ -1,7 +1,5 @@
 """The certificate that clients are shown: read, watched, and kept when its files turn bad."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import ssl

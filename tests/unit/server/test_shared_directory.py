@@ -1,7 +1,5 @@
 """A data directory that other machines can use, too."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A connection that waits for its protocol: nothing is lost, nothing more is read."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.unit.protocols.text_session import FakeTransport

@@ -1,7 +1,5 @@
 """The numbers of epochs, and the history of where they ended."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

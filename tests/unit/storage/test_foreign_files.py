@@ -1,7 +1,5 @@
 """A broker starts in a folder that has a user's files, and keeps them."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 

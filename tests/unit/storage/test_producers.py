@@ -1,7 +1,5 @@
 """What a log remembers of its producers, where the engines' contract tests do not reach."""
 
-from __future__ import annotations
-
 import pytest
 
 from logmq.errors import InvalidTransactionState, OutOfOrderSequence, Throttled

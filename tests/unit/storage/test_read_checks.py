@@ -1,7 +1,5 @@
 """With a bug planted in one layer, the next one refuses to skip records, and removes none."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

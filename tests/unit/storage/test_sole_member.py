@@ -1,7 +1,5 @@
 """A broker without a cluster leads everything, and describes itself like a member of a cluster."""
 
-from __future__ import annotations
-
 from logmq.model import TopicPartition
 from logmq.storage.engine import Node
 from logmq.storage.sole_member import SoleMember

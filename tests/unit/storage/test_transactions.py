@@ -1,7 +1,5 @@
 """What readers see of a log with transactions, compared with rules that are simple and slow."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

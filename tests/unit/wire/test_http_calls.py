@@ -1,7 +1,5 @@
 """Building HTTP requests from their definitions, and decoding the responses of older and newer brokers."""
 
-from __future__ import annotations
-
 import json
 from importlib import import_module
 from pkgutil import iter_modules

@@ -1,7 +1,5 @@
 """One property gives the word that users see for the state of a job."""
 
-from __future__ import annotations
-
 import pytest
 
 from logmq.wire.job_records import JobRecord

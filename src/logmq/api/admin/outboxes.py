@@ -1,7 +1,5 @@
 """An operator's calls about the outboxes of an application, through the broker's HTTP API."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from datetime import timedelta

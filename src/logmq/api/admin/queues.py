@@ -1,7 +1,5 @@
 """The administration of queues, through the broker's HTTP API."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress

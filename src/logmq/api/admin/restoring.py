@@ -12,8 +12,6 @@ A topic that somebody has deleted stays deleted. But if a send or a worker creat
 settings, it gets back those that it had.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress

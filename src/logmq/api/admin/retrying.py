@@ -1,7 +1,5 @@
 """Sends HTTP requests to any broker, and retries them until the client's deadline without making a change twice."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 from secrets import token_hex

@@ -1,7 +1,5 @@
 """The schedules of a topic, through the broker's HTTP API."""
 
-from __future__ import annotations
-
 from datetime import UTC, timedelta
 from typing import Any
 

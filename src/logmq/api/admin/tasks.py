@@ -1,7 +1,5 @@
 """An operator's questions about all queues of an application, through the broker's HTTP API."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta

@@ -1,7 +1,5 @@
 """Administration and key lookup. They use the broker's HTTP API, which computes lag and finds keys next to the data."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Turns the arguments `if_last` and `if_end` into a condition."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import Enum
 from typing import Any, Final, TypeAlias

@@ -1,7 +1,5 @@
 """How the values of a topic's type become bytes and back."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any

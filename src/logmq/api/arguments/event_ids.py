@@ -3,8 +3,6 @@
 The timestamp tells a message from another one that has got its offset after a restore.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

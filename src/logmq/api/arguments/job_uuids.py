@@ -1,7 +1,5 @@
 """Arguments that name a job by itself or by its uuid, such as a parent or the root of a tree."""
 
-from __future__ import annotations
-
 from typing import Any, Protocol, TypeAlias
 from uuid import UUID
 

@@ -3,8 +3,6 @@
 A change of form is no loss: a `datetime` may come back as text, a tuple as a list, or a dataclass as a dict.
 """
 
-from __future__ import annotations
-
 import reprlib
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Set

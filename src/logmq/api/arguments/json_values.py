@@ -4,8 +4,6 @@ Each value is decoded again when it is sent. It is refused if readers would fail
 dropped or masked a part of it (json_losses.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
 from functools import partial

@@ -1,7 +1,5 @@
 """Checks the numbers of a limit."""
 
-from __future__ import annotations
-
 from logmq.limits import JOBS_PER_KEY_MAX, RATE_PER_KEY_MAX, RATE_PER_KEY_MIN
 from logmq.values.arguments import check_count
 

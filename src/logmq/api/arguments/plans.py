@@ -1,7 +1,5 @@
 """What a conversion to JSON needs to know about a class. It is worked out once, and serves all values of the class."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Iterable
 from datetime import date, time, timedelta

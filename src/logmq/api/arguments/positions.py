@@ -1,7 +1,5 @@
 """Positions in a topic, as on the command line, and the offsets that they stand for."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 from functools import partial

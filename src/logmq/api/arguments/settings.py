@@ -1,7 +1,5 @@
 """The arguments of `Client` and `AsyncClient`, completed from the same environment variables as the command line."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The members of a topic's type, and whether tags tell them apart."""
 
-from __future__ import annotations
-
 from dataclasses import is_dataclass
 from functools import lru_cache
 from itertools import combinations

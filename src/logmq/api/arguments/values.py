@@ -3,8 +3,6 @@
 An argument of the wrong type raises TypeError. Nothing is converted silently, except text to UTF-8.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import Any

@@ -1,7 +1,5 @@
 """The objects for work queues that `logmq.AsyncClient` hands out: the calls of blocking.py for asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import suppress

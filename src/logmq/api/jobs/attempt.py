@@ -11,8 +11,6 @@ Several threads use an attempt without a lock. Each change is safe because the i
 between reading and setting an attribute.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from enum import IntEnum

@@ -1,7 +1,5 @@
 """Keeps failed batches from flooding the log and Sentry. One bad event fails about ten, and an outage many more."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Hashable

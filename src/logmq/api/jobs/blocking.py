@@ -1,7 +1,5 @@
 """The objects for work queues that `logmq.Client` and `logmq.Broker` hand out. Their calls block."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import suppress
 from typing import Any, Generic, Self, TypeVar, Unpack

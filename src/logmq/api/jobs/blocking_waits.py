@@ -4,8 +4,6 @@ Such a wait works if a thread or another worker runs the other job. But while it
 waiting job nor run the other one. So the client's own loop, where the wait runs, watches for both cases.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Sends the bookmarks of a worker's jobs. Saves that come while a request is under way share the next one."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """Learns which jobs of a worker were cancelled, with one long poll for all of them."""
 
-from __future__ import annotations
-
 import asyncio
 
 from logmq.api.jobs.worker import JobWorker

@@ -4,8 +4,6 @@ That saves the switches to the worker's tasks and back, which cost more than the
 waits for jobs. That is left to the worker, as are concurrent calls and whatever follows a failure or an interruption.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """What the blocking and the asynchronous classes for jobs have in common: all that happens in the caller's thread."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

@@ -1,7 +1,5 @@
 """Where tracing and error reporting observe running jobs. observing.py calls these hooks."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from typing import Any
 

@@ -13,8 +13,6 @@ For a job that waits for a slot, each renewal starts the broker's count of the t
 most a third of the lock time after that count, and the broker's last renewal lasts half the lock time beyond it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_right
 from collections.abc import Sequence, Sized

@@ -1,7 +1,5 @@
 """Calls the hooks for jobs: Sentry's, which need no installation, and then those that are installed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from typing import Any

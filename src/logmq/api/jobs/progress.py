@@ -5,8 +5,6 @@ own event loop. A job without progress costs no request, as long as the broker t
 (cancellations.py). Otherwise the worker reports all its jobs, and the broker refuses that for the cancelled ones.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing, suppress
 

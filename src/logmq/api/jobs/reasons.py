@@ -11,8 +11,6 @@ For an exception it is its type and message, and then its traceback:
 If that is too long, frames are replaced by `...`, beginning with those of libraries.
 """
 
-from __future__ import annotations
-
 import re
 import traceback
 from bisect import bisect_right

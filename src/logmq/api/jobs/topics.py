@@ -3,8 +3,6 @@
 A topic that somebody has deleted is not created again. A worker with other queues leaves it out until it is back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 

@@ -4,8 +4,6 @@ Acknowledgements that arrive while a request is under way become the next reques
 has answered them. While the worker has a stream, that makes the first attempt.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress

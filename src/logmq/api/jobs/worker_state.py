@@ -9,8 +9,6 @@ Whoever sends a request calls `begin`, and then `answered` or `failed`. That is 
 stream), or the program's own thread or task (direct.py).
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The workers of one session, with their connections and the renewal of their locks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

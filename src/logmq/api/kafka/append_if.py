@@ -1,7 +1,5 @@
 """Gathers conditional appends into AppendIf requests (`wire/conditions.py`), so that they share commits."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 Every message passes through here, so both directions avoid a Python call per record.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import cache
 from typing import Any, NamedTuple

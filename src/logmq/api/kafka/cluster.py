@@ -4,8 +4,6 @@ Each method makes one attempt. After a failure the next attempt goes to another 
 another one is asked whether it still belongs to the cluster (watchdog.py).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress

@@ -3,8 +3,6 @@
 `protocols/kafka/fetch_request.py` and `fetch_response.py` draw the formats.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from typing import NamedTuple

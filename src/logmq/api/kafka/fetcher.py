@@ -4,8 +4,6 @@ In a session, a request names only the partitions whose offsets have moved, and 
 After any failure, the next request names all partitions. `protocols/kafka/fetch_sessions.py` is the broker's side.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 
 from msgspec import Struct

@@ -3,8 +3,6 @@
 A structure is written from a dict and read into a namespace. This client neither sends nor reads tagged fields.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from itertools import groupby

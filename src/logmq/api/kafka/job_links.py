@@ -8,8 +8,6 @@ own connections. One that has been idle for long is not used again, since a prox
 open while it may keep a lock.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Coroutine
 from contextlib import suppress

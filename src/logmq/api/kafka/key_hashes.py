@@ -5,8 +5,6 @@ together: each gets a field of 64 bits in one large integer, and every step of t
 upper half of a field takes the overflow of a multiplication, and the bits that a shift brings from the next field.
 """
 
-from __future__ import annotations
-
 import struct
 from array import array
 from collections import defaultdict

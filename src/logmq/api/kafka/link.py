@@ -4,8 +4,6 @@ request     size i32 | API key i16 | version i16 | correlation id i32 | client i
 response    size i32 | correlation id i32 | tags | body
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -4,8 +4,6 @@ The broker assigns the partitions, also when members of Kafka's classic protocol
 taken away stays with this member until it calls `release`, so no other member reads it meanwhile.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Mapping
 from contextlib import closing, suppress

@@ -7,8 +7,6 @@
 Headers, topics and partitions end with tagged fields. fields.py has the types.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Collection, Mapping, Sequence
 from functools import lru_cache

@@ -3,8 +3,6 @@
 produce.py has Produce, and fetch.py has Fetch. Source: https://kafka.apache.org/protocol
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import NamedTuple
 

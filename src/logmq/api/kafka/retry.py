@@ -1,7 +1,5 @@
 """Back-off between attempts, and the deadline after which a call gives up."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Awaitable, Callable

@@ -5,8 +5,6 @@ than any timeout: when the lease of a frozen broker or a lost machine expires, t
 take over its partitions. So once a wait has lasted for a second, another broker is asked, and again every second.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Sequence
 from math import inf
 from typing import Any, Protocol

@@ -5,8 +5,6 @@ it blocks nobody if its process is frozen or its machine is lost. There are two 
 (`postgresql_may_autocommit`), and engines whose settings last only for a transaction (sqlalchemy/connection.py).
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

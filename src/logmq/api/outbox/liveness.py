@@ -3,8 +3,6 @@
 The relay's thread waits inside the driver. Shutting the socket down makes that raise its error for a lost connection.
 """
 
-from __future__ import annotations
-
 import _socket
 import asyncio
 import os

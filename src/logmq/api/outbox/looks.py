@@ -3,8 +3,6 @@
 The broker cannot call a relay. So a relay that has lately seen members asks for questions between its reports.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from math import inf

@@ -1,7 +1,5 @@
 """The column `message` of an outbox table, which holds a job or an event."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, NamedTuple

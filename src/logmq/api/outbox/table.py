@@ -1,7 +1,5 @@
 """What a relay needs of an outbox table. `logmq.sqlalchemy` and `logmq.django.outbox` implement it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol

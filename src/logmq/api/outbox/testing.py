@@ -4,8 +4,6 @@ Many test suites run each test in a transaction that they roll back, so a relay 
 up for that, but only in a process that runs a `logmq.testing.Broker`: anywhere else, no job may precede its commit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 from weakref import WeakSet

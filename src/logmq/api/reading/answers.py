@@ -1,7 +1,5 @@
 """Messages that arrive over HTTP."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from logmq.api.record import Record

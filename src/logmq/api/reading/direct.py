@@ -1,7 +1,5 @@
 """The first attempt at a blocking `get`, on the caller's own thread (kafka/direct_link.py). Others use HTTP."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial

@@ -3,8 +3,6 @@
 A wait that takes longer, and whatever follows a failure, is left to the event loop (key_watches.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, TypeVar

@@ -9,8 +9,6 @@ Each fetch names the leader epoch in which its offsets are valid. After a restar
 asks where the epoch ended. If that is before a cursor, the broker has lost records, and the cursor goes back there.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Coroutine, Iterator, Mapping, Sequence

@@ -5,8 +5,6 @@ key's watch carries the new messages. Whenever the watch may have left one out, 
 An idle follower has no connection of its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 from contextlib import closing

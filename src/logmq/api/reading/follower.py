@@ -5,8 +5,6 @@ assigned partitions, and only over Kafka's protocol: two commands would each pri
 could name a partition or have the broker decode. Since it ignores its assignment, it leaves when another program joins.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Reads a whole topic in the order of each key: all partitions up to where the topic grew, and then on from there."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from itertools import islice

@@ -11,8 +11,6 @@ After an error, a program may go on reading or subscribe again. In the second ca
 has kept may keep the old feed open. So that feed leaves the group to the new one, until it is read again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass

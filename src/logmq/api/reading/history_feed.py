@@ -1,7 +1,5 @@
 """Passes the messages of one key to a reader, a page at a time. The broker finds them, so they come over HTTP."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from itertools import takewhile

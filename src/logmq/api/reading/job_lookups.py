@@ -1,7 +1,5 @@
 """The first attempt at the status of a job, on a connection that the client already has. Others use HTTP."""
 
-from __future__ import annotations
-
 import msgspec
 
 from logmq.api.kafka.link import decoded

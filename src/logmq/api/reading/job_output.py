@@ -4,8 +4,6 @@ One watch waits for the key and another for the job, so an idle follower makes n
 the end is known, so it has all that the job has sent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 

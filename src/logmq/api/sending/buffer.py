@@ -1,7 +1,5 @@
 """Messages that are sent without waiting for each, with bounded memory and an exact account of what was stored."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The state of a call of `send`: on the event loop, and on the caller's own thread."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

@@ -6,8 +6,6 @@ borrows a producer id, and uses its next epoch. The broker recognizes a repetiti
 They have connections of their own, since the broker may take a while to judge them.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from logmq.api.arguments.conditions import DatedReceipt

@@ -4,8 +4,6 @@ The caller borrows the partition's producer id and sequence number, and sends it
 wait behind that as usual. If the attempt fails, is interrupted or keeps them waiting, the event loop takes it over.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 import time

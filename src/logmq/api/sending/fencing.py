@@ -1,7 +1,5 @@
 """Senders whose batches the broker refuses once their fencing tokens have been revoked (decision 37)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from weakref import WeakSet

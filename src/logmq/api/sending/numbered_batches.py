@@ -7,8 +7,6 @@ The broker dates the lines, as in the command's other protocols. It writes its t
 none, and the attribute LogAppendTime makes that the time of each record.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import accumulate

@@ -4,8 +4,6 @@ The broker stores a producer's batches only in the order of their numbers, and r
 (KIP-98, KIP-360). So a batch that the network has delayed cannot land after a later one, on any connection.
 """
 
-from __future__ import annotations
-
 from logmq.api.kafka.batches import ClientProducer
 
 _SEQUENCE_MASK = 0x7FFFFFFF

@@ -1,7 +1,5 @@
 """The messages that wait for one partition, and the reports of their outcomes to their owners."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from itertools import accumulate, filterfalse, groupby

@@ -4,8 +4,6 @@ When a topic's keys move to other partitions, the broker refuses what was placed
 again, ahead of later ones, which wait until no queue has such messages left.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine

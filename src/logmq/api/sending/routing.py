@@ -1,7 +1,5 @@
 """Chooses the partition of each message that is sent to a topic, and leaves optional headers out for a plain one."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from operator import attrgetter

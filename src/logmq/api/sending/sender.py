@@ -9,8 +9,6 @@ removes each message when its own time is up: when the timeout has passed both s
 or the bytes ahead of it last moved. The messages of an interrupted call are removed in the same way.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import Callable, Coroutine

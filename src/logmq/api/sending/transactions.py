@@ -4,8 +4,6 @@ A transaction collects everything in memory and goes to the broker when its bloc
 round trips, however long the block takes, and a block that raises has nothing to undo.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress

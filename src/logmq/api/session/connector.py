@@ -1,7 +1,5 @@
 """How a `Client` or an `AsyncClient` connects. An application factory may change that until the client is used."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Closes the blocking clients of a child of multiprocessing when it ends."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from contextlib import ExitStack

@@ -4,8 +4,6 @@ The caller's thread only waits on a lock. So any number of threads can call, als
 Ctrl-C interrupts the wait. Under gevent the thread is a real one, and a waiting greenlet lets the others run.
 """
 
-from __future__ import annotations
-
 import _thread
 import asyncio
 import os

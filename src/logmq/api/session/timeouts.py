@@ -1,7 +1,5 @@
 """The arguments `timeout` and `connect_timeout` of `Client` and `AsyncClient`, and their defaults."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 

@@ -1,7 +1,5 @@
 """`logmq.AsyncTable`: a live table for asyncio."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 from typing import Self, TypeVar

@@ -1,7 +1,5 @@
 """`logmq.Table`: a live table for programs without asyncio."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable, Iterator

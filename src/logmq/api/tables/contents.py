@@ -3,8 +3,6 @@
 Within a partition the last record is the newest. Between partitions, the one with the latest timestamp is.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable
 from itertools import islice
 from typing import Any, TypeVar

@@ -8,8 +8,6 @@ Compaction can spoil a read in two ways. Both leave gaps in the offsets, so a re
                          again, which needs no decoding, and a partition that has lost any is read again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The lookups of a table, which are the same with and without asyncio: they only read memory."""
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 from copy import copy

@@ -7,8 +7,6 @@
 A gap means that compaction has overtaken the table, and may have removed a tombstone. No error ends the work.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """Fetches for a table, and notices when what it has read is no longer a part of its topic."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any

@@ -3,8 +3,6 @@
 An application is a group. So all that the broker keeps for each group, such as unique keys and settings, is its own.
 """
 
-from __future__ import annotations
-
 import re
 
 from logmq.api.arguments.values import topic_name

@@ -1,7 +1,5 @@
 """Answers the names that people bring from Celery with our equivalents. The names themselves stay errors."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from functools import wraps
 from typing import ParamSpec, TypeVar

@@ -1,7 +1,5 @@
 """`current_job`, and the job that it returns to an async task."""
 
-from __future__ import annotations
-
 from collections.abc import Coroutine, Generator
 from functools import cached_property
 from typing import Any, cast

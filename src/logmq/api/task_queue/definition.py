@@ -4,8 +4,6 @@ Users never see a definition, so its names are open to the whole package. A `Tas
 of jobs, but sends none.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime

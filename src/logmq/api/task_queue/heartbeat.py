@@ -1,7 +1,5 @@
 """The flag `--heartbeat-file`, by which a supervisor can tell a frozen worker from one that is busy or waiting."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ called again with other values can look just like such a decorator, or like a fu
 In that case the new task replaces the old task, and enqueueing the old task raises, since its jobs would do other work.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Iterator
 from contextlib import suppress

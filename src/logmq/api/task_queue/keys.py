@@ -8,8 +8,6 @@ does not, or one instant in two time zones. A task can tell them apart, so their
 their jobs share a *line*: the key of the usual spelling.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """The keywords that a task declares as `**options: Unpack[Options]`, where `Options` is a `TypedDict`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Set
 from typing import Annotated, Any, NamedTuple, get_args, get_origin
 

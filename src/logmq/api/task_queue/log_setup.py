@@ -1,7 +1,5 @@
 """Where the log of a worker command goes: to the application's handlers if it has any, or else to standard error."""
 
-from __future__ import annotations
-
 import logging
 from typing import NamedTuple
 

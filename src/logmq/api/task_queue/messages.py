@@ -11,8 +11,6 @@ left out if all arguments are scalars.
 Django's jobs have more fields.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

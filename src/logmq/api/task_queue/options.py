@@ -1,7 +1,5 @@
 """The arguments of the decorator `task`, and their checks."""
 
-from __future__ import annotations
-
 import inspect
 import sys
 from collections.abc import Callable, Mapping, Sequence

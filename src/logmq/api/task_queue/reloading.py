@@ -3,8 +3,6 @@
 The worker stays on the main thread and keeps its process id, so that signals reach it and running tasks can finish.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

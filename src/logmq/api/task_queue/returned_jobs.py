@@ -3,8 +3,6 @@
 A task that ends with `return outbox.enqueue(...)` has committed its work, so it must not fail.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from copy import copy

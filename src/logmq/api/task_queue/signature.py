@@ -1,7 +1,5 @@
 """Converts the arguments and the return value of a function to JSON and back, by their annotations."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property, lru_cache, partial

@@ -1,7 +1,5 @@
 """`Task` and `AsyncTask`: what the decorator makes of a function."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any, ParamSpec, TypeVar, overload
 from uuid import UUID

@@ -4,8 +4,6 @@ The broker sees to that for as long as it has their locks. But a lock can expire
 data, and the next job may arrive before the worker hears of that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """What the machine tells its driver to do."""
 
-from __future__ import annotations
-
 from typing import NamedTuple, TypeAlias
 
 from msgspec import Struct

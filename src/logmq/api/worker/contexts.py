@@ -1,7 +1,5 @@
 """What surrounds the jobs of a worker: the program's `lifespan`, and the context variables of each job."""
 
-from __future__ import annotations
-
 import asyncio
 import decimal
 from collections.abc import AsyncIterator, Callable, Iterator

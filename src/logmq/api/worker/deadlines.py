@@ -1,7 +1,5 @@
 """The times at which the machine has something to do. It reads no clock."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from heapq import heapify, heappop, heappush
 from itertools import count

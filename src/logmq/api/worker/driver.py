@@ -1,7 +1,5 @@
 """Runs the machine on an event loop: tells it what its sources and slots report, and carries out its commands."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Puts a worker together from a driver, its sources and its slots, and runs it for a blocking or an async caller."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable, Iterable

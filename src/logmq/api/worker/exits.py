@@ -1,7 +1,5 @@
 """Keeps a job's `sys.exit` from ending a worker that `survives_exits`. A click command always calls that."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import traceback

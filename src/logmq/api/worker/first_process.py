@@ -5,8 +5,6 @@ whose exit codes its jobs are waiting for. So it forks and goes on in the child,
 collects all children and passes on signals. It imports only the standard library.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -7,8 +7,6 @@
 Jobs of one kind start in the order of their arrival. A *blocked* job keeps its place, but is skipped until `let_start`.
 """
 
-from __future__ import annotations
-
 from collections import Counter, OrderedDict, deque
 from heapq import heappop, heappush
 from itertools import count

@@ -33,8 +33,6 @@ Locks are renewed, and time limits apply, in all phases. The *credit* is the num
 and the *supply* is the standing request for them. commands.py explains each command, and `jobs/attempt.py` a job.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from enum import Enum, auto

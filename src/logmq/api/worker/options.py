@@ -1,7 +1,5 @@
 """The arguments of `work`, and their checks."""
 
-from __future__ import annotations
-
 import inspect
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence

@@ -3,8 +3,6 @@
 That time is the *prefetch window*. A kind of job is *quick* if its recent runs have ended within it, on average.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from math import exp, inf
 

@@ -3,8 +3,6 @@
 With `prefetch="auto"`, a *follower* is blocked in the line until the job before it with the same key has succeeded.
 """
 
-from __future__ import annotations
-
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Sequence
 from itertools import takewhile

@@ -1,7 +1,5 @@
 """What can differ between the jobs of one worker, if it runs several kinds."""
 
-from __future__ import annotations
-
 from functools import cache
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 Tasks, declared handlers and `django.tasks` are all such handlers. A slot gives each call its own `contextvars` context.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import os

@@ -3,8 +3,6 @@
 Only the main thread can install handlers. They stay while any call runs there, and reach the calls on all threads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

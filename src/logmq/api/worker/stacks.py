@@ -1,7 +1,5 @@
 """Where a running job is, as a traceback for the error with which it is interrupted."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import traceback

@@ -9,8 +9,6 @@ same function as one whose save has ended the run.
     any other task of the job                      is named in a warning
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextvars import ContextVar
 from types import CodeType

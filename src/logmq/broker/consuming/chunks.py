@@ -7,8 +7,6 @@ A chunk that contains the requested offset costs one comparison. Any other is ac
     it starts later, in frames      the offset is inside a frame, which a second read has to confirm
 """
 
-from __future__ import annotations
-
 from math import inf
 
 from logmq.broker.topic_logs import TopicLogs

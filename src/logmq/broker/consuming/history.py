@@ -4,8 +4,6 @@ A scan is many times faster than indexing. So the first read of a large topic sc
 background.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing

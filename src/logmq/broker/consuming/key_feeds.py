@@ -8,8 +8,6 @@ follower needs its key's order, so it gets its records at the end of the round, 
 an earlier one. Otherwise it is told to read them from the index, which knows the order (key_path.py).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress

@@ -5,8 +5,6 @@ has a condition on a key. The leader of each partition keeps it (index/), and ot
 index does not cover is left to its caller, who scans it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """Reads one key's records across partitions, in the order that ../generations.py gives them."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import AsyncExitStack, aclosing
 from typing import NamedTuple

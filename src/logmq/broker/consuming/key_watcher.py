@@ -9,8 +9,6 @@ new records in runs. Whenever it leaves any out, for want of memory or of a sure
 again, and the follower reads up to the end. A client before 0.11 gets only such reports.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable

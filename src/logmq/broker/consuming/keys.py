@@ -1,7 +1,5 @@
 """The keys of a chunk's records, and the records that they lead to, without blocking the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left
 from collections.abc import AsyncIterator, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Reports producers that go on writing keys to their former partitions, when a history or a condition meets one."""
 
-from __future__ import annotations
-
 from logmq.broker.topic_logs import TopicLogs
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind

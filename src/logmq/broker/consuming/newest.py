@@ -4,8 +4,6 @@ Within a partition the newest record is the last one. But a key can be in severa
 differently and partitions get added. Among those, the latest timestamp counts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from logmq.broker.consuming.chunks import read

@@ -1,7 +1,5 @@
 """Reads from a partition, over as many chunks as it takes: the records at an offset, and where the last ones begin."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from typing import TypeVar

@@ -1,7 +1,5 @@
 """The records of a chunk as readers see them."""
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left
 from collections.abc import Iterator

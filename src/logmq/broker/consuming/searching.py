@@ -6,8 +6,6 @@ ones after decompression). Only those with a hit are decoded.
 Many programs escape letters in JSON: `Garc\u00eda` is found as `García`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterator
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The values of a chunk's records, each with its offset, decoded as far as they are asked for."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -6,8 +6,6 @@ Batches that can stay as they are keep their bytes. The others, and the frames o
     it is too large for the target   the target has another format, or another number of partitions
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A copy of a topic's records: generation by generation, and within each partition by partition (decision 44)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import NamedTuple

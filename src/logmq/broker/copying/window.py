@@ -1,7 +1,5 @@
 """Appends whose commits are awaited later: enough of them to hide the latency of a disk or an object store."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 

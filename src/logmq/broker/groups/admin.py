@@ -3,8 +3,6 @@
 These methods work for every group of a cluster, whichever broker they are called on.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from operator import itemgetter

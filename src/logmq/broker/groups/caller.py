@@ -1,7 +1,5 @@
 """Who a request to a group comes from, for groups of every type."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

@@ -5,8 +5,6 @@ and expiring groups. A group exists while it has members, offsets or queues. It 
 while it has no members, except to and from `share`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress

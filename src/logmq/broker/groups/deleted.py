@@ -1,7 +1,5 @@
 """Tells an offset that was deleted from one that never existed, so that a growth does not bring it back."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from logmq.broker.groups.entries import OffsetEntry

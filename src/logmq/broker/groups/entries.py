@@ -1,7 +1,5 @@
 """The committed offset of a group in a partition, and the changes of it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct

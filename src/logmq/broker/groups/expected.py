@@ -4,8 +4,6 @@ Without this, the first of ten clients that start together would be assigned eve
 nine only with its next heartbeat. A single client does not have to wait, since nobody else has asked.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Hashable
 

@@ -1,7 +1,5 @@
 """What groups need from the queues, which are built on top of them."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from logmq.config.groups import QueueSettings

@@ -4,8 +4,6 @@ A type, such as `classic`, keeps the groups of its kind in one partition of `__c
 members. Committed offsets, listing, deletion and expiry are the same for all types, and belong to the coordinator.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Mapping

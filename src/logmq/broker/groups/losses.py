@@ -4,8 +4,6 @@ The lag does not count those records, and the group's next commit removes the ev
 each loss for a while, in memory only. reporting/loss_watch.py finds the losses and reports them.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from logmq.model import Bounds

@@ -20,8 +20,6 @@ The number of the decision is stored with them, as the deletion of an offset tha
 The rows of unused.py have the same form, with "uptime_ms" and "unused" instead of "decision".
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

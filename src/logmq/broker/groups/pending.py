@@ -1,8 +1,6 @@
 """Offsets that groups have committed within transactions which are not decided yet, and the last decision of each
 producer, which keeps the offsets of a finished transaction from slipping into the next one."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """The reasons why a group refuses a request. Each protocol has a table that maps them to its own codes."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 
 

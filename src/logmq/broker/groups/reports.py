@@ -1,7 +1,5 @@
 """Groups as people and tools see them. Brokers send these to each other, so new fields go at the end."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import cached_property
 

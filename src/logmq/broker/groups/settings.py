@@ -6,8 +6,6 @@ They stay when the group is deleted, and may be set before it exists. Classic gr
 members brings its own session timeout. The settings for queues are in `config/groups.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence

@@ -10,8 +10,6 @@ tell whether a group still reads a topic, to show its readers, and to assign par
 (consumer/classic_members.py).
 """
 
-from __future__ import annotations
-
 import struct
 from collections import defaultdict
 from collections.abc import Iterable

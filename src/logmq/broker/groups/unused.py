@@ -4,8 +4,6 @@ The time is *uptime*: how long the partition's coordinators have run in total. U
 client can reach the broker, and a wrong clock cannot move it. If rows are lost, offsets only expire later.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import groupby
 from typing import NamedTuple

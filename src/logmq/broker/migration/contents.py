@@ -1,7 +1,5 @@
 """Checksums of a partition's contents, so that two copies can be compared, and the producers found in it."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Copying one partition into another store: the same bytes at the same offsets, resuming where the copy ends."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from logmq.broker.copying.window import AppendWindow

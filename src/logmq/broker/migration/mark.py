@@ -3,8 +3,6 @@
 The mark is the topic `__migration`. Its last row is a JSON object, whose field "source" says which migration may go on.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

@@ -4,8 +4,6 @@ Until it is complete, the target has the topic `__migration`, which holds the so
 store, and only a migration from the same source can continue it.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ in order, to the partition where coordinators look for its key. A row that conce
 so does a damaged range, since nobody knows whose rows it held.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 

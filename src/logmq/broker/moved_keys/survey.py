@@ -5,8 +5,6 @@ last records of those keys. If the keys do not fit, they are divided into shares
 passes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import suppress

@@ -3,8 +3,6 @@
 An old answer is safe to use, since offsets never change and it holds back all tombstones that it has not seen.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct

@@ -5,8 +5,6 @@ value goes only if added partitions explain why it is where it is: producers tha
 the same key for different things in each. The values of a key that has not been deleted all stay.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple

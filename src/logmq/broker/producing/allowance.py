@@ -1,7 +1,5 @@
 """Limits what the checks of one produce request decompress and decode. A few kilobytes can expand to gigabytes."""
 
-from __future__ import annotations
-
 from logmq.limits import DECOMPRESSED_SIZE_MAX, MIB
 from logmq.model import Octets
 from logmq.records.batches import HEADER_SIZE, BatchHeader, Compression

@@ -5,8 +5,6 @@ batch's header lacks the largest timestamp, where they have job headers, and whe
 There, a batch is refused if it cannot be decompressed or its records are cut off.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import TypeAlias

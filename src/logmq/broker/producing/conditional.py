@@ -8,8 +8,6 @@ Refusals pass through the engine too. Only there is it known whether an earlier 
 broker is still the leader. Decision 33 has the reasons.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable

@@ -3,8 +3,6 @@
 They are one batch, or several if it would be too large; on plain topics, frames.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import accumulate
 from typing import TypeAlias

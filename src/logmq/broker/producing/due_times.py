@@ -5,8 +5,6 @@ its time of arrival is changed; it keeps its producer, its sequence numbers, its
 that is decompressed or decoded here is refused if its records disagree with its header.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 
 from logmq.broker.producing.allowance import Allowance

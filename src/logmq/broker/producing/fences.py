@@ -4,8 +4,6 @@ The leader of a partition keeps one random token for it, in memory. An append th
 that is the current one. So forgetting a token is always safe, and a restart or a change of leaders revokes it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Many Kafka clients read only the first of these parts, and librdkafka then skips the other records without an error.
 """
 
-from __future__ import annotations
-
 from logmq.broker.producing.allowance import Allowance
 from logmq.errors import MessageTooLarge
 from logmq.limits import DECOMPRESSED_SIZE_MAX

@@ -4,8 +4,6 @@ Kafka's clients send a timestamp with every record: the one that the program has
 LogMQ's client says which it is. For other clients, only the distance from the broker's clock tells.
 """
 
-from __future__ import annotations
-
 from logmq.broker.producing.rules import check_times
 from logmq.errors import InvalidTimestamp, ValuesOnly
 from logmq.limits import DECOMPRESSED_SIZE_MAX

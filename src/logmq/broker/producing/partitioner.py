@@ -4,8 +4,6 @@ Records without a key go to the partitions in turn. `wire/partitioner.py` has th
 placement.py chooses between them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from logmq.limits import PARTITIONER_TOPICS_MAX

@@ -7,8 +7,6 @@ Such a sample only ever decides about new keys. A key that exists stays in its p
 If no one hash explains where the keys are, the broker warns, since it is about to split them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Mapping

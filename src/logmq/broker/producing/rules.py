@@ -1,7 +1,5 @@
 """The rules that a topic has for each record: size, key, timestamp, and what the plain format can hold."""
 
-from __future__ import annotations
-
 from threading import Lock
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """Splits a sequence of records that would be too large for one batch."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TypeVar
 

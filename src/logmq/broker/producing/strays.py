@@ -3,8 +3,6 @@
 Records that cannot be read are skipped. Damage must not stop producers, and readers report it.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable
 
 from logmq.broker.consuming.chunks import read

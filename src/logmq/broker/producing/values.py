@@ -1,7 +1,5 @@
 """Payloads without keys, headers and times: one append of all that go to a partition."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from logmq.errors import MessageTooLarge

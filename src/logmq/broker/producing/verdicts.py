@@ -3,8 +3,6 @@
 The engine then makes sure that no later write concerns the condition (storage/guards.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from logmq.broker.consuming.history import KeyHistory

@@ -1,7 +1,5 @@
 """Compares the metadata and rules of schemas by their meaning, since clients send them back in their own spelling."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

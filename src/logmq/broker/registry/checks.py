@@ -1,7 +1,5 @@
 """Parses schemas and checks their compatibility: resolves their references, and calls `logmq.schemas`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress

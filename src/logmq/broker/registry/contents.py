@@ -1,7 +1,5 @@
 """The content of a schema, which decides whether two are the same, and the checksums that follow from it."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """The registry's table on the broker that leads it: stores changes within the limits, and gives out ids."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

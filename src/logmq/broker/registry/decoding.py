@@ -1,7 +1,5 @@
 """The registry as the source of the schemas with which the broker decodes records."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 

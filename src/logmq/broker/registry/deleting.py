@@ -1,7 +1,5 @@
 """Deletion has two steps. A soft one hides versions but keeps their ids readable; a permanent one removes them."""
 
-from __future__ import annotations
-
 from logmq.broker.registry import lookups
 from logmq.broker.registry.settings import check_writable
 from logmq.broker.registry.table import Deleted, RegistryTable, Row, Setting, Version

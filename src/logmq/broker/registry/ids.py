@@ -9,8 +9,6 @@ it, and after a loss the count continues above the clock.
 This module does no I/O and reads no clock.
 """
 
-from __future__ import annotations
-
 from logmq.wire.http.registry import NUMBER_MAX
 
 _FIRST_MS = 1_767_225_600_000

@@ -1,7 +1,5 @@
 """Finds subjects, versions and schemas in the table. With `deleted`, softly deleted versions count too."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping
 from itertools import takewhile

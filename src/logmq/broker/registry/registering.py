@@ -4,8 +4,6 @@ Parsing and checking may take seconds, so they hold only the subject's lock. The
 checked is still true, and starts over if it is not.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from uuid import UUID
 

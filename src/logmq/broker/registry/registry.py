@@ -4,8 +4,6 @@ Get the object to call from `reading` or `writing`. All calls may raise Registry
 Durability of changes: as an append, when they return.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """The configs and modes of subjects. A subject without its own follows the registry's."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -8,8 +8,6 @@ Setting     sets or removes the config or the mode of a subject, or of the whole
 NextId      says where the count of ids continues, if not right after the last schema that it gave an id to
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections import defaultdict
 from collections.abc import Hashable, Iterator

@@ -6,8 +6,6 @@ headers of the batches are read, and the gaps between records are remembered unt
 take too long, the difference is reported as an upper bound.
 """
 
-from __future__ import annotations
-
 import asyncio
 from array import array
 from bisect import bisect_left

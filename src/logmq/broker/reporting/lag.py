@@ -4,8 +4,6 @@ They are all partitions of the topics in which it has committed an offset or a m
 committed offset, the group has yet to read everything.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple

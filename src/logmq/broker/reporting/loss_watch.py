@@ -4,8 +4,6 @@ A group that stays away is found by a periodic check. A group that returns, or t
 within seconds, so each commit is checked too. Topics without a retention limit are left out.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Collection

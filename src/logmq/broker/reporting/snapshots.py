@@ -4,8 +4,6 @@ A partition that is left out of an answer reads as "never committed" or "no lag"
 a request is waited for.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ logmq-schedule-time   the time for which the tick was scheduled, in milliseconds
 The call of a task also gets the field `id`: a uuid that follows from that time and from a secret of the schedule.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from hashlib import blake2s
 

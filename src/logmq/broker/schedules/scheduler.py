@@ -8,8 +8,6 @@ cluster         that row also puts the batch into an outbox. The batch is then a
                 it is acknowledged, by the next leader of the table if necessary. The partition recognizes a repetition.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 from collections import Counter

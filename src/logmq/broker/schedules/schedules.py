@@ -1,7 +1,5 @@
 """Sets, lists and deletes schedules. The methods work on any broker, and run on the one that leads the table."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager

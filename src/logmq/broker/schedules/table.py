@@ -6,8 +6,6 @@ Ticked      moves schedules on to their next ticks. In a cluster it also puts th
 Delivered   takes a batch out of the outbox
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass

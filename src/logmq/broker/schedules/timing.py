@@ -1,7 +1,5 @@
 """When the ticks of a schedule are. All times are milliseconds since the epoch, and no clock is read here."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from datetime import UTC, datetime, tzinfo

@@ -4,8 +4,6 @@ Changes of a stream's state by an append (closing, a producer's progress) are wr
 after a crash, either both are there or neither is. Where a cluster cannot do that, see sequencing.py.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import NamedTuple
 

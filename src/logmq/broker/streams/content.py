@@ -4,8 +4,6 @@ bytes    a body is one record, or several if it is large; reading joins the valu
 JSON     each message is a record: the body, or the elements of an array; reading returns an array
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import accumulate
 

@@ -1,7 +1,5 @@
 """Creates streams: empty, with their first records, as forks, or from an existing topic."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple, cast
 

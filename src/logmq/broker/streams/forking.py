@@ -3,8 +3,6 @@
 The records are copied, so that a fork's topic is complete for every protocol, and its source can be deleted any time.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Reads a stream from an offset on, and waits for more."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from typing import Any, NamedTuple

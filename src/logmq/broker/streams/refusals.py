@@ -1,7 +1,5 @@
 """What the state of a stream does not permit. Nothing is stored, and the same request will fail again."""
 
-from __future__ import annotations
-
 from logmq.errors import RequestError
 from logmq.limits import STREAM_COUNT_MAX
 

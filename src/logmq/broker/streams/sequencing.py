@@ -5,8 +5,6 @@ have different leaders. The table then takes the repeated append for a new one. 
 sequence number like a Kafka producer's batch, and the partition stores them only once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from hashlib import blake2b
 

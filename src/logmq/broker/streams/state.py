@@ -1,7 +1,5 @@
 """A stream's state besides its records, and the rules for idempotent producers. No I/O, no clock."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field
 from enum import Enum

@@ -1,7 +1,5 @@
 """All durable streams of the broker: finding, deleting, expiring."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial

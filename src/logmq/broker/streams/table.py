@@ -1,7 +1,5 @@
 """The table of durable streams: their state besides the records, in memory and in `__durable_streams`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Iterator, Sequence

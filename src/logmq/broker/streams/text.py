@@ -4,8 +4,6 @@ Programs that stream the output of a model append its bytes as they come, and a 
 client that decodes each part alone would see two broken characters, and two line ends for one.
 """
 
-from __future__ import annotations
-
 import codecs
 
 CUT_SIZE_MAX = 3

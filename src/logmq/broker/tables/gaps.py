@@ -1,7 +1,5 @@
 """Ranges of a table's log that could not be read. They may come back, so only the operator can give them up."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

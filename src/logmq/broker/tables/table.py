@@ -8,8 +8,6 @@ have users' data that must not stay on the disk.
 A table with unreadable rows gets no snapshot, which would replace them if they came back (gaps.py).
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections import Counter

@@ -6,8 +6,6 @@ its checkpoint again, and aborts the later ones until it meets one that was neve
 A block never changes. An id that is used again gets a new row in the table, which hides the one in its block.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from array import array

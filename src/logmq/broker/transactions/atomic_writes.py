@@ -5,8 +5,6 @@ those of Kafka's clients, whose producer is this broker: readers see all of it o
 transactional id names this broker, so that the coordinator need not wait for the timeout once the broker is gone.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress

@@ -5,8 +5,6 @@ Records and offsets are stored elsewhere, after this coordinator has verified th
 decision, so that their partition can refuse them if the transaction has ended in the meantime.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from contextlib import suppress

@@ -5,8 +5,6 @@ transaction is committed everywhere or still undecided. Otherwise the decision i
 each leader until all know it, by another coordinator if this one dies.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Sequence
 from contextlib import AsyncExitStack, suppress

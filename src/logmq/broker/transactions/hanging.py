@@ -11,8 +11,6 @@ In a cluster no marker is lost by itself, so each broker checks from time to tim
 still has a coordinator, and aborts the rest.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 from contextlib import suppress

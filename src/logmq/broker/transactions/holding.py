@@ -4,8 +4,6 @@ A partition's leader knows the producer id and the first offset of each such tra
 start are known to its coordinator. A producer id does not say which broker that is, so all of them are asked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 

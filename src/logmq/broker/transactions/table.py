@@ -8,8 +8,6 @@
 No real id is empty, which tells the last two kinds from the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
 from itertools import islice, takewhile

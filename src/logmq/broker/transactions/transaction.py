@@ -13,8 +13,6 @@ that starts afresh takes that right away, or two producers would share an epoch 
 Source: KIP-98, KIP-360, KIP-890.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import StrEnum
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """`logmq acl list|add|remove`."""
 
-from __future__ import annotations
-
 import click
 
 from logmq.cli.app import CommandGroup

@@ -1,7 +1,5 @@
 """`logmq backup --to URL`, `logmq backup status` and `logmq backup verify`."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import aclosing
 from secrets import token_hex

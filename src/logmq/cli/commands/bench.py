@@ -3,8 +3,6 @@
 Results go to standard output, progress to standard error. Exit code 1 if any request failed or got no response.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Sequence

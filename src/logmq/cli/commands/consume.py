@@ -1,7 +1,5 @@
 """`logmq consume`: print the messages of a topic or of one partition, up to the end or continuously."""
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

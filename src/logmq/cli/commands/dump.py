@@ -3,8 +3,6 @@
 A broker may be running on it; what it is writing may then look incomplete.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterator, Sequence

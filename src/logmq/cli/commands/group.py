@@ -1,7 +1,5 @@
 """`logmq group list|describe|seek|delete`. group_queues.py has the subcommands for queues."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """`logmq produce`: one message from the command line, or the contents of a file or of standard input."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """`logmq restore`: rebuilds a data directory from a backup. Exit code: 1 if refused, or if the backup is damaged."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`logmq schedule list|set|run|delete`."""
 
-from __future__ import annotations
-
 import os
 
 import click

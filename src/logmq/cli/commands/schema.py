@@ -1,7 +1,5 @@
 """`logmq schema list|show|import|skip-ids`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TypeVar
 from urllib.parse import quote, unquote, urlsplit

@@ -3,8 +3,6 @@
 Exit code: 0 after a clean stop, 1 if it cannot start, 74 if it stopped because the disk failed.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -1,7 +1,5 @@
 """`logmq task`: lists an application's tasks, failures, workers and jobs. cli/jobs has the other subcommands."""
 
-from __future__ import annotations
-
 import shutil
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`logmq token list|create|revoke`."""
 
-from __future__ import annotations
-
 import time
 
 import click

@@ -1,7 +1,5 @@
 """`logmq top`: a live view of the broker."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -1,7 +1,5 @@
 """`logmq topic list|create|describe|alter|copy|convert|empty|delete`."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`logmq verify`: checks a whole data directory. Exit code: 0 no problems, 1 damage found or not a data directory."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -1,7 +1,5 @@
 """`logmq work`: a worker that runs a command for each job."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import signal

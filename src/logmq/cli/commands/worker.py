@@ -1,7 +1,5 @@
 """`logmq worker`: imports an application, and runs its tasks and handlers."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import sys

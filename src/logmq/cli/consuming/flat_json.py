@@ -6,8 +6,6 @@ The fields of a value that is a JSON object follow those of the record, exactly 
 in `_value`, as JSON or else as a string, and bytes that are not UTF-8 are in `_base64`.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Sequence

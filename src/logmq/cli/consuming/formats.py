@@ -1,7 +1,5 @@
 """The output formats of `logmq consume`: raw, text, JSON, CSV and patterns. JSON Lines is in flat_json.py."""
 
-from __future__ import annotations
-
 import base64
 import csv
 import io

@@ -4,8 +4,6 @@ A field is extracted from a whole batch at once, which is faster than a call per
 text protocol have no keys, headers or timestamps.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """What `logmq backup` and `logmq restore` share: their options, finding a point, and reporting damage."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import datetime

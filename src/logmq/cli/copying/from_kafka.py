@@ -1,7 +1,5 @@
 """The work of `logmq migrate from-kafka`, and its report. Importing this module needs confluent-kafka."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Copies the subjects of another schema registry into the broker's, with their ids, versions and GUIDs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field

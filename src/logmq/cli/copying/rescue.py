@@ -1,7 +1,5 @@
 """`logmq restore --into`: sends topics from a restored directory to a running broker."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping
 from contextlib import AsyncExitStack, suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """`logmq topic copy` and `convert`: the broker does the work, and the command shows its progress."""
 
-from __future__ import annotations
-
 from contextlib import aclosing
 
 import click

@@ -1,7 +1,5 @@
 """`logmq group keys`, which lists the keys for which the most jobs wait."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Sequence
 from typing import NamedTuple

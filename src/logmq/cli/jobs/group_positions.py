@@ -1,7 +1,5 @@
 """What `logmq group seek` needs in order to let a handler go on where a consumer has stopped."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """The parts of `logmq group` that are about queues: their counts and jobs, their controls and their settings."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """Follows a unique job to the job into which it was merged."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 

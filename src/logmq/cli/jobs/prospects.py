@@ -3,8 +3,6 @@
 The command has succeeded by then, so nothing here fails it. What cannot be looked up is left unsaid.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress

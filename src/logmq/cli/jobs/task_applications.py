@@ -1,7 +1,5 @@
 """Points `logmq task` to the right application, when the one that it has asked about lacks what was wanted."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import wraps

@@ -1,7 +1,5 @@
 """`logmq task retry` and `cancel`."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import aclosing

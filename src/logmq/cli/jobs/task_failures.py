@@ -1,7 +1,5 @@
 """How `logmq task failures` prints groups of failures, their releases and the next steps, in 80 columns."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 import textwrap

@@ -1,7 +1,5 @@
 """`logmq task job` and `wait`, which are about a single job."""
 
-from __future__ import annotations
-
 from math import inf
 
 import click

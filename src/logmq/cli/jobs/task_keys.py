@@ -1,7 +1,5 @@
 """`logmq task keys`, which lists the busiest keys of all queues of an application."""
 
-from __future__ import annotations
-
 import click
 
 from logmq.cli.exits import ExitCode

@@ -1,7 +1,5 @@
 """`logmq task limit`, which overrides the numbers of a limit, and lists the overrides."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import click

@@ -1,7 +1,5 @@
 """What `logmq task` says about jobs that reach no worker: those in outboxes, and those in unattended queues."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """How the subcommands of `logmq task` select jobs: by filters, or one by its uuid or id."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Any, TypeVar

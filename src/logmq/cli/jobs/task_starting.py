@@ -1,7 +1,5 @@
 """`logmq task enqueue`, `run` and `rerun`, which each start a new job by hand."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """`logmq task tree`, which shows, cancels and retries a tree of jobs."""
 
-from __future__ import annotations
-
 from functools import partial
 from math import inf
 

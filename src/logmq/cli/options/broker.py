@@ -1,7 +1,5 @@
 """Options of the commands that talk to a broker: its address, a topic, a partition."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 This module imports neither the client nor the settings. Options that need those are in broker.py and storage.py.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -3,8 +3,6 @@
 A password is never read from the command line, which other users of the machine can see.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Mapping

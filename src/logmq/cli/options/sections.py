@@ -1,7 +1,5 @@
 """The subjects by which `logmq serve --help` groups the settings, with what most people need first."""
 
-from __future__ import annotations
-
 from fnmatch import fnmatch
 
 import click

@@ -1,7 +1,5 @@
 """Options of the commands that work on stored data directly. They match those of `logmq serve`."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import click

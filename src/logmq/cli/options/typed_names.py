@@ -4,8 +4,6 @@ A parameter's type notes its name. When the broker refuses a command for an unkn
 nothing, the names are compared with the broker's lists. Those have only what the user may see.
 """
 
-from __future__ import annotations
-
 import sys
 from typing import Literal, NamedTuple, TypeAlias
 

@@ -1,7 +1,5 @@
 """Formats counts, times and open transactions for the tables of several commands."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 

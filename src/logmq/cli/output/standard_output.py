@@ -1,7 +1,5 @@
 """Writes to standard output, and notices without writing that nobody reads it any more, as after `| head -1`."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import select

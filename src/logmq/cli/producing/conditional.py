@@ -1,7 +1,5 @@
 """`logmq produce --if-last` and `--if-end`: all messages go in one request, and are stored together or not at all."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import click

@@ -11,8 +11,6 @@ A column is of numbers or booleans only if all of its cells are, so that a field
 An empty cell is null, and so is NA, NULL or the like among numbers and booleans.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Sequence
 from json.encoder import encode_basestring

@@ -10,8 +10,6 @@ The file is read twice. The first pass checks every row and finds the type of ea
 is stored of a file that cannot be read.
 """
 
-from __future__ import annotations
-
 import csv
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Reads the input of `logmq produce`, a file or standard input: line by line, or as a whole."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

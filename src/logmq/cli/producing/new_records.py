@@ -3,8 +3,6 @@
 If a record is rejected, the error names the line that it came from.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress

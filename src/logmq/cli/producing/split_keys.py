@@ -1,7 +1,5 @@
 """Notices when an import would put the messages of a key out of order, now or at its next send (decision 44)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """The slots of `logmq work`, each of which runs a command."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from math import inf

@@ -1,7 +1,5 @@
 """One attempt at a job of `logmq work`: runs the command, and tells the broker what its exit code means."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Callable

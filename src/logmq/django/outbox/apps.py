@@ -1,7 +1,5 @@
 """The application's entry in `INSTALLED_APPS`."""
 
-from __future__ import annotations
-
 from django.apps import AppConfig
 from django.db.backends.signals import connection_created
 

@@ -1,7 +1,5 @@
 """The outbox of a `TaskBackend`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from logmq.api.arguments.values import with_job_headers

@@ -3,8 +3,6 @@
 api/outbox/databases.py explains the settings.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, nullcontext

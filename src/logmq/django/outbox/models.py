@@ -1,7 +1,5 @@
 """The outbox table. api/outbox/relay.py explains how it is used."""
 
-from __future__ import annotations
-
 from django.db import models
 
 

@@ -1,7 +1,5 @@
 """The rows of the outbox table, and the statements of their relay."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, closing
 from functools import partial

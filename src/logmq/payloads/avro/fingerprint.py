@@ -4,8 +4,6 @@ That form is JSON without white space, with full names, and with only the attrib
 order. Source: Avro 1.12, "Parsing Canonical Form for Schemas" and "Schema Fingerprints".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cache
 from typing import Any

@@ -9,8 +9,6 @@
 A value outside of what such a type can be is shown as the number or the bytes that it is, and so is an unknown type.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Mapping
 from datetime import UTC, date, datetime, timedelta

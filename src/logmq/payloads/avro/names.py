@@ -1,7 +1,5 @@
 """The full names of Avro's named types (Avro 1.12, "Names")."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Builds readers from Avro schemas (Avro 1.12, "Schema Declaration")."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import cached_property
 from typing import Any

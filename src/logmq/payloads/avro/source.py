@@ -5,8 +5,6 @@ float, double    4 or 8 bytes, little-endian        null   nothing
 bytes, string    their size as a long, then the bytes
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Mapping
 from typing import Any

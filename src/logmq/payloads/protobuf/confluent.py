@@ -1,7 +1,5 @@
 """The .proto files that Confluent's serializers import without registering them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto, FileDescriptorProto

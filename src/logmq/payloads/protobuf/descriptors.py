@@ -4,8 +4,6 @@ Google's basic types come with the library. Confluent's serializers refer to the
 without registering them, so these are in confluent.py or in an optional package.
 """
 
-from __future__ import annotations
-
 import importlib
 import re
 from collections import Counter

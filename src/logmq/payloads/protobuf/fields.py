@@ -1,7 +1,5 @@
 """What the supported releases of the package `protobuf` report differently about a field."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

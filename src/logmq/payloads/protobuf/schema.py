@@ -4,8 +4,6 @@ As in Protobuf's own JSON, enums are shown by name, times in ISO 8601, and field
 zero. The names of fields are those of the schema.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 from collections.abc import Sequence

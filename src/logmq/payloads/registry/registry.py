@@ -8,8 +8,6 @@ An Avro schema has no `schemaType`. Those of Protobuf are asked for once more wi
 file descriptor in base64 and so needs no compiler.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from urllib.parse import quote

@@ -3,8 +3,6 @@
 So there are neither redirects nor proxies. Each request has its own connection: schemas never change and are kept.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import ssl

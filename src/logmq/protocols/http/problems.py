@@ -6,8 +6,6 @@
 `code` is the same as in the text protocol for errors that both have. `field` is present if a single input is at fault.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 

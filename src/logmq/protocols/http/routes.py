@@ -1,7 +1,5 @@
 """The table of the HTTP API: every call of `wire/http/` with its handler, the rights that it needs and its statuses."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from starlette.routing import BaseRoute, WebSocketRoute

@@ -1,7 +1,5 @@
 """All HTTP connections of a broker: created with the first one, drained when the broker stops."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any, cast

@@ -4,8 +4,6 @@ ApiVersions advertises exactly this table, and docs/reference/kafka-compatibilit
 module is imported when the first request for one of its APIs arrives.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

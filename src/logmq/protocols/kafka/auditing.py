@@ -1,7 +1,5 @@
 """Writes the audit log for the Kafka protocol: successful changes, item by item, authorization errors and logins."""
 
-from __future__ import annotations
-
 from kio.schema.errors import ErrorCode
 
 from logmq.protocols.kafka.api import APIS

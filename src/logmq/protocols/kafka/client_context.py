@@ -1,7 +1,5 @@
 """The surroundings of a request: the broker, the connection and the client."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any

@@ -1,7 +1,5 @@
 """The library that a client names in its ApiVersions request (KIP-511)."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Counts the changes of a cluster, which is cheaper than comparing the leaders of thousands of partitions."""
 
-from __future__ import annotations
-
 from logmq.storage.engine import Membership
 
 

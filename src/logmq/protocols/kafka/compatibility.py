@@ -3,8 +3,6 @@
 `REMARKS` has what the table cannot express. A test compares docs/reference/kafka-compatibility.md with the result.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 from typing import NamedTuple

@@ -8,8 +8,6 @@ A broker's settings come from its flags, environment and file, so they are read-
 limit". Source: KIP-133, KIP-226, KIP-569; Kafka's LogConfig and AbstractKafkaConfig for names and types.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import IntEnum

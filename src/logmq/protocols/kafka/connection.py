@@ -12,8 +12,6 @@ A user that has exceeded its quota is answered at once, with the time that it ha
 blocked for that time, on whichever connection it arrives (KIP-13, KIP-219).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine

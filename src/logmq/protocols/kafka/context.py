@@ -1,7 +1,5 @@
 """What the handler of a request gets."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from logmq.protocols.kafka.client_context import ClientContext

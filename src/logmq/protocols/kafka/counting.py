@@ -1,7 +1,5 @@
 """The metrics of Kafka requests: how many, how long they took, and the errors in their responses."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 

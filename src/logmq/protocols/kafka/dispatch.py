@@ -1,7 +1,5 @@
 """Passes requests on to their handlers, and turns the results into the bytes of responses."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Callable, Coroutine

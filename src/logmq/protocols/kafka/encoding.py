@@ -3,8 +3,6 @@
 Source of the format: KIP-482.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import struct
 from collections.abc import Callable, Mapping, Sequence

@@ -4,8 +4,6 @@ Sources: Kafka's Errors.java, through kio's ErrorCode; for the codes that client
 rd_kafka_handle_Produce_error and the Java client's RetriableException.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from kio.schema.errors import ErrorCode

@@ -1,7 +1,5 @@
 """Reads the partitions of a Fetch request: committed batches as they are stored, or what old clients need instead."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

@@ -9,8 +9,6 @@ replica id i32 (before v15) | wait i32 | min bytes i32 | max bytes i32 | isolati
 | rack string (v11+) | tags (v12+)
 """
 
-from __future__ import annotations
-
 import struct
 from functools import cache
 

@@ -8,8 +8,6 @@ throttle time i32 | error i16, session id i32 (v7+) | topics array: name (id fro
 | tags (v12+); arrays, strings and bytes are compact from v12 on
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Sequence
 

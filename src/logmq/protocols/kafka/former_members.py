@@ -6,8 +6,6 @@ has never seen. So for a while such commits are refused on the connection that w
 Clients that know KIP-848 (OffsetCommit 9) do not do this, and get Kafka's answers.
 """
 
-from __future__ import annotations
-
 _REJOIN_S = 30.0
 """How long a client may take to join again. Afterwards it may have chosen to read without being a member."""
 

@@ -11,8 +11,6 @@ once, and most of a large one is received into the buffer that its handler gets 
 again once the request is answered.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import deque
 

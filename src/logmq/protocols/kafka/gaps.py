@@ -7,8 +7,6 @@ them follow each other, and goes back to offset 1 if a response has nothing else
 So a response has an empty batch only at its end, where it tells the client how far it has read.
 """
 
-from __future__ import annotations
-
 from logmq.model import TopicPartition
 from logmq.records import batches
 from logmq.storage.engine import Chunk

@@ -1,7 +1,5 @@
 """The items of admin requests, each of which succeeds or fails by itself."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable
 from typing import Any, TypeVar

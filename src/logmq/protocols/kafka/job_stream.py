@@ -11,8 +11,6 @@ in the same commit. For the same reason, a single broker can *reserve* jobs that
 Only the credit for free slots waits at the queues. An offer to prefetch is good for one take, when its credit is.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections import deque

@@ -10,8 +10,6 @@ the lock time. If the worker has named a job's time limit, renewals end there, s
 docs/adr/0020-long-jobs.md has the reasons.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

@@ -8,8 +8,6 @@ librdkafka follows a hint whose epoch is not older than the one it knows. The Ja
 cluster stays in one epoch, it asks for Metadata instead.
 """
 
-from __future__ import annotations
-
 import struct
 
 from logmq.model import TopicPartition

@@ -4,8 +4,6 @@ A handler has the same code for all versions of its API. It reads fields that ol
 `getattr(request, name, default)`, and returns the fields of the newest response version as nested dictionaries.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Looks up the unknown topics and partitions of a request, since another broker may have just created them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Any, TypeAlias

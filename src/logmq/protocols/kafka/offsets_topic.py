@@ -16,8 +16,6 @@ KIP-848 groups have other records in Kafka and are left out.
 Source: Kafka's OffsetCommitKey.json, OffsetCommitValue.json, GroupMetadataKey.json, GroupMetadataValue.json.
 """
 
-from __future__ import annotations
-
 import json
 import struct
 from base64 import b64decode

@@ -1,7 +1,5 @@
 """Lets a handler write to its connection between the responses, which only a stream of jobs does."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from math import inf

@@ -10,8 +10,6 @@ the next frame, and the high watermark after the last one, a record has the offs
 Any offset within a frame leads to its record, so both can be looked up. docs/reference/formats.md describes the frames.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from itertools import accumulate

@@ -7,8 +7,6 @@ With kio this takes longer than all the rest of a small request, and copies the 
     | tags (v9+)
 """
 
-from __future__ import annotations
-
 import struct
 
 from msgspec import Struct

@@ -7,8 +7,6 @@ throttle time i32 (v1+) | tags (v9+), which name leaders from v10 on (leader_hin
 compact from v9 on
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Sequence
 from typing import TypeAlias

@@ -7,8 +7,6 @@ What is the same is compared instead of decoded, and its partition is not looked
 broker's processor time for a send. Everything unusual is left to the general path, which knows all errors.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from typing import Any

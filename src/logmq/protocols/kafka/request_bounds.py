@@ -4,8 +4,6 @@ kio allocates memory for as many items as an array's count says, so thirty bytes
 process. This module walks through the request by kio's schema without decoding it, and limits how many items it has.
 """
 
-from __future__ import annotations
-
 import struct
 from functools import cache
 from typing import Any, NamedTuple

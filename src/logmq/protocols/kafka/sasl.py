@@ -5,8 +5,6 @@
 A failure is answered and ends the connection. Sources: KIP-43, KIP-152; RFC 4616 (PLAIN), RFC 5802 (SCRAM).
 """
 
-from __future__ import annotations
-
 from kio.schema.errors import ErrorCode
 
 from logmq.errors import AuthenticationFailed

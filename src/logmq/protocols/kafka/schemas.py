@@ -4,8 +4,6 @@ Most come from kio. The versions that are newer than kio's latest release are de
 Source: the message definitions of Apache Kafka 4.4.0.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from functools import cache
 from typing import Any, NamedTuple, get_args, get_type_hints

@@ -16,8 +16,6 @@ every batch of jobs, and kio would take longer than the queue does.
 Arrays and strings are compact, and each structure ends with tagged fields. Sources: KIP-932, KIP-1206, KIP-1222.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping, Sequence
 from typing import TypeAlias

@@ -4,8 +4,6 @@ A session has the partitions that the consumer fetches from, and an epoch that c
 consumer closes it, or until the connection that opened it is lost. The jobs that it still holds are then released.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from itertools import islice

@@ -1,7 +1,5 @@
 """Topic ids (KIP-516): 16 bytes that distinguish a topic from earlier and later ones with the same name."""
 
-from __future__ import annotations
-
 from typing import Any
 from uuid import UUID
 

@@ -5,8 +5,6 @@ Old clients have added the partition with AddPartitionsToTxn, which is checked w
 the partition checks when it orders them (`ProducerBatch.decision`). Source: KIP-890.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ UNSUPPORTED_VERSION if its schema is known and has an error code for the request
 an error code, since an empty list of results would look like a success.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta

@@ -3,8 +3,6 @@
 All raise LogMQError. Users need no right to change their own password and tokens.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What a text client may send, and how it is refused: with an error line, a metric, and an audit entry."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from logmq.config import Config

@@ -7,8 +7,6 @@ payload contains newlines; its length tells where it ends. All functions are pur
 lines in one operation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

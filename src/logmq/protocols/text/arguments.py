@@ -3,8 +3,6 @@
 Numbers consist of ASCII digits. The signs, spaces and underscores that Python's `int` accepts are refused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from logmq.errors import InvalidGroupName, InvalidSetting

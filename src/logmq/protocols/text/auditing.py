@@ -3,8 +3,6 @@
 `accounts.authenticate` audits successful logins, and the connection refused PRODUCE, SEND and DONE lines.
 """
 
-from __future__ import annotations
-
 from logmq.errors import AuthenticationFailed, LogMQError, NotAuthorized, TooManyLogins
 from logmq.protocols.text.commands import command_of
 from logmq.protocols.text.requests import AddToken, Authenticate, Cancel, ChangeRule, DropToken, Request

@@ -4,8 +4,6 @@ A command is a line: its name, in any letter case, then words separated by space
 of its line, unchanged. The bytes of a WRITE follow its line.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from operator import call

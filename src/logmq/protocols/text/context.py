@@ -1,7 +1,5 @@
 """What a command's handler gets besides the request."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from logmq.broker.broker import BrokerCore

@@ -14,8 +14,6 @@
 `answers.py` has their codes.
 """
 
-from __future__ import annotations
-
 from logmq.errors import RequestError
 
 _SHOWN_SIZE_MAX = 40

@@ -6,8 +6,6 @@
 Each parser takes the command's usage, for its errors, and the rest of the line after the command's name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from functools import lru_cache
 from urllib.parse import unquote_to_bytes

@@ -10,8 +10,6 @@ and all errors. That includes a TAKE that gets no job here: it may want to wait,
 DONE took effect.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections import defaultdict

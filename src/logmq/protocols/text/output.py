@@ -1,7 +1,5 @@
 """The writing side of a connection: collects answers, and writes them in few calls."""
 
-from __future__ import annotations
-
 import asyncio
 
 from logmq.limits import KIB

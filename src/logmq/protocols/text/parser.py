@@ -18,8 +18,6 @@ A client sends a message without waiting for the answer to its line. In LOST the
 message from commands, so it drops all further input, and the connection is closed.
 """
 
-from __future__ import annotations
-
 from codecs import BOM_UTF8
 from collections.abc import Callable
 from enum import Enum

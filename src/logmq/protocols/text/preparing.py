@@ -4,8 +4,6 @@ An unknown topic may have been created by another broker a moment ago, and only 
 begins and ends. A broker without a cluster has nobody to ask, but may have to sync before it knows the end.
 """
 
-from __future__ import annotations
-
 from logmq.broker.broker import BrokerCore
 from logmq.errors import LogMQError, UnknownPartition, UnknownTopic
 from logmq.model import TopicPartition

@@ -7,8 +7,6 @@
 Lines that cannot be stored (no such partition, too large) are answered with their error and left out of the appends.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator, Sequence
 from typing import Protocol, TypeAlias

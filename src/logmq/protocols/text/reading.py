@@ -11,8 +11,6 @@
 reading_loop.py is that caller. Lines for successive offsets are answered from decoded chunks, many in one operation.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from enum import Enum

@@ -1,7 +1,5 @@
 """Runs the readings of one connection: writes what their steps return, and waits for what they need."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

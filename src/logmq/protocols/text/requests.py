@@ -3,8 +3,6 @@
 `ProduceMessages` and `Consume` stand for whole runs of lines.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import Enum
 from typing import ClassVar, TypeAlias

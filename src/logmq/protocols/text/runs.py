@@ -9,8 +9,6 @@ Everything here is an optimisation. Other lines are left to `commands.parse_line
 errors, and would return the same requests for the lines that are parsed here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import lru_cache
 

@@ -4,8 +4,6 @@ A TAKE has two steps. The first asks for the jobs that are ready and is never ca
 closed its sending side still gets them. If there are none, the second step waits, but only while the client can send.
 """
 
-from __future__ import annotations
-
 import asyncio
 from base64 import b64encode
 from collections.abc import Callable, Coroutine, Sequence

@@ -6,8 +6,6 @@ defaults.py       decides whether a reader can use a field's default
 compatibility.py  asks Avro's Python library whether it is valid and compatible, and explains the answer
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from logmq.schemas.avro.compatibility import library_schema, problems

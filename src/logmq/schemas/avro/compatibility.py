@@ -4,8 +4,6 @@ The library is given only what matters for reading, with all names in full. It k
 valid schemas otherwise: those with errors, relative aliases, or types outside any namespace.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cached_property
 from typing import Any

@@ -4,8 +4,6 @@ Many schemas in use have defaults that Avro's standard forbids but that do no ha
 the reader in Avro's Java library 1.12, which throws an exception for any other default.
 """
 
-from __future__ import annotations
-
 import re
 from decimal import Decimal
 from typing import Any

@@ -3,8 +3,6 @@
 A named type is written out where it first occurs, unless a reference defines it.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from logmq.errors import shown

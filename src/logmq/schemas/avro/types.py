@@ -1,7 +1,5 @@
 """Reads the JSON of an Avro schema and of its references, and finds the named types in them."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Any

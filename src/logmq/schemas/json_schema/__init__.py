@@ -6,8 +6,6 @@ compatibility.py  decides whether one schema accepts all that another does: alte
 keywords.py       the same for each single keyword
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from logmq.schemas.json_schema.compatibility import problems

@@ -4,8 +4,6 @@ That cannot be decided in general. This looks for a proof, keyword by keyword, a
 writer is always a tuple of nodes that a value matches all of. Its alternatives are taken one at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any

@@ -1,7 +1,5 @@
 """A JSON Schema and its references: validates them, and finds what a `$ref` points to. Nothing is ever fetched."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import cache
 from typing import Any, NamedTuple, NoReturn

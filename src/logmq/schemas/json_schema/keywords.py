@@ -1,7 +1,5 @@
 """Whether each keyword of a reader's schema holds for all values of a writer's. The rules have Confluent's names."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from fractions import Fraction

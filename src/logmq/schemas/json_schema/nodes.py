@@ -12,8 +12,6 @@ A node has these keywords. Those that are not listed have their usual values.
     opaque                what can only be compared for equality, by its name
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
 from decimal import Decimal

@@ -10,8 +10,6 @@ protoc is not used because it reads imports from files, and refuses schemas that
 those with options that they do not define.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 The verdicts are Confluent's, which follow "Updating A Message Type" in Protobuf's language guide.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Turns a linked file into a `FileDescriptorProto`. Of the custom options, only Confluent's own are kept."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any

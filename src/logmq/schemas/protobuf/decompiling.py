@@ -1,7 +1,5 @@
 """Turns a `FileDescriptorProto` into declarations. Of the custom options, only Confluent's own are kept."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterable, Sequence
 from functools import lru_cache

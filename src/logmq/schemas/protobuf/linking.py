@@ -1,7 +1,5 @@
 """Finds the files that a file imports, and replaces its type names with full names that begin with a dot."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Protobuf's strings and numbers ("Protocol Buffers Language Specification", "Lexical Elements")."""
 
-from __future__ import annotations
-
 import re
 
 from logmq.errors import shown

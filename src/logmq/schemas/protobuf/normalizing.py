@@ -4,8 +4,6 @@ Fields, options, imports and reserved numbers are sorted. Messages are not, beca
 position.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace

@@ -4,8 +4,6 @@ The library's own syntax tree is not used, because it loses escapes, octal numbe
 and names. Each `node` here is a node of the grammar's parse tree.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from functools import lru_cache

@@ -4,8 +4,6 @@ The library's lexer takes longer than its parser, so it is only asked for the ty
 refuses names such as `my-db.2024.orders`, which Connect's converter makes from the names of servers and tables.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from functools import lru_cache

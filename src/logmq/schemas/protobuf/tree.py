@@ -1,7 +1,5 @@
 """The declarations of a .proto file, without comments and layout."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

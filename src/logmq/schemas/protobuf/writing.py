@@ -1,7 +1,5 @@
 """Writes a .proto file in the layout that Confluent stores: declarations grouped by kind, and no comments."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from logmq.schemas.protobuf import tree

@@ -49,8 +49,6 @@ Only the chain head -> object -> previous object -> ... -> checkpoint -> pages d
 Integers are big-endian, checksums are CRC32C.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Collection, Sequence
 

@@ -1,7 +1,5 @@
 """What an operator can do with a cluster from outside: each call connects, does its work and disconnects."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Collection, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 

@@ -1,7 +1,5 @@
 """The state of a cluster for its operator: brokers and lanes, what it costs, and what is wrong."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeVar

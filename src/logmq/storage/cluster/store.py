@@ -8,8 +8,6 @@ Leadership the heads of the lanes that this broker leads, which no other broker 
 It does not decide which lanes to lead: member.py begins them and gives them away while everything else continues.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress

@@ -9,8 +9,6 @@ Usually the next compaction removes them. If none comes within another quarter o
 So do values whose keys have moved to another partition (../moved_keys.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from msgspec import Struct

@@ -8,8 +8,6 @@ have the same once in 10^15 compactions. The last bits of the hash select one of
 A dictionary would take ten times as much memory, a cryptographic digest twice as much time.
 """
 
-from __future__ import annotations
-
 import struct
 
 from logmq.records.checksum import crc32c

@@ -10,8 +10,6 @@ A batch whose records cannot be read stays as it is, and outdates nothing. Tombs
 have their keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
 

@@ -1,7 +1,5 @@
 """Slows down a thread that compacts, so that clients get their share of the GIL, the CPU and the disk."""
 
-from __future__ import annotations
-
 from time import perf_counter, sleep
 
 from logmq.diagnostics.metrics import StorageMetrics

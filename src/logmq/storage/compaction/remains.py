@@ -12,8 +12,6 @@ Kafka's clients are told of an aborted transaction for as long as the broker kno
 up to the marker. So the broker must have forgotten it for good before its marker goes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator
 from typing import NamedTuple
 

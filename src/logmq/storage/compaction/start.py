@@ -1,7 +1,5 @@
 """Removing what lies before a log's start offset from the bytes in which the log now begins."""
 
-from __future__ import annotations
-
 from logmq.model import Format
 from logmq.records import batches
 from logmq.records.codec import CODECS

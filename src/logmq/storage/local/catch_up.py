@@ -4,8 +4,6 @@ A sync waits behind the reads that the disk already has. So after a slow commit,
 number grows again while no commit is slow. `ReadLimit` decides that, and `CatchUpReads` makes the reads wait.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from bisect import bisect_right

@@ -20,8 +20,6 @@ A new checkpoint is written beside the old one and renamed over it, so there is 
 nevertheless, the ends of the logs are read from their indexes, which have an entry for every checkpoint.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping
 from typing import NamedTuple

@@ -4,8 +4,6 @@ A checkpoint has three steps, so that commits need not wait for the slow one: `b
 thread, `write` on any.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterable
 from concurrent.futures import Executor

@@ -15,8 +15,6 @@ next sync.
 Everything else runs on one thread and calls only the file layer, so that tests can drive it step by step.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from concurrent.futures import Executor
 from contextlib import suppress

@@ -17,8 +17,6 @@ long, and would otherwise wait for each other.
 Everything else that changes logs is a job on the commit thread, between two commits.
 """
 
-from __future__ import annotations
-
 import asyncio
 import queue
 import threading

@@ -5,8 +5,6 @@ An outdated `retention.ms` or `cleanup.policy` would destroy records within seco
     unconfirmed   the reason, in words. The operator deletes the file, also while the broker runs
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from logmq.diagnostics.log_relay import logger

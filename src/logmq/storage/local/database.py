@@ -9,8 +9,6 @@ the process with SIGBUS or refuses to open the database, so there SQLite gets th
 index in memory. Sources: https://sqlite.org/wal.html#noshm, `walCheckpoint` and `walIndexAppend` in SQLite's wal.c.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import sqlite3

@@ -7,8 +7,6 @@ It only counts until the machine is started again, so it need not survive a powe
 or if it is damaged, the time that the broker was stopped is taken to be what the date says.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from logmq.records.checksum import crc32c

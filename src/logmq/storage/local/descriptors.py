@@ -3,8 +3,6 @@
 So there may be any number of files in use, such as logs with records that no checkpoint has synced yet.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import threading

@@ -1,7 +1,5 @@
 """Opens a data directory: its topics and users, then their logs, and what the files have beyond that."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AsyncExitStack
 

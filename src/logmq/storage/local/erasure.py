@@ -10,8 +10,6 @@ Nothing needs to be remembered across a crash: a start sees which logs begin ins
 any case. The mirrors of internal tables follow their segments every second (mirrors.py).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """What the type of a file system says about reads and locks in it."""
 
-from __future__ import annotations
-
 import os
 from functools import cache
 from pathlib import Path

@@ -8,8 +8,6 @@ a created, renamed or unlinked name only after `Files.sync_names` has returned. 
 dropped the pages, so a second attempt would succeed without them. `SyncFailed` is never caught and retried.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

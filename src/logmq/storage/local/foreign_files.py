@@ -4,8 +4,6 @@ Logs need no such care: a `.log` file without records is left alone, and no topi
 is recognisably a broker's, a file with wrong contents is damaged rather than foreign, and recovery deals with it.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from itertools import count

@@ -21,8 +21,6 @@ The version is 2 instead of 1 if everything before the segment was deleted on pu
 offset was inside a frame: the offsets from there to the segment are then not missing.
 """
 
-from __future__ import annotations
-
 import struct
 from bisect import bisect_right
 from typing import NamedTuple

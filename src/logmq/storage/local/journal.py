@@ -28,8 +28,6 @@ is then undone; one up to `synced` was acknowledged, so if its checksum is wrong
 reported.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterable, Sequence
 from enum import IntEnum

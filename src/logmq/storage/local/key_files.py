@@ -1,7 +1,5 @@
 """`KeyStorage` in the data directory."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Finds the process that has locked a data directory, so that the error can name it. Only Linux tells."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

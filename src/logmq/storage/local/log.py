@@ -8,8 +8,6 @@ Each segment begins where the one before it ends. If it begins later, the offset
 lost. Reading them fails with an error that names them, and everything else is served.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import count

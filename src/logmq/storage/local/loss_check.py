@@ -8,8 +8,6 @@ clean stop rather than at the start.
 A snapshot of a file system or a disk keeps all of this. Whoever rolls one back has to delete `seal`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Mapping, Sequence
 

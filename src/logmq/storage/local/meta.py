@@ -5,8 +5,6 @@ thread, since a commit waits for the disk. A failed sync is final here too: SQLi
 retry, but the kernel may have dropped pages of earlier transactions.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sqlite3

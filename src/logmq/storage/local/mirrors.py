@@ -11,8 +11,6 @@ The chunks of a segment follow each other from its first byte on. Mirrors are ne
 needs none, and each start writes them again.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from contextlib import closing, suppress

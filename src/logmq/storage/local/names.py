@@ -14,8 +14,6 @@ always has the topic's whole name. If the longest of its other names would excee
 have the first letters of the topic and a digest of it instead: `<200 letters>~<16 hex digits>`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container
 

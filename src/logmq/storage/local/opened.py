@@ -1,7 +1,5 @@
 """A bounded cache of open files."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 

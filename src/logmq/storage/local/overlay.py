@@ -1,7 +1,5 @@
 """A directory whose changes stay in memory: for looking at what a start would do, without doing it."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Sequence

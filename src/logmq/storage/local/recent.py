@@ -4,8 +4,6 @@ A read from a file starts at an index boundary, verifies up to 16 KiB and search
 end of a log would do that again for each new message.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ What the request had written is undone. Every other error is not understood and 
 of SQLite: nobody knows whether its transaction survives. Source for SQLite's codes: https://sqlite.org/rescode.html
 """
 
-from __future__ import annotations
-
 import errno
 import sqlite3
 

@@ -4,8 +4,6 @@ They open files by name, so one that began with an old index could continue in a
 wrong records, and must begin again.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -12,8 +12,6 @@ Follow-ups, the messages of running jobs, must leave half of the base and what t
 The disk is measured once a second, and whenever appends have used a small part of the room.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from math import inf

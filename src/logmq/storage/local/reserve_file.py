@@ -5,8 +5,6 @@
 It is never synced. If it is lost or damaged, the reserve is sized by the space that is left now.
 """
 
-from __future__ import annotations
-
 import threading
 from contextlib import closing, suppress
 

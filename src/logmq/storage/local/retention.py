@@ -11,8 +11,6 @@ All logs are checked from time to time. Those that would exceed their retention 
 often: they keep records for seconds only, or have received more than they may keep.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping

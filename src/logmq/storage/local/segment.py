@@ -1,7 +1,5 @@
 """One segment of a log: a file of records, and its index."""
 
-from __future__ import annotations
-
 from logmq.limits import INDEX_INTERVAL
 from logmq.model import TopicPartition
 from logmq.storage.local.files import File

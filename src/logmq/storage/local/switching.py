@@ -11,8 +11,6 @@
 Each step is durable before the next. Steps 3 and 4 are in recovery/copies.py, because a start repeats them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import ExitStack
 from functools import partial

@@ -1,7 +1,5 @@
 """The growing end of a log: the place of the next bytes, and the checksum of those since the last index boundary."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Sequence
 

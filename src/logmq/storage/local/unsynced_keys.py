@@ -4,8 +4,6 @@ A lookup of such a key has to sync early. Lookups of other keys must not: Celery
 result, and would pay a sync for each. The keys are decoded only when a lookup asks, so appends cost nothing more.
 """
 
-from __future__ import annotations
-
 from logmq.errors import LogMQError
 from logmq.limits import RECENT_COMMIT_SIZE_MAX
 from logmq.model import Format

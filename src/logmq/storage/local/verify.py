@@ -3,8 +3,6 @@
 The bytes of a log are covered by its index up to the checkpoint, and later ones by the journal.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Opening the object store at an address, and testing that it works."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path

@@ -3,8 +3,6 @@
 The client hides its sockets. So every verdict is a guess, and the only way to new connections is a new client.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

@@ -4,8 +4,6 @@ It may answer late or never. Then it is unknown whether a request was carried ou
 later. Callers must be correct in each of these cases.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Protocol
 

@@ -5,8 +5,6 @@ machine that address may belong to anybody. So it is only asked on a machine of 
 `s3://bucket/path?credentials=machine`, or a variable that names the address.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TypeAlias

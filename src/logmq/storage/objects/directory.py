@@ -6,8 +6,6 @@ When a volume is unmounted, its path is missing or leads to an empty directory o
 leaves the file `.logmq` in the directory. Once that has been seen, a directory without it is a store that is away.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Iterable, Iterator, Sequence

@@ -4,8 +4,6 @@ The client's error text contains the server's XML and a dump of its error, of wh
 https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html, and their equivalents in Azure.
 """
 
-from __future__ import annotations
-
 import errno
 import html
 import re

@@ -1,7 +1,5 @@
 """Repeating the requests to an object store that fail, and deciding when to stop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import TypeVar

@@ -3,8 +3,6 @@
 It accepts any text, and panics at the first request if it cannot make a URL or a header of it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from urllib.parse import urlsplit

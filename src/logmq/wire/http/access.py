@@ -1,7 +1,5 @@
 """The calls for access control: rules, logins, users, tokens and quotas."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import Meta, Struct

@@ -1,7 +1,5 @@
 """The calls about the broker itself: its description, settings, statistics, health, cluster and backup."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

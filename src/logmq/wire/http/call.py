@@ -1,7 +1,5 @@
 """The definition of an HTTP call, and the requests that clients build from it."""
 
-from __future__ import annotations
-
 from typing import Generic, TypeVar
 from urllib.parse import quote, urlencode
 

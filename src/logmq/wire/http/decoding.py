@@ -4,8 +4,6 @@ The types describe what this version sends. A newer broker may add fields, which
 enumerations, which are kept as strings.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from functools import cache
 from types import NoneType, UnionType

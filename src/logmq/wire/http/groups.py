@@ -1,7 +1,5 @@
 """The calls for groups: their members, offsets, lag and settings."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType

@@ -1,7 +1,5 @@
 """The calls about outboxes: the reports of their relays, and what operators see and change."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal, TypeAlias
 
 from msgspec import Meta, Struct

@@ -1,7 +1,5 @@
 """The body of an error response: a problem document (RFC 9457)."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 NOT_SERVING_HEADER = "LogMQ-Not-Serving"

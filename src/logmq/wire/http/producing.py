@@ -1,7 +1,5 @@
 """The calls that store records."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Raw, Struct

@@ -1,7 +1,5 @@
 """The calls that describe queues, and that list, retry and cancel their jobs."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 from msgspec import Meta, Struct

@@ -1,7 +1,5 @@
 """The calls that read records, and the form in which responses contain them."""
 
-from __future__ import annotations
-
 from binascii import a2b_base64
 from typing import Annotated, Any, Literal, TypeAlias
 

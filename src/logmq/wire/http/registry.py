@@ -1,7 +1,5 @@
 """The schema registry's bodies and errors, as Confluent's REST API defines them. Unknown fields are ignored."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Annotated, Literal
 

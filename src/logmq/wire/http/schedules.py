@@ -1,7 +1,5 @@
 """The calls that set, list, run and delete schedules."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Annotated

@@ -4,8 +4,6 @@ An application is a group. Its queue `default` has the topic `<group>.queue.defa
 the name of its topic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated, Literal, TypeAlias
 

@@ -1,7 +1,5 @@
 """The calls that list, describe, change, copy and delete topics."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import Meta, Struct

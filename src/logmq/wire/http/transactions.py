@@ -1,7 +1,5 @@
 """The call that stores records and the offsets of groups atomically."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

@@ -1,7 +1,5 @@
 """The calls about a tree of jobs, which is named by its group and the uuid of its root."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal, TypeAlias
 
 from msgspec import Meta, Struct

@@ -1,7 +1,5 @@
 """The calls with which a worker takes jobs and acknowledges them."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 from msgspec import Meta, Raw, Struct

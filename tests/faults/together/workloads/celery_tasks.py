@@ -1,7 +1,5 @@
 """A Celery worker in a process of its own, and a caller that waits for results. LogMQ is their broker and backend."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Jobs that run after others and share keys. They are judged like those of the simulation."""
 
-from __future__ import annotations
-
 import json
 import time
 from random import Random

@@ -1,7 +1,5 @@
 """Producers and readers of one topic, in every protocol. Every reader and every group has to get every message."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import threading

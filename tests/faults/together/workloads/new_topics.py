@@ -1,7 +1,5 @@
 """A topic is created in the seconds that a restore loses, and another one afterwards. Nobody may confuse the two."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Producers and workers of one queue, in every protocol. `job_history` checks the promises of G10."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Schedules that tick every second, and are set again and again as by processes that start."""
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """A compacted topic whose few keys are overwritten and deleted. Lookups and a follower must agree with the writer."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Transfers, whose debit and credit are stored together or not at all, and a client that copies debits exactly once."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator
 from contextlib import suppress

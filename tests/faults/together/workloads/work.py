@@ -1,7 +1,5 @@
 """One call of `Topic.work` that has to outlive every fault, with a handler that fails in some first attempts."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from concurrent.futures import ThreadPoolExecutor

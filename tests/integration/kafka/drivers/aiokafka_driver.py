@@ -1,7 +1,5 @@
 """aiokafka: the asyncio client in Python."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import sys

@@ -1,7 +1,5 @@
 """confluent-kafka: librdkafka, the C library under most clients that are not Java."""
 
-from __future__ import annotations
-
 import itertools
 import sys
 import threading

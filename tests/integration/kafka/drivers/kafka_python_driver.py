@@ -1,7 +1,5 @@
 """kafka-python: the client in Python alone, on threads."""
 
-from __future__ import annotations
-
 import sys
 import threading
 import time

@@ -1,7 +1,5 @@
 """kcat: the command line tool, on an old librdkafka (2.0.2 in Debian), which is picky about ApiVersions."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

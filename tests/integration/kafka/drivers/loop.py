@@ -1,7 +1,5 @@
 """What the drivers in Python share: the loop over commands, and members of groups that read on a thread."""
 
-from __future__ import annotations
-
 import json
 import sys
 import threading

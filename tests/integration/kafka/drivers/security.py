@@ -1,7 +1,5 @@
 """How a driver logs in, as its variables say (see secured.py), in the words of each library."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from typing import Any

@@ -1,7 +1,5 @@
 """`close` beside a buffered send, and beside another `close`."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

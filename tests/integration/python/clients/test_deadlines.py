@@ -1,7 +1,5 @@
 """What becomes of calls when their event loop ends, their connection fails, or their client closes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from pathlib import Path

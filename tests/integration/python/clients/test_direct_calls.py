@@ -1,7 +1,5 @@
 """Calls whose first attempt is made by the caller's own thread or task keep the guarantees of all others."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Each error that the reference and the docstrings name for a call is the one that the call raises."""
 
-from __future__ import annotations
-
 import socketserver
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The Python API when connections break and brokers restart, hang or refuse."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import itertools

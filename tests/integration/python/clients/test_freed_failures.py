@@ -1,7 +1,5 @@
 """A call that fails keeps nothing in memory: neither its message, nor the variables of its caller."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import socket

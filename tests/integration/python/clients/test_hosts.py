@@ -1,7 +1,5 @@
 """The Python API in the programs that people put it in: event loops, gevent, forking servers, type checkers."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

@@ -1,7 +1,5 @@
 """Clients behind a network that delays single connections, forgets idle ones, or is slow."""
 
-from __future__ import annotations
-
 import asyncio
 import select
 import socket

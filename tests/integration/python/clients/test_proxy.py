@@ -1,7 +1,5 @@
 """A client with `?proxy=env`, in programs where a pool of threads would take no work."""
 
-from __future__ import annotations
-
 import pytest
 from tests.integration.broker import run
 from tests.integration.python.programs import program

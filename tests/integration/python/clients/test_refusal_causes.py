@@ -1,7 +1,5 @@
 """The client tells the causes of a refusal apart by a field, and not by their words."""
 
-from __future__ import annotations
-
 import pytest
 
 import logmq

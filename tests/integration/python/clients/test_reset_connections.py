@@ -1,7 +1,5 @@
 """A connection is reset at each of its steps. Every kind of link must raise an error that its caller retries."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import select

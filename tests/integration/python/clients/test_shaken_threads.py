@@ -1,7 +1,5 @@
 """Many threads share one client, and pause at random lines of it. Every send, read, job and result must be right."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """What another thread, or the client's own, may do at the worst moment. Each test brings that moment about."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The OpenTelemetry instrumentor, with the real SDK and the official instrumentors of Kafka's clients."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Conditional appends and the history of a key, through every kind of log."""
 
-from __future__ import annotations
-
 import pickle
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Conditional appends beside transactions, compaction, access rules and the command line."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

@@ -1,7 +1,5 @@
 """A blocking `get` makes its first attempt on the caller's thread, with the same result as over HTTP."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Waiting for keys in the broker: `Topic.get` with a timeout, and the waits on which Celery's results are built."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

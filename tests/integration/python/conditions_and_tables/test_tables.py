@@ -1,7 +1,5 @@
 """Live tables with real threads, sockets and processes. tests/simulation/product/tables has their faults."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import threading

@@ -1,7 +1,5 @@
 """The examples of the Python guide and reference print what the pages show."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

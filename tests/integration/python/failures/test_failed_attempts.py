@@ -1,7 +1,5 @@
 """With the default number of attempts, a bad release shows at once: in Python, in the shell, and in the metrics."""
 
-from __future__ import annotations
-
 import json
 
 import httpx

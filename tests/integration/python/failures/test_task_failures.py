@@ -1,7 +1,5 @@
 """A bad release is found, and only its failures are retried, in Python and in the shell."""
 
-from __future__ import annotations
-
 import io
 import json
 import re

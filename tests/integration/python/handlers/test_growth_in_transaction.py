@@ -1,7 +1,5 @@
 """Handlers cannot know which keys an open transaction hides, so what follows a growth waits for its end."""
 
-from __future__ import annotations
-
 from confluent_kafka import Producer
 
 import logmq

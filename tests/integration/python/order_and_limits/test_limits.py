@@ -1,7 +1,5 @@
 """`logmq.Limit`, its overrides and its tools, as an application uses them."""
 
-from __future__ import annotations
-
 import json
 import threading
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What programs and backends set up at start-up: limits of single queues, schedules, and the settings of topics."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Jobs are listed, retried and cancelled by the exact value of an argument."""
 
-from __future__ import annotations
-
 import json
 import sys
 from urllib.request import urlopen

@@ -1,7 +1,5 @@
 """The results of jobs are deleted with their topic, their queue or their group."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

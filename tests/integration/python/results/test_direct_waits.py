@@ -1,7 +1,5 @@
 """Waits for quick jobs, which the caller's own thread makes, and the steps that the broker takes for them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`status()` makes its first attempt with a request of its own, with the same result as over HTTP."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

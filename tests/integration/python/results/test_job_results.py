@@ -1,7 +1,5 @@
 """Results, progress, snoozing, waiting for a job, and cancelling a running one, through the Python API."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

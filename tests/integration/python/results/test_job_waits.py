@@ -1,7 +1,5 @@
 """Waits for jobs, which share one connection: many at once, errors, and what the broker keeps for them."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator, Callable, Iterator

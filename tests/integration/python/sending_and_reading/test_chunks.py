@@ -1,7 +1,5 @@
 """`send_many` takes a list a chunk at a time, and nothing that a user sees shows that."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import chain, count, repeat

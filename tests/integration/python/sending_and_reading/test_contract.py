@@ -1,7 +1,5 @@
 """What `Client`, `AsyncClient` and `Broker` all do. tests/integration/cluster runs the same on three brokers."""
 
-from __future__ import annotations
-
 import inspect
 import pickle
 import sqlite3

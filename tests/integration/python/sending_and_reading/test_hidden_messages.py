@@ -1,7 +1,5 @@
 """A read with an end does not take a fetch without messages for proof that there are none."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 from confluent_kafka import Producer

@@ -1,7 +1,5 @@
 """Keys keep their order beside a default confluent-kafka producer, and when Kafka's admin client adds partitions."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 

@@ -1,7 +1,5 @@
 """The Python API beside Kafka's clients, on the same topics and in the same groups."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

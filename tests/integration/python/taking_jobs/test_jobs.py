@@ -1,7 +1,5 @@
 """Work queues through the Python API: the same behaviour for the blocking and the asynchronous classes."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

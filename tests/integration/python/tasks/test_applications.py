@@ -1,7 +1,5 @@
 """Applications that share a broker, the defaults of their tasks, and `mq.job`."""
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 from collections.abc import Iterator

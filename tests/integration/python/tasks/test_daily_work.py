@@ -1,7 +1,5 @@
 """The mistakes of a user's second day get an answer that names what to do instead."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

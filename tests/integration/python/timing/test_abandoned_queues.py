@@ -1,7 +1,5 @@
 """What becomes of the jobs and schedules of a queue when a new version of the application no longer uses it."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Schedules that a program makes at run time, and those that a named application moves."""
 
-from __future__ import annotations
-
 import shutil
 from datetime import UTC, datetime
 from urllib.request import urlopen

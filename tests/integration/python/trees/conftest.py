@@ -1,7 +1,5 @@
 """A broker for each test, and workers that run in the background."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import ExitStack
 

@@ -1,7 +1,5 @@
 """Which jobs become members of a tree."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import pickle

@@ -1,7 +1,5 @@
 """How a tree is counted, ends, fails, is retried and is cancelled, as its handle shows it."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from uuid import UUID, uuid4

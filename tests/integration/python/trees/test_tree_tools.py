@@ -1,7 +1,5 @@
 """Trees in HTTP, in the command line and in searches."""
 
-from __future__ import annotations
-
 import json
 
 import httpx

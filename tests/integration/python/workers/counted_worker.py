@@ -5,8 +5,6 @@ periodic checks, which on a busy machine would fall into most jobs. So they are 
 Setting a timer for a job still counts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import multiprocessing

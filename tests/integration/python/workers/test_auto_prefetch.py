@@ -1,7 +1,5 @@
 """`--prefetch auto` with real threads and processes. Its rules are tested in virtual time."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

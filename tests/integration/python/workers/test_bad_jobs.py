@@ -1,7 +1,5 @@
 """A job that crashes, hangs or freezes its worker harms no other job."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """A worker that serves several queues outlives the deletion of one queue's topic."""
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

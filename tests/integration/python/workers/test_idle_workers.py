@@ -1,7 +1,5 @@
 """What a worker asks the broker to keep its declarations in force. `test_growth.py` counts its other idle costs."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 

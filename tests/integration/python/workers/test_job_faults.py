@@ -1,7 +1,5 @@
 """Workers of the Python API when time moves, locks expire, and connections or brokers go away."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import signal

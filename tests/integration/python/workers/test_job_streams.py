@@ -1,7 +1,5 @@
 """Workers of `work` whose streams lose deliveries, confirmations and connections, or meet a broker without streams."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Iterator

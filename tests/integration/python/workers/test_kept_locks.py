@@ -3,8 +3,6 @@
 Real time has to pass in these tests, since the broker asks the kernel whether the worker still answers.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import signal

@@ -1,7 +1,5 @@
 """Tasks that call `sys.exit`, as every click command does, in `logmq worker`."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -1,7 +1,5 @@
 """`Topic.work` and `AsyncTopic.work`."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import pickle

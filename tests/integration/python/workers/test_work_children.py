@@ -1,7 +1,5 @@
 """Worker processes with what real applications have: connections, buffers, locks and programs. Only the public API."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

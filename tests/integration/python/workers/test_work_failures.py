@@ -1,7 +1,5 @@
 """What the owner of a failed job gets to see, and what a job inherits from earlier ones."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

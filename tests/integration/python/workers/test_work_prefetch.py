@@ -1,7 +1,5 @@
 """`work` with `prefetch`, on threads, in tasks, in child processes and on the command line."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import sys

@@ -1,7 +1,5 @@
 """`Topic.work` with `processes`."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import multiprocessing

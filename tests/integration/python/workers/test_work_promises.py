@@ -1,7 +1,5 @@
 """Small programs that were written for earlier releases of `work`. They use only the public API."""
 
-from __future__ import annotations
-
 import asyncio
 import decimal
 import logging

@@ -1,7 +1,5 @@
 """What one task costs a real worker, in steps. `tests/simulation/product/test_budget.py` has the broker's part."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -4,8 +4,6 @@ Each key is a register whose value is its newest message. The final log gives th
 needed: every other call has to fit between two of them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Writers with and without conditions compete for a few keys, while brokers crash and answers are lost."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from itertools import count

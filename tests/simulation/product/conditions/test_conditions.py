@@ -1,7 +1,5 @@
 """Conditional appends are linearizable through crashes, failovers and lost answers, and the check would notice."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

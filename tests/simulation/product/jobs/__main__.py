@@ -6,8 +6,6 @@ python -m tests.simulation.product.jobs 0 --count 500 --plant NAME    the same w
 python -m tests.simulation.product.jobs 1000000 --count 500    seeds with trees
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import sys

@@ -1,7 +1,5 @@
 """The application: its tasks, the code that enqueues them, and its workers. It uses only the public API."""
 
-from __future__ import annotations
-
 import asyncio
 import traceback
 from collections.abc import Awaitable, Callable, Sequence

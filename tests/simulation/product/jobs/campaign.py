@@ -17,8 +17,6 @@ known_faults.py  the violations that the product still has
 trees/           the same for trees of jobs
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import traceback

@@ -1,7 +1,5 @@
 """A topic of events beside the tasks, read by a subscription, by long polls, and by a worker that speaks HTTP."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from contextlib import suppress

@@ -4,8 +4,6 @@ Clients see the broker only from outside, and a fault can hide whether a request
 do not ask what state a job is in, but from when on it may be in that state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import cache

@@ -1,7 +1,5 @@
 """What goes wrong with brokers, the object store, the network and workers. Each fault returns when it is over."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Notes what no client can tell: which jobs the brokers let `auto` prefetch, and which have no attempts left."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AbstractContextManager, suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """What the parties of one run have done and seen, in true time. The model judges nothing else."""
 
-from __future__ import annotations
-
 from bisect import insort
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager

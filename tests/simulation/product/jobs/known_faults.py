@@ -4,8 +4,6 @@ Each has a scenario that must still show it, so whoever fixes a fault has to del
 fault as narrow as its cause, since it hides every violation that it matches.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ the jobs concerned for each violation. A rule is suspended only where a fault co
 speed, and those that a lost outcome would blur, are checked only while it is *calm*: when no fault is near.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace

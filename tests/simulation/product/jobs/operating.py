@@ -1,7 +1,5 @@
 """The operator, who retries, cancels, pauses and purges as the guides say."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Iterable
 from math import inf

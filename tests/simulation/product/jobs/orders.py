@@ -1,7 +1,5 @@
 """A topic of orders with a declared handler, which shares the workers' slots. A deployment adds a type of event."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 from random import Random

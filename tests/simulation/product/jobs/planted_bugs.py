@@ -1,7 +1,5 @@
 """Bugs that are put into the product on purpose, each with a scenario in which the model has to find it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import aclosing

@@ -4,8 +4,6 @@ Each seed turns a random subset of the features on. A few features at a time mee
 them would (Groce et al., "Swarm Testing", 2012).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, fields, replace
 from math import inf
 from random import Random

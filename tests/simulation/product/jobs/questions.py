@@ -1,7 +1,5 @@
 """Every way of asking about a job. Each puts its answers into the history, in the words of the glossary."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Small programs that are written out, for planted bugs and known faults. The generator has no part in them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace

@@ -3,8 +3,6 @@
 Users would notice an omission only if a restart came while that very detail mattered, which few seeds would show.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from copy import copy

@@ -1,7 +1,5 @@
 """Generated programs on the whole product, judged by the model."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

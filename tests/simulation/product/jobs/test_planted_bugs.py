@@ -1,7 +1,5 @@
 """The model finds each planted bug in its scenario, and nothing without the bug."""
 
-from __future__ import annotations
-
 import pytest
 from tests.simulation.product.jobs.planted_bugs import PLANTED_BUGS, PlantedBug
 from tests.simulation.seeds import at_length

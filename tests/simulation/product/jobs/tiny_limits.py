@@ -1,7 +1,5 @@
 """Tiny values for the limits, blocks and read-aheads of queues, so that twenty jobs reach the code behind them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from importlib import import_module

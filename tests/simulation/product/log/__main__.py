@@ -5,8 +5,6 @@ python -m tests.simulation.product.log 0 --count 500                many seeds
 python -m tests.simulation.product.log 0 --count 500 --find NAME    until it finds this planted bug
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from argparse import ArgumentParser, RawDescriptionHelpFormatter

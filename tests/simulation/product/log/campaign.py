@@ -8,8 +8,6 @@ followers.py     subscribers of keys, which last throughout a history
 checks.py        compares those with the model, and also keys, tables, counts, and groups that keep their place
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import traceback

@@ -1,7 +1,5 @@
 """Lets all readers read, while compaction and erasure go on, and compares what they return with the model."""
 
-from __future__ import annotations
-
 import asyncio
 import traceback
 from collections.abc import Awaitable

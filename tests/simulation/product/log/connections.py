@@ -1,7 +1,5 @@
 """Connections for what the Python client cannot do: raw Kafka requests, and HTTP bodies as they arrive."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, closing

@@ -1,7 +1,5 @@
 """What a history does below the protocols: it looks at the stored records, and makes and restores backups."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from random import Random

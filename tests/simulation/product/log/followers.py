@@ -1,7 +1,5 @@
 """A follower of each key, which stays subscribed throughout a history."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

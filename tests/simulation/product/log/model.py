@@ -4,8 +4,6 @@ The broker may compact whenever it likes, so the model cannot predict what is le
 records, and accepts the absence of one only if the guides allow it. Every reader must then return exactly the rest.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """What happens to the topic. Each operation is applied to the product and to the model."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from copy import deepcopy

@@ -1,7 +1,5 @@
 """Bugs that are put into the product on purpose, each with a small scenario in which the model finds it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Draws the steps of a history. Each is the name of a method of `Operations` with its arguments, or `("read",)`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from random import Random
 from typing import Any

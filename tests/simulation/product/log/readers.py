@@ -1,7 +1,5 @@
 """Every way of reading a partition from an offset, each with the view of the model that it has to return."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """G2: after any history of a topic, every reader returns what the model has."""
 
-from __future__ import annotations
-
 import pytest
 from tests.simulation.product.log.campaign import run_seed
 from tests.simulation.seeds import at_length, fresh

@@ -1,7 +1,5 @@
 """The model's checks find bugs that are put into the product on purpose."""
 
-from __future__ import annotations
-
 import pytest
 from tests.simulation.product.log.campaign import run_scenario
 from tests.simulation.product.log.planted_bugs import PLANTED_BUGS

@@ -1,7 +1,5 @@
 """Tiny segments, chunks, extents and index pages, so that thirty records cross the borders of all of them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from importlib import import_module

@@ -1,7 +1,5 @@
 """Keys that are in several partitions of a compacted topic."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import UTC, datetime, timedelta
 

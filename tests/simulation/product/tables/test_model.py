@@ -1,7 +1,5 @@
 """Tables and `get` agree with a dictionary, through compaction, outages, restarts and added partitions."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a table promises while its topic is compacted, its broker fails, or its topic is replaced."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A topic that is compacted within seconds, and the means to interrupt a table that loads it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """A group coordinator on a store of its own."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What `Groups` needs around it."""
 
-from __future__ import annotations
-
 from logmq.broker.groups.classic.member import JoinProtocol, JoinRequest
 from logmq.model import TopicMetadata
 

@@ -1,7 +1,5 @@
 """The coordinator: timers, bounds and the log of committed offsets, over a real store."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Mapping

@@ -1,7 +1,5 @@
 """The estimate of a group's members, from the clients that ask for its coordinator. Time is moved by hand."""
 
-from __future__ import annotations
-
 import pytest
 from tests.support.clocks import SplitClock
 

@@ -1,7 +1,5 @@
 """Groups by partition: their coordinators, and what happens when a partition moves to another broker."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Interrupts a migration."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 

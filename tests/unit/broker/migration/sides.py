@@ -1,7 +1,5 @@
 """Stores of both engines that a test can open and close repeatedly."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

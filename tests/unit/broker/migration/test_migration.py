@@ -1,7 +1,5 @@
 """Migrations from a data directory to a cluster, and the other way round."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """A migration into a cluster spreads groups, transactional ids and queues over several coordinators."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path

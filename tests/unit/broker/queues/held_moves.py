@@ -1,7 +1,5 @@
 """Keeps the records of ended jobs in their queue, as a slow move to the results topic does."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig

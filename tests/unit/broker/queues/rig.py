@@ -1,7 +1,5 @@
 """Real brokers in virtual time for the tests of queues: a single one that can restart, or a cluster of three."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Mapping

@@ -1,7 +1,5 @@
 """Background work of queues that fails unexpectedly."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Backlogs of which a few kilobytes expand to many megabytes."""
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 

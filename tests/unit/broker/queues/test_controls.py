@@ -1,7 +1,5 @@
 """Pausing a queue, limiting its rate, asking for one job, and its history."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import pairwise
 

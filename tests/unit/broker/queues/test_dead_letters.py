@@ -1,7 +1,5 @@
 """Dead letters: what they keep, what happens if their topic refuses them, and sending them back."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Failed jobs are found by their uuids when only their dead letters are left."""
 
-from __future__ import annotations
-
 from uuid import UUID
 
 import pytest

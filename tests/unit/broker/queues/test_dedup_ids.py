@@ -1,7 +1,5 @@
 """The deduplication ids of a queue."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

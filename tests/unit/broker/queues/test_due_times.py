@@ -1,7 +1,5 @@
 """Delays, due times and deduplication ids."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

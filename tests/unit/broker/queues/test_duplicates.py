@@ -1,7 +1,5 @@
 """A duplicate is known for as long as the job that does its work, and never deadlocks with it."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Every fact in the table is stored, is in snapshots, and lasts as long as it is declared to."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

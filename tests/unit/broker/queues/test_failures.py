@@ -1,7 +1,5 @@
 """Failed jobs are grouped by their causes, the counts survive a restart, and a change takes only what was counted."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

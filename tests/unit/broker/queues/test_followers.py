@@ -1,7 +1,5 @@
 """A key keeps its order while a worker with `prefetch="auto"` holds several of its jobs."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

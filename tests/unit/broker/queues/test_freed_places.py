@@ -1,7 +1,5 @@
 """A job whose key admits several jobs leaves its place to the others while it backs off after a reported failure."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Jobs with conditions meet the other features of queues: key order, priorities, retention and administration."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from itertools import chain, permutations

@@ -1,7 +1,5 @@
 """What the gate decides about keys and parents, that it stores these decisions, and that waiting costs nothing."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import chain
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """What the gate tells the tools about the jobs that wait for keys and parents."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

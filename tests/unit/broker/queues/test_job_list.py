@@ -1,7 +1,5 @@
 """The packed lists of jobs, compared with a dictionary."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

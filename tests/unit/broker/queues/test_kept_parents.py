@@ -1,7 +1,5 @@
 """The results of parents are kept for as long as a child needs them, and all other results expire."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """`KeyLines` against a sorted list."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """The ranges of a block cover all of its keys, and little else."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """`rate_per_key` spreads the starts of each exclusive key's jobs evenly, however the jobs have become ready."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import pairwise
 from typing import Any

@@ -1,7 +1,5 @@
 """A limit has places and a rate for each of its keys, which all tasks and queues of a group share."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

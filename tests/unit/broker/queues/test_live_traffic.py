@@ -1,7 +1,5 @@
 """What a queue does for each new message, with and without a waiting worker. Time is virtual."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The keys and priorities of a long backlog are handled in bulk. These tests count calls rather than time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from random import Random

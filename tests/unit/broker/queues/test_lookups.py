@@ -1,7 +1,5 @@
 """A job has one state, whether it is asked for by its id, by its uuid or as a parent, and wherever its record is."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable

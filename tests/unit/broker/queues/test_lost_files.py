@@ -1,7 +1,5 @@
 """Queues whose broker starts on files that are incomplete, or from different moments (G8 and G10)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """The manual of queues agrees with the code."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from logmq.config.groups import QUEUE_SETTINGS, QueueSetting

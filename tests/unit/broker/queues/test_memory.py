@@ -1,7 +1,5 @@
 """The memory of a queue is freed when the queue is deleted."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import sys

@@ -1,7 +1,5 @@
 """With `queue.never.skip`, only success or an operator takes a key past a job."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

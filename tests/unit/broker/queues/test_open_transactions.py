@@ -1,7 +1,5 @@
 """Queues on topics with transactions: what is counted, listed, cancelled and handed out."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

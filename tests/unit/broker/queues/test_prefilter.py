@@ -1,7 +1,5 @@
 """The prefilter of a search saves decoding, and never changes what is found."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

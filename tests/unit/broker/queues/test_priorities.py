@@ -1,7 +1,5 @@
 """Ready jobs start in the order of their priorities."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

@@ -1,7 +1,5 @@
 """Durations count on the broker's clock, whatever the producer's clock says."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

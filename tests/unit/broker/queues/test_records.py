@@ -1,7 +1,5 @@
 """Every job of a queue with records has one, by which it is found, across crashes and on both engines."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

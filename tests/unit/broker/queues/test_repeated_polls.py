@@ -1,7 +1,5 @@
 """An empty poll of several queues keeps its place, which shows only in what the next one costs."""
 
-from __future__ import annotations
-
 import asyncio
 import cProfile
 

@@ -1,7 +1,5 @@
 """What a Celery worker reports after its acknowledgement becomes the job's record, and replaces it in the counts."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from uuid import UUID

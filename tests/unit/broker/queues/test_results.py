@@ -1,7 +1,5 @@
 """Results and cancellations across crashes, on both engines."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

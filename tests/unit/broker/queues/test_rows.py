@@ -1,7 +1,5 @@
 """The changes that are stored as `Scanned`, as this release and 23754b51 write and read them."""
 
-from __future__ import annotations
-
 import msgspec
 
 from logmq.broker.queues.state import changes

@@ -1,7 +1,5 @@
 """A search finds jobs in all states, the newest first, and the jobs of a task can be retried and cancelled."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Work on many jobs is done in steps, between which the queue keeps changing. The steps are tiny here."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from itertools import count

@@ -1,7 +1,5 @@
 """Attempts are summed up as they end, by task, release, cause and minute, and the sums are stored."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

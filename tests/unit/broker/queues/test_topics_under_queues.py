@@ -1,7 +1,5 @@
 """Queues whose topics change: retention, compaction, deletion, conversion, transactions, and a full disk."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from unittest.mock import patch

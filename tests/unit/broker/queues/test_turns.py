@@ -1,7 +1,5 @@
 """Keys that admit several jobs take turns, so that one long backlog does not hold up the jobs of other keys."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """Whatever the broker accepts from a Kafka producer: malformed records, extreme times, and bytes that are not text."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from random import Random
 

@@ -1,7 +1,5 @@
 """Taking and acknowledging jobs."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """A queue loses nothing to a store that skips records, or that cannot read them for a while (G10)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress

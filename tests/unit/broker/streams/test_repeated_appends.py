@@ -1,7 +1,5 @@
 """In a cluster, an append whose records are stored without its producer's progress is not stored again."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Durable streams: how producers are judged, bodies become messages, and streams expire. No broker."""
 
-from __future__ import annotations
-
 import pytest
 
 from logmq.broker.streams.content import joined, messages_of

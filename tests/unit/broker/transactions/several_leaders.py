@@ -1,7 +1,5 @@
 """Several brokers in one event loop, which lead different partitions."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from itertools import count

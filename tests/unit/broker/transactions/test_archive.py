@@ -1,7 +1,5 @@
 """A producer that takes a new transactional id for each checkpoint, as Flink's exactly-once sink does."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """The coordinator of a single broker, in situations that take clients a long time or bad luck to reach."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

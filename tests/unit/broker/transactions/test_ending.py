@@ -1,7 +1,5 @@
 """A transaction over several leaders has ended only when every partition and every group knows its outcome."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A transaction that no coordinator will end gets its own outcome or is aborted, and all others are left alone."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

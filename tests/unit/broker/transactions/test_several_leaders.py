@@ -1,7 +1,5 @@
 """Transactions over partitions and groups of several brokers, whichever of them dies meanwhile."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The states of a transactional id."""
 
-from __future__ import annotations
-
 import pytest
 
 from logmq.broker.transactions.transaction import (

@@ -1,7 +1,5 @@
 """One HTTP connection: a transport in memory, time that is moved by hand, and an application that a test writes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable
 from typing import Any, cast

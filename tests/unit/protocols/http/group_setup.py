@@ -1,7 +1,5 @@
 """Groups with members, messages and committed offsets."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.unit.protocols.http.http_session import HttpStage

@@ -1,7 +1,5 @@
 """The application over the real broker on real files, asked without a socket."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Subscribers without sockets: an output that keeps what it is given, and Server-Sent Events taken apart."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The HTTP calls of a queue's producers and workers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.unit.protocols.http.http_session import HttpStage

@@ -1,7 +1,5 @@
 """The events of a search."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The HTTP API of a broker that enforces access rules."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What all calls have in common: paths, methods, media types and unknown parameters."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

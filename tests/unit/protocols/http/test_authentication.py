@@ -1,7 +1,5 @@
 """How HTTP clients authenticate, and what anonymous clients are refused."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Large request bodies wait for memory, which small bodies do not use."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from pathlib import Path

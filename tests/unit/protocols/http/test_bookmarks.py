@@ -1,7 +1,5 @@
 """Bookmarks for workers that use HTTP, with their limits and their lifetime; on the real broker."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 
 import pytest

@@ -1,7 +1,5 @@
 """The calls for the broker's description, settings, statistics and health."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

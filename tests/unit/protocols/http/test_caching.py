@@ -1,7 +1,5 @@
 """What caches and other sites' pages may keep and see of an answer (RFC 9110 and 9111, the Fetch standard)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`GET /cluster`: of a broker on local files, and of one in a cluster whose services are in memory."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager
 from random import Random
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """Conditional appends and the histories of keys over HTTP, and the index behind them."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """One HTTP connection: its timeouts, the limits on pipelining, and the order of responses."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """POST /topics/{topic}/copies: what a copy holds, what it refuses, and what is left when it fails."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

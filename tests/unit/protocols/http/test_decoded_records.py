@@ -1,7 +1,5 @@
 """Decoded keys and values in all calls that return records."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Durable streams as Server-Sent Events: a client that follows the standard gets back the text that was appended."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager

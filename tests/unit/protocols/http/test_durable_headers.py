@@ -1,7 +1,5 @@
 """The headers, offsets, cursors and errors of durable streams, tested without a broker."""
 
-from __future__ import annotations
-
 import pytest
 from starlette.datastructures import Headers
 

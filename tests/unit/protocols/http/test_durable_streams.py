@@ -1,8 +1,6 @@
 """Durable streams on the real broker: what the conformance suite cannot see, such as restarts, crashes and the other
 protocols. See tests/integration/http/test_durable_conformance.py for the suite itself."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

@@ -1,7 +1,5 @@
 """Requests that are forwarded to another broker: their identity, streamed responses, and disconnects."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The front page and the console's files, as browsers and as curl ask for them."""
 
-from __future__ import annotations
-
 import gzip
 import re
 

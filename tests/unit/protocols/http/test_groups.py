@@ -1,7 +1,5 @@
 """Groups over HTTP on the real broker: their offsets and lag, and resetting them."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from typing import Any

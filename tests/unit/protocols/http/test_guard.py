@@ -1,7 +1,5 @@
 """The checks of Host and Origin: DNS rebinding, cross-site requests, and allowed origins."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Results, progress, snoozing and cancelling for workers that use HTTP; on the real broker."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

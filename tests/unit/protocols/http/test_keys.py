@@ -1,7 +1,5 @@
 """Looking up keys and placing them, whichever client wrote the topic."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import zlib

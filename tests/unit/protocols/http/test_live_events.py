@@ -1,7 +1,5 @@
 """The encoding of live events, which is done once for all subscribers."""
 
-from __future__ import annotations
-
 import json
 
 import msgspec

@@ -1,7 +1,5 @@
 """The position of a live subscriber, as encoded in the ids of events."""
 
-from __future__ import annotations
-
 import pytest
 
 from logmq.protocols.http.live.positions import LivePositions, parse

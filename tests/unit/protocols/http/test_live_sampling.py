@@ -1,7 +1,5 @@
 """Sampling: which records a subscriber with a rate limit gets."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Subscribers of a topic: each gets every record once, whoever else is there and whatever happens meanwhile."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import AsyncExitStack

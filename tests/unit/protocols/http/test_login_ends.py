@@ -1,7 +1,5 @@
 """Long-running requests end when the console login or the token that started them ends."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path

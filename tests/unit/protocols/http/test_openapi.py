@@ -1,7 +1,5 @@
 """The broker's own API documentation is complete, matches the types, and is safe to show in a browser."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

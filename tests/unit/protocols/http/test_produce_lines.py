@@ -1,7 +1,5 @@
 """POST /topics/{topic}/records with lines of JSON: any number of them, in bounded memory."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

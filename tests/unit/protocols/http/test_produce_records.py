@@ -1,7 +1,5 @@
 """POST /topics/{topic}/records: each form of body, where records go, and what is refused."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """Links and cookies behind a proxy. console/tests/browser/proxy.test.ts has a real one."""
 
-from __future__ import annotations
-
 import pytest
 from tests.unit.protocols.http.http_session import HttpStage
 

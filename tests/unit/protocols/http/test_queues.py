@@ -1,7 +1,5 @@
 """Queues over HTTP, for workers and for operators; on the real broker."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from pathlib import Path

@@ -1,7 +1,5 @@
 """GET /topics/{topic}/records: offsets, bounds, forms, waiting, and what cannot be read."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

@@ -1,7 +1,5 @@
 """What the calls share: records given as JSON are stored and read back, in both formats."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """The counts, lag and open transactions that HTTP and the metrics report are what readers really find."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Running a task's job again; on the real broker."""
 
-from __future__ import annotations
-
 import json
 import logging
 from pathlib import Path

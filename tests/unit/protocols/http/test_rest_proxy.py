@@ -1,7 +1,5 @@
 """The REST Proxy's calls in versions 2 and 3, as its clients use them."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The rights that each HTTP call needs, and that a client without them learns nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """`GET /metrics`, read by Prometheus' own parsers, on the real broker."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from dataclasses import dataclass, replace

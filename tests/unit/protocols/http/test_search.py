@@ -1,7 +1,5 @@
 """GET /topics/{topic}/search: its matches, its progress, and how it ends."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 from typing import Any

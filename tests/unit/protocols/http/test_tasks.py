@@ -1,7 +1,5 @@
 """The calls about all queues of an application, in the names that its author wrote; on the real broker."""
 
-from __future__ import annotations
-
 import json
 import logging
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What quotas do to HTTP."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

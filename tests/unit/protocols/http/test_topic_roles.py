@@ -1,7 +1,5 @@
 """The list of topics tells the job queue's own topics from the user's; on the real broker."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import httpx

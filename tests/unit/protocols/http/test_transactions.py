@@ -1,7 +1,5 @@
 """POST /transactions: records of several topics and offsets of groups, all or nothing."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

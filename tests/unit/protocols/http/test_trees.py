@@ -1,7 +1,5 @@
 """The rights that the calls about a tree need for its queues, and their lines in the audit log; on the real broker."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """People never see the white space that marks the unset fields of models in the arguments of a task."""
 
-from __future__ import annotations
-
 import pytest
 from tests.unit.protocols.http.http_session import HttpStage
 

@@ -1,7 +1,5 @@
 """The URL for webhooks stores any request as one record."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 from collections.abc import AsyncIterator

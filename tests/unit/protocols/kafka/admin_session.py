@@ -1,7 +1,5 @@
 """Admin requests as a client sends them: bytes in, bytes out, with a real broker in a directory of the test."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """A broker for the tests of the Kafka protocol."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """The client side of a Kafka connection: a transport in memory, messages by kio's schemas, and the real broker on real
 files, whose appends can be held back."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import AsyncIterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Makes a partition lose the marker of a transaction."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.contract.transactions import data

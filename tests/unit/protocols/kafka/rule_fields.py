@@ -1,7 +1,5 @@
 """An access rule and a filter, as Kafka's requests have them."""
 
-from __future__ import annotations
-
 NO_FILTER = {
     "resource_type_filter": 1,
     "resource_name_filter": None,

@@ -1,7 +1,5 @@
 """The fields of ShareFetch and ShareAcknowledge, and what their responses say, in few words."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from datetime import timedelta

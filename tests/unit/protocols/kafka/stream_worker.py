@@ -1,7 +1,5 @@
 """A worker that speaks StreamJobs by hand, and the queue of group `g` on topic `t`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """DescribeAcls, CreateAcls and DeleteAcls, bytes in and bytes out."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Any

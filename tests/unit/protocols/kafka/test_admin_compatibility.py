@@ -1,7 +1,5 @@
 """docs/reference/kafka-compatibility.md matches the table of APIs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from logmq.protocols.kafka.api import APIS

@@ -1,7 +1,5 @@
 """Records and producers in Kafka's admin APIs: trimming, epochs, producer ids and active producers."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Topics in Kafka's admin APIs: created, extended, described and deleted, with Kafka's codes for errors."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from datetime import timedelta
 from pathlib import Path

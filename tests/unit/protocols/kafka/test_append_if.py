@@ -1,7 +1,5 @@
 """AppendIf answers every batch with an outcome, however malformed it is."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

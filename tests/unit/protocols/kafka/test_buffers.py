@@ -1,7 +1,5 @@
 """Buffers of answered requests serve later ones, and never while somebody looks at them."""
 
-from __future__ import annotations
-
 import pytest
 
 from logmq.limits import KIB, MIB

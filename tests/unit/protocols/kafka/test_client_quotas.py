@@ -1,7 +1,5 @@
 """Quotas as Kafka's admin clients see and change them."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Settings as Kafka's admin clients see and change them."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from datetime import timedelta
 from pathlib import Path

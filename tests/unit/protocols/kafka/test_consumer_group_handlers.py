@@ -1,7 +1,5 @@
 """Consumer groups of KIP-848 in Kafka's APIs, bytes in and bytes out, together with the classic protocol."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from datetime import timedelta

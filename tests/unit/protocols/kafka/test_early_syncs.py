@@ -1,7 +1,5 @@
 """With a sync interval, a request syncs early only if it has to, and then only once."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Responses have the bytes that kio would write, for every API and version."""
 
-from __future__ import annotations
-
 import dataclasses
 import io
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Fetch: its records, its waits and its errors, in every version."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 from uuid import UUID

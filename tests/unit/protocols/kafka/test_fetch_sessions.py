@@ -1,7 +1,5 @@
 """Fetch sessions (KIP-227), as a client sees them. `test_growth.py` counts their costs."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

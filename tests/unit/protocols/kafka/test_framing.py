@@ -1,7 +1,5 @@
 """Splitting the stream into requests: its chunks do not matter, and invalid requests are refused at once."""
 
-from __future__ import annotations
-
 import random
 import struct
 import tracemalloc

@@ -1,7 +1,5 @@
 """Consumer groups in Kafka's APIs, bytes in and bytes out, in every supported version."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """A stream that drains a backlog gets its next jobs from the commit of its outcomes. Nothing else may differ."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

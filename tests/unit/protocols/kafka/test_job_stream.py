@@ -1,7 +1,5 @@
 """StreamJobs over a connection: credit, deliveries, acknowledgements, and the ends of a stream."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A client's connection: order, flow control, and the treatment of misbehaving clients."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from datetime import timedelta

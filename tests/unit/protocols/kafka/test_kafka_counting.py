@@ -1,7 +1,5 @@
 """The metrics of Kafka requests."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """LookUpKey: the answer without a task for a key that has no record, and the wait for a value."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """A request that names thousands of things does not keep the broker from its other clients."""
 
-from __future__ import annotations
-
 import struct
 import threading
 from pathlib import Path

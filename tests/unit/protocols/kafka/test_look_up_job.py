@@ -1,7 +1,5 @@
 """LookUpJob needs the same rights as the HTTP call, and declines whatever it cannot answer."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from tests.unit.protocols.kafka.admin_session import admin_session

@@ -1,7 +1,5 @@
 """Markers that damage has taken: the next start ends their transactions again, so that nobody waits for ever."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Conversion between bytes and messages, and the table of errors, for all APIs, versions and errors."""
 
-from __future__ import annotations
-
 import importlib
 import pkgutil
 from contextlib import suppress

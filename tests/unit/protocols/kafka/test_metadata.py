@@ -1,7 +1,5 @@
 """Metadata, ListOffsets and ApiVersions, the first requests of every client, in every version."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """What the newest versions of the APIs add. The expected answers are those of Apache Kafka 4.4.0."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`__consumer_offsets` as Kafka clients read it."""
 
-from __future__ import annotations
-
 import json
 import struct
 from typing import Any

@@ -1,7 +1,5 @@
 """Kafka's administrative requests see what another broker has just changed."""
 
-from __future__ import annotations
-
 from itertools import cycle
 
 from kio.schema.errors import ErrorCode

@@ -1,7 +1,5 @@
 """Produce: stored batches, and refused ones with Kafka's codes, in every version."""
 
-from __future__ import annotations
-
 import struct
 from datetime import UTC, datetime, timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """Produce where the broker reads the records: faulty batches are refused, and large ones are checked on a thread."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest

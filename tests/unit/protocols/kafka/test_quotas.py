@@ -1,7 +1,5 @@
 """A client whose user exceeds its quota is answered at once with the time to wait, and then has to wait."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Produce requests that repeat the last one are answered and stored as if each came from a new client."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """The parts of the handlers' typing that mypy cannot check."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The handlers of all Kafka APIs require exactly the rights in the table."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """TakeJobs with the report of a Celery worker."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

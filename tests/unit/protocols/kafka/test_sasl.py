@@ -1,7 +1,5 @@
 """Logging in with SASL, with requests before the login, and messages that are out of order, repeated or malformed."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Passwords that Kafka clients have salted themselves."""
 
-from __future__ import annotations
-
 import hashlib
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Share consumers, beyond the comparison with Kafka (tests/oracle/sharing.py): plain topics, other workers, limits."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator

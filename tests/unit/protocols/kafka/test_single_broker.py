@@ -1,7 +1,5 @@
 """What tools for several brokers and directories ask of a single one."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from datetime import timedelta
 from pathlib import Path

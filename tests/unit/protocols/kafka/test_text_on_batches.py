@@ -1,7 +1,5 @@
 """The text protocol on topics with record batches: nc shows the records of Kafka clients, and vice versa."""
 
-from __future__ import annotations
-
 import pytest
 from tests.unit.protocols.kafka.kafka_session import NOW_MS, Stage, batch, produce_fields
 from tests.unit.protocols.kafka.text_client import Nc

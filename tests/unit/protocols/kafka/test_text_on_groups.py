@@ -1,7 +1,5 @@
 """The text protocol shows the groups of Kafka clients."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Transactions as Kafka's clients run them: old ones step by step, new ones with a new epoch for each."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """A Kafka connection and the memory for its large requests, which is limited, shared, and always released."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

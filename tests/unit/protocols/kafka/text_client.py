@@ -1,7 +1,5 @@
 """A text client of the broker that Kafka's handlers use."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import cast
 

@@ -1,7 +1,5 @@
 """The requests of a transactional producer."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Backs a simulated cluster up, and restores it."""
 
-from __future__ import annotations
-
 from tests.simulation.cluster.world import LinkObjects, World
 from tests.unit.storage.cluster.brokers import Broker
 from tests.unit.storage.cluster.recoveries import clock, link_to, recover, serve

@@ -1,7 +1,5 @@
 """Brokers of one cluster over services in memory, in virtual time, with all their background work."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

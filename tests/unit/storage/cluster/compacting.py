@@ -1,7 +1,5 @@
 """A simulated leader with a compacted topic."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from random import Random

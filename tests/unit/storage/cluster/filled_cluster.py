@@ -1,7 +1,5 @@
 """A simulated cluster with records in it."""
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.contract.stores import Bench, append

@@ -1,7 +1,5 @@
 """What tests of recoveries and backups do to the services in memory."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from random import Random

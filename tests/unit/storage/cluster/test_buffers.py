@@ -1,7 +1,5 @@
 """The buffers of an extent: kept as they came if they are large, and one piece for whoever reads them."""
 
-from __future__ import annotations
-
 from crc32c import crc32c
 
 from logmq.storage.cluster.log.buffers import Buffers

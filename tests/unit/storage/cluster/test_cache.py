@@ -1,7 +1,5 @@
 """A leader keeps in memory what its readers still need, within its budget, and little else."""
 
-from __future__ import annotations
-
 import pytest
 from tests.contract.stores import Bench, append
 from tests.simulation.cluster.virtual_time import run

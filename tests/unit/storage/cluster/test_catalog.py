@@ -1,7 +1,5 @@
 """When the metadata reaches the object store, and what that costs."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

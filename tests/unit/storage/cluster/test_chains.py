@@ -1,7 +1,5 @@
 """Which commits a recovery takes from the objects."""
 
-from __future__ import annotations
-
 import pytest
 from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import LinkObjects, World

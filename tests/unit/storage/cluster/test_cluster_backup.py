@@ -1,7 +1,5 @@
 """G13: a backup of a running cluster has one moment of it."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

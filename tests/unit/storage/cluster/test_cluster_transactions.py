@@ -1,7 +1,5 @@
 """Transactions when lanes change hands, and their stored form."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 
 from crc32c import crc32c

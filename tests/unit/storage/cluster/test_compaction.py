@@ -1,7 +1,5 @@
 """Log compaction in a cluster, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

@@ -1,7 +1,5 @@
 """Brokers publish their requests, and the status adds them up."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.simulation.cluster.virtual_time import run

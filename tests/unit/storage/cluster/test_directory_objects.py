@@ -1,7 +1,5 @@
 """A `file://` store: what it syncs, and that brokers can share it though each removes the directories it empties."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

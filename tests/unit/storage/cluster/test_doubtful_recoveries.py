@@ -1,7 +1,5 @@
 """G13: metadata that may be outdated deletes nothing until the operator has confirmed it."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

@@ -1,7 +1,5 @@
 """A leader downloads about what it delivers."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

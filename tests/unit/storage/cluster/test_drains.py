@@ -1,7 +1,5 @@
 """Draining a broker and undoing it, even if the command was interrupted."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Erasure in a cluster of several brokers, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.contract.stores import append

@@ -1,7 +1,5 @@
 """Parsing etcd's address; errors do not contain its password."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

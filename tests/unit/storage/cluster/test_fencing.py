@@ -1,7 +1,5 @@
 """G13: the brokers of two etcds never write to one object store."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A bucket that refuses all writes can be emptied by deleting a topic."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

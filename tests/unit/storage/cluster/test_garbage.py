@@ -1,7 +1,5 @@
 """Objects are deleted once no commit can need them any more, and not before."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Repeating a slow request must not harm the request itself."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.simulation.cluster.virtual_time import run

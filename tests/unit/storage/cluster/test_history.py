@@ -1,7 +1,5 @@
 """Deaths and takeovers are noticed, with their times."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

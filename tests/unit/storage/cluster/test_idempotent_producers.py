@@ -1,7 +1,5 @@
 """Idempotent producers may have five requests in flight, which with librdkafka hold one partition each."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from random import Random

@@ -1,7 +1,5 @@
 """Objects belong to one cluster; any other gets an error, and deletes nothing."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

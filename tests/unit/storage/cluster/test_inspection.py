@@ -1,7 +1,5 @@
 """Garbage is found by a tool that leads nothing, while brokers are running."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

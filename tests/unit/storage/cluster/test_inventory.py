@@ -1,7 +1,5 @@
 """The commands that look at all objects do not hold their names in memory."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """What a leader reports about a transaction that got no answer."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """A broker's lease: who is dead for the others, and who only had no time."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.simulation.cluster.virtual_time import VirtualLoop, run

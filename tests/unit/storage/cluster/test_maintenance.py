@@ -1,7 +1,5 @@
 """When checkpoints are due."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Brokers that join, leave and hand lanes over to each other."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

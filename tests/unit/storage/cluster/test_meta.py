@@ -1,7 +1,5 @@
 """Topics that several brokers change at the same time, over keys that lose answers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping
 from random import Random

@@ -1,7 +1,5 @@
 """Objects that are gone: everybody names the same range, and the next offset that can be read."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """What a broker does about lanes, given a view of the cluster."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The address of a directory needs three slashes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

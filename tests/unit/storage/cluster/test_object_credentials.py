@@ -1,7 +1,5 @@
 """Without credentials the client would ask a cloud's metadata address, so it is not even made."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Errors of object stores as sentences; an integration test gets them from a real server."""
 
-from __future__ import annotations
-
 from logmq.storage.objects.errors import explain, is_missing_object
 
 _DUMP = '\n\nDebug source:\nGeneric { inner: Os { code: 111, message: "Connection refused" } }'

@@ -1,7 +1,5 @@
 """The state of a cluster, as a tool sees it."""
 
-from __future__ import annotations
-
 import json
 from random import Random
 

@@ -1,7 +1,5 @@
 """Which broker should lead which lane."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """How statements share the connections to PostgreSQL. Time is virtual."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

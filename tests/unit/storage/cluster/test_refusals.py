@@ -1,7 +1,5 @@
 """What the object store refuses, and garbage collection that stops, are reported for as long as they last."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 

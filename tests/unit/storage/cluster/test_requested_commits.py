@@ -1,7 +1,5 @@
 """Callers that append at the last moment before a commit."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

@@ -1,7 +1,5 @@
 """G13: etcd is lost or outdated, and the object store brings back everything that was acknowledged."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from itertools import count

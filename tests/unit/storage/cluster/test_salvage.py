@@ -1,7 +1,5 @@
 """G3: the records around a missing commit are served, while its lane waits for the object."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Small extents are merged, so that the number of objects does not depend on the number of logs."""
 
-from __future__ import annotations
-
 import pytest
 from tests.contract.stores import Bench, append
 from tests.simulation.cluster.virtual_time import run

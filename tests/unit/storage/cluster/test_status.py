@@ -1,7 +1,5 @@
 """The problems of each broker reach the status of the cluster."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

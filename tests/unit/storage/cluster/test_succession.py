@@ -1,7 +1,5 @@
 """A broker that is started again does not wait for its own old lease."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """A broker that takes over lanes reads each object about once, and can hand lanes over while it merges them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """The protocol number of a cluster, which brokers may join, and the migration of stored formats."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from base64 import b64decode

@@ -1,7 +1,5 @@
 """Brokers learn of changes by watching the keys, and by polling if a watch fails. Time is virtual."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

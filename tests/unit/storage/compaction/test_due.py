@@ -1,7 +1,5 @@
 """When a log is due for compaction, and when tombstones expire."""
 
-from __future__ import annotations
-
 import pytest
 
 from logmq.model import TopicSettings

@@ -1,7 +1,5 @@
 """The map of keys of a compaction."""
 
-from __future__ import annotations
-
 import sys
 from random import Random
 

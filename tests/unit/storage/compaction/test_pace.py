@@ -1,7 +1,5 @@
 """The pauses of a compaction."""
 
-from __future__ import annotations
-
 import pytest
 
 from logmq.diagnostics.metrics import StorageMetrics

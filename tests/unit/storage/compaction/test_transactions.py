@@ -1,7 +1,5 @@
 """Compaction of a log with transactions: only committed records count, in both engines and after any restart."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """A caller that is cancelled while it writes a checkpoint, such as retention at a stop, leaves no half-done one."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Readers that catch up give way while commits are slow, and run freely otherwise."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from itertools import count

@@ -1,7 +1,5 @@
 """Reading the journal back, and which commits are valid."""
 
-from __future__ import annotations
-
 import errno
 from contextlib import suppress
 from random import Random

@@ -1,7 +1,5 @@
 """The checkpoint file: its bytes, and its replacement as a whole."""
 
-from __future__ import annotations
-
 import errno
 import struct
 from random import Random

@@ -1,7 +1,5 @@
 """Checkpoints in three steps, between which commits continue."""
 
-from __future__ import annotations
-
 import errno
 import gc
 import sys

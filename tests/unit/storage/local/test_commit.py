@@ -1,7 +1,5 @@
 """Group commit: the results of calls, and when their records can be read."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from types import SimpleNamespace

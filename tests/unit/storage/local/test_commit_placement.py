@@ -1,7 +1,5 @@
 """A slow or stalling disk moves small commits to the commit thread. The loop gathers its commits."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

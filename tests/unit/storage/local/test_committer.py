@@ -1,7 +1,5 @@
 """The sync of a large commit continues while the next commit is written."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import threading

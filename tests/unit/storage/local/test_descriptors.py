@@ -1,7 +1,5 @@
 """Any number of files can be in use with few descriptors, and no failed write-back goes unnoticed."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator

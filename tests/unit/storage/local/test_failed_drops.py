@@ -1,7 +1,5 @@
 """Topics whose files could not be deleted, or not all created: their names can be used again without a restart."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

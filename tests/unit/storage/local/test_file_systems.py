@@ -1,7 +1,5 @@
 """What the type of a file system decides: whether a read may wait for a disk, and whom a lock keeps out."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

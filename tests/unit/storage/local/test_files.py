@@ -1,7 +1,5 @@
 """What the file layer does beyond the contract that it shares with the simulated disk."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable

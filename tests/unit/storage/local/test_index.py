@@ -1,7 +1,5 @@
 """The sparse index: its bytes, its look-ups, and what happens to entries until they are durable."""
 
-from __future__ import annotations
-
 from itertools import combinations, product
 from random import Random
 

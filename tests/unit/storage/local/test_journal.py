@@ -1,7 +1,5 @@
 """The journal: its bytes, the decoding of any bytes, and the use of its files."""
 
-from __future__ import annotations
-
 import errno
 from random import Random
 from typing import Any, SupportsIndex

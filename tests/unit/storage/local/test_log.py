@@ -1,7 +1,5 @@
 """The log: reads, checksums, and the change from segment to segment."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from random import Random

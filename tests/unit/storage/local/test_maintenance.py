@@ -1,7 +1,5 @@
 """What the store does in the background when the disk has no room."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 

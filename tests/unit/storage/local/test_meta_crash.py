@@ -1,7 +1,5 @@
 """After `kill -9` everything acknowledged is in `meta.sqlite` alone, whatever has happened to the files beside it."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Each failure of SQLite gives advice, stores nothing, and ends with its cause."""
 
-from __future__ import annotations
-
 import resource
 import sqlite3
 from collections.abc import AsyncIterator, Callable, Iterator

@@ -1,7 +1,5 @@
 """No log id is given out twice, whatever else in the directory knows newer ones than `meta.sqlite`."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Only the broker's user can read `meta.sqlite`, which has the keys of passwords."""
 
-from __future__ import annotations
-
 import stat
 from pathlib import Path
 

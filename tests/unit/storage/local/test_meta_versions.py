@@ -1,7 +1,5 @@
 """`meta.sqlite` with older versions of SQLite, such as the 3.34 of RHEL 9."""
 
-from __future__ import annotations
-
 import sqlite3
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """File names: no two logs share one, each can be parsed again, and all fit a file system."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The cache of open files: it is bounded, and drops the least recently used first."""
 
-from __future__ import annotations
-
 import errno
 from random import Random
 

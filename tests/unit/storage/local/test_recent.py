@@ -1,7 +1,5 @@
 """Readers at the end of a log get the newest commits from memory, and the same records as from the file."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Opening a directory after every kind of end, and the report on it."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from random import Random

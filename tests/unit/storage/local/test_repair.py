@@ -1,7 +1,5 @@
 """Rebuilding an index from its log."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from random import Random
 

@@ -1,7 +1,5 @@
 """When a log goes on in a new segment because of its age, and what a wrong date does to it."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What two threads share: the other thread acts before each instruction of a function in turn."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Logs that cannot be created: the error says why and what to do, nothing is left of them, and the store goes on."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

@@ -1,7 +1,5 @@
 """Under a sync interval: what is written, what is durable and what readers see are three things."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.contract.stores import Bench, SimulatedBackend, append

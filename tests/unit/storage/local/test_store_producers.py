@@ -1,7 +1,5 @@
 """What a crash leaves of what was known about idempotent producers: as much as a clean stop."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.contract.stores import Bench, SimulatedBackend

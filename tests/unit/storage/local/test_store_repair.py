@@ -1,7 +1,5 @@
 """Indexes that are damaged while the store runs."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A failed sync stops the store, wherever it happens."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

@@ -1,7 +1,5 @@
 """Times of records that producers date, and of those that the broker dates."""
 
-from __future__ import annotations
-
 from tests.contract.stores import Bench, SimulatedBackend, append
 
 from logmq.config import DAY, Config

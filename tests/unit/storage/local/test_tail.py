@@ -1,7 +1,5 @@
 """The tail: a boundary about every INDEX_INTERVAL bytes, with the checksum of the bytes before it."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from random import Random
 

@@ -6,8 +6,6 @@ No public interface makes it use the copy within a nested model. If an experimen
 checked after it has been read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterable
 from contextlib import suppress
 from functools import cache, cached_property, lru_cache, partial

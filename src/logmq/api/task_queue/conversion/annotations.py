@@ -1,7 +1,5 @@
 """Reads the annotations of a task, and rewrites those that msgspec or pydantic would not decode as a caller expects."""
 
-from __future__ import annotations
-
 import inspect
 import sys
 from annotationlib import Format, get_annotations

@@ -1,7 +1,5 @@
 """Finds what a task would get differently than in a direct call, although its JSON is valid."""
 
-from __future__ import annotations
-
 import marshal
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping, Set

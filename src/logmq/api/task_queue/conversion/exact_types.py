@@ -4,8 +4,6 @@ The walk meets the keys in the order of the JSON, so it also notes which fields 
 whether a value has to be read back: whatever it does not know goes to writing.py, which stores the same bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from datetime import UTC, datetime, time, timedelta
 from decimal import Decimal

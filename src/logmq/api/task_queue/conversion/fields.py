@@ -1,7 +1,5 @@
 """Matches the parts of a value's JSON with the parts of that value."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator, Mapping, Set
 from typing import Any, NamedTuple

@@ -8,8 +8,6 @@ from a list or a tuple, the innermost iterator is therefore set back to where it
 iterator, so an experiment shows whether it can be found. If it cannot, a field without items is refused.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

@@ -4,8 +4,6 @@ The order of the libraries and of their formats is part of the stored data. A va
 which it can be read back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import is_dataclass

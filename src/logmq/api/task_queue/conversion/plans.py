@@ -1,7 +1,5 @@
 """What an annotation says about each part of its values: the classes it asks for, and whether JSON can change them."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Generator, Iterable, Mapping, Sequence
 from datetime import date, datetime, time, timedelta

@@ -1,7 +1,5 @@
 """Decodes the JSON of one annotation, also if its classes have changed since it was stored."""
 
-from __future__ import annotations
-
 from collections.abc import Set
 from contextlib import suppress
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Says in a line or two why a type or a value was refused, and which of its fields is at fault."""
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable, Mapping, Set

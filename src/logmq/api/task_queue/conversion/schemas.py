@@ -1,7 +1,5 @@
 """What pydantic's core schemas say about how values are converted. The answers for a model are worked out once."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Iterator
 from functools import cache

@@ -3,8 +3,6 @@
 A secret that a model has as its default was not passed by the caller. It stays masked, and the worker makes its own.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Iterator, Mapping, Set

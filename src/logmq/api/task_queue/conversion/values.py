@@ -1,7 +1,5 @@
 """Stores the values of one annotation as JSON, so that a task gets what a direct call would have given it."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import cached_property
 from types import NoneType

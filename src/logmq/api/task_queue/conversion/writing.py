@@ -4,8 +4,6 @@ Most values come back intact from the first format. Only if the two differ do tr
 cannot be input, and try the other formats.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from contextlib import suppress

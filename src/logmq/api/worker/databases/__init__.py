@@ -10,8 +10,6 @@ child.py      what a worker process adds to that
 No library is imported here unless the program has imported it.
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, nullcontext
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Cancels the queries of a worker process's interrupted job. A server goes on with those of a dead client."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable

@@ -4,8 +4,6 @@ SQLAlchemy has no list of its pools, and a program may connect before it imports
 them. Nothing is sent on an inherited connection, and the parent's sessions and transactions go on.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

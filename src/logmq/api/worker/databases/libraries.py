@@ -5,8 +5,6 @@ connection, so their queries are seen in Django and SQLAlchemy. The async driver
 cancel a query when its task is cancelled. That does not happen within `asyncio.run` in a blocking job.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Callable, Iterator

@@ -9,8 +9,6 @@ So it is repeated until the query has ended.
 Nothing here takes a lock, since a signal handler may call it, or raise an exception in it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import os

@@ -1,7 +1,5 @@
 """Tells a database server to cancel the query that another thread is waiting for."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import sys

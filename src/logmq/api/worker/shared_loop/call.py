@@ -1,7 +1,5 @@
 """Calls a blocking or an async function from a blocking slot, and reports its end exactly once."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

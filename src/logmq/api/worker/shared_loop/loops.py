@@ -10,8 +10,6 @@ task is started from a second loop, the router. That runs none of the program's 
     task's thread  --async_to_sync-->  router  -->  the shared loop, or with `--event-loop own` a new one
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -1,7 +1,5 @@
 """What the driver and the slots expect of each other. Slots decide nothing: they start, interrupt and report."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from contextlib import AbstractContextManager

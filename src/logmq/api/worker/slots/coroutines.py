@@ -1,7 +1,5 @@
 """Slots that are asyncio tasks on the program's event loop, one for each running job."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future

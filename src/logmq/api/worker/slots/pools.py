@@ -5,8 +5,6 @@ Python waits for every pool at its exit, even for daemon threads. There is no pu
 it unless the program asks for it. If a later Python lacks them, the program waits, and `test_bad_jobs.py` fails.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from contextlib import suppress

@@ -4,8 +4,6 @@ The caller's thread starts them, so that under gevent they are greenlets of the 
 one must not keep the process alive.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections import deque

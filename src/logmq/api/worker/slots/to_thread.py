@@ -7,8 +7,6 @@ A pool that the program has chosen is kept. There is no public way to see a loop
 uses private names. If a later Python lacks them, every pool is kept, and `test_bad_jobs.py` fails.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

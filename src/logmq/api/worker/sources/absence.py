@@ -4,8 +4,6 @@ A timer notices that the event loop has not run. From then on, a delivery may be
 broker has answered a request that was sent after it. That answer follows all earlier deliveries on the connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sized
 

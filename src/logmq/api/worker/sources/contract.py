@@ -1,7 +1,5 @@
 """What the driver and a source expect of each other. Both run on one event loop."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """The source in Kafka's protocol: keeps a stream of jobs open."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress

@@ -5,8 +5,6 @@ also sends the worker's outcomes. Those that arrive while a request is under way
 waits for one of them, or the broker wants them early.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence

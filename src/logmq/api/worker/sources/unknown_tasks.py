@@ -1,7 +1,5 @@
 """Warns of jobs that wait because no running worker has their task. The broker says so in its responses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from logmq.diagnostics.log_relay import logger

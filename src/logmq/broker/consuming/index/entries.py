@@ -7,8 +7,6 @@ position counts in the batch's records, after decompression. Its checksum also c
 two can be read without the rest of the batch. In a compressed batch they cannot, and its size is given as 0.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from hashlib import blake2s

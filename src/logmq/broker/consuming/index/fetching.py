@@ -4,8 +4,6 @@ Positions are only hints. Unless they lead to bytes with the entry's checksum, t
 any other.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Reads a log as any reader sees it, and turns it into entries, a few milliseconds' work at a time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Iterator, Sequence
 from itertools import islice

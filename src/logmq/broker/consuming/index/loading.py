@@ -4,8 +4,6 @@ There is no manifest: the names say what each run covers. Where runs overlap, as
 longer one is taken.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import NamedTuple
 

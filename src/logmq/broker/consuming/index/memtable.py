@@ -1,7 +1,5 @@
 """The entries that are not in a run yet. They are only in memory, and are read from the log again after a restart."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Sequence
 from typing import NamedTuple

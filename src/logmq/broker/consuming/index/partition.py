@@ -1,7 +1,5 @@
 """The index of one partition: its runs and its memtable. Each lookup first adds the records that are new."""
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_right
 from collections.abc import Callable, Sequence

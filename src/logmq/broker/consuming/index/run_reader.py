@@ -1,7 +1,5 @@
 """Finds a key's entries in a run. All runs of a broker share one cache of filters and blocks."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 
 from logmq.broker.consuming.index.entries import ENTRY_SIZE, OFFSET_END, Hit, hits_in, sort_key

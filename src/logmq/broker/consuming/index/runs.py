@@ -10,8 +10,6 @@ digest: if those of a key are not in a block's part of it, the block need not be
 This module does no I/O.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 A new file is written before those that it replaces are deleted, so the work can stop anywhere.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import aclosing, suppress

@@ -21,8 +21,6 @@ Sources: Kafka's group protocol, KIP-62 (rebalance timeout), KIP-345 (static mem
 (protocol type and name), KIP-814 (a static leader that returns).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from copy import copy

@@ -4,8 +4,6 @@ The members of a stable group are stored before they are answered, so that a res
 them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, Protocol, TypeVar, cast

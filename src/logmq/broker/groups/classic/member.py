@@ -3,8 +3,6 @@
 Times are in milliseconds.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Hashable
 from typing import TypeAlias

@@ -8,8 +8,6 @@
 The members of a rebalance in progress are not stored: their clients join again.
 """
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
 from typing import Any

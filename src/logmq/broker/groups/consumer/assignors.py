@@ -6,8 +6,6 @@ each member the same range of every topic, so that one member gets partitions wi
 Both are deterministic: they go through members and partitions in the order of their names and numbers.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from typing import TypeAlias

@@ -13,8 +13,6 @@ it is not assigned again, and joins once more. Either way it never reads a parti
 Source: KIP-848, "Online migration".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from logmq.broker.groups.caller import Caller

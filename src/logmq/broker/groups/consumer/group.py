@@ -20,8 +20,6 @@ up, leaves, or expires. So two members never read the same partition.
 Times are passed in, in milliseconds of a monotonic clock.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from enum import StrEnum

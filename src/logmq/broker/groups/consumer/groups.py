@@ -7,8 +7,6 @@ Members of the classic protocol can join a consumer group, and a stable classic 
 with the new protocol.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress

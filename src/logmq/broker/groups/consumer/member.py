@@ -1,7 +1,5 @@
 """A member of a consumer group (KIP-848), with its heartbeats and their answers. Times are in milliseconds."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import NamedTuple
 

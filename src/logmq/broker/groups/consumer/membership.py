@@ -14,8 +14,6 @@ received it; earlier versions did not store it. For a member that uses the class
 Each change is stored before a member learns of it, since a restart must not give its partitions to another member.
 """
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from collections import defaultdict
 from collections.abc import Iterable, Mapping

@@ -13,8 +13,6 @@ The whole name must match. Anything else (\b, look-around, back references, Unic
 Source: RE2's syntax, https://github.com/google/re2/wiki/Syntax.
 """
 
-from __future__ import annotations
-
 import string
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The members of a share group, as a state machine without I/O or a clock."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TypeAlias
 

@@ -1,7 +1,5 @@
 """The share groups of one coordinator, with the clock, timers, bounds and queues around their state machines."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from functools import cached_property

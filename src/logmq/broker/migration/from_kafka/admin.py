@@ -1,7 +1,5 @@
 """What a Kafka cluster says about its topics, groups, users and settings. No call changes the cluster."""
 
-from __future__ import annotations
-
 import socket
 import time
 import warnings

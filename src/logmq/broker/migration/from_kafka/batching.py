@@ -5,8 +5,6 @@ compaction, or are covered by an empty batch. Retention deletes whole segments, 
 period, as if they had arrived at their times.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import NamedTuple
 

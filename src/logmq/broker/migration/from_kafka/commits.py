@@ -6,8 +6,6 @@ librdkafka's debug log has the true size. A group that has any metadata is there
 log.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from concurrent.futures import Future

@@ -1,7 +1,5 @@
 """The refusals that a caller treats in a special way."""
 
-from __future__ import annotations
-
 from logmq.errors import MigrationRefused
 
 

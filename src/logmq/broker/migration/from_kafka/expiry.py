@@ -4,8 +4,6 @@ Kafka keeps a record beyond its retention for as long as its segment has a newer
 The segments of the copy follow the records' times, so a broker deletes such a record at once.
 """
 
-from __future__ import annotations
-
 from contextlib import aclosing
 
 from logmq.broker.migration.from_kafka.survey import Survey

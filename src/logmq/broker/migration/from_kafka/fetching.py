@@ -4,8 +4,6 @@ If Kafka deletes records before they are read, the consumer goes on at the new s
 check the start afterwards.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any

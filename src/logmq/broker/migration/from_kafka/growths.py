@@ -5,8 +5,6 @@ by the former number of partitions. So the first keys of each partition tell the
 ends where the keys stop fitting its number.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from contextlib import aclosing
 from typing import NamedTuple

@@ -5,8 +5,6 @@
 How far a partition is copied is not in the ledger: that is where its log in the target ends.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

@@ -4,8 +4,6 @@ A run can be killed at any point. The logs of the target then hold a prefix of w
 more than the last complete run has checked.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence

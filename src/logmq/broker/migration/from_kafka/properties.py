@@ -3,8 +3,6 @@
 No message of this module contains a value from the file, except for the paths and types of key stores.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Reads ranges of offsets from Kafka, without the records of aborted transactions, and returns them as batches."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Mapping
 from typing import Any, NamedTuple
 

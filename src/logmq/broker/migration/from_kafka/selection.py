@@ -1,7 +1,5 @@
 """Which topics or groups the user has chosen."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase

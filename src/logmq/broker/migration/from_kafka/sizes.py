@@ -1,7 +1,5 @@
 """Estimates how large the copy of each topic will be, from a few short ranges of its records."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection
 

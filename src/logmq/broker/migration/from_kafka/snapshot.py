@@ -1,7 +1,5 @@
 """The questions of one survey, in their order. They run in the child process of source.py."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 

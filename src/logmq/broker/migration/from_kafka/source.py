@@ -5,8 +5,6 @@ its connections and keeps outdated leaders, and librdkafka crashes on several an
 the list of users is refused, or if there are over 100,000 ACLs.
 """
 
-from __future__ import annotations
-
 import os
 import pickle
 import subprocess

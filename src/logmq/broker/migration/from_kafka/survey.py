@@ -1,7 +1,5 @@
 """What a run is to copy, and what a user has to know about all that the copy will lack."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial

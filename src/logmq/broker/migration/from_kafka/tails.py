@@ -4,8 +4,6 @@ After an unclean election or a power cut, Kafka can lose the last records of a p
 other records. So each run reads the last copied record again, and all offsets from there to the end of the copy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 

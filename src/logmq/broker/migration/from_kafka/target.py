@@ -1,7 +1,5 @@
 """The store that is filled from Kafka: its topics, its records and its committed offsets."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from itertools import zip_longest

@@ -5,8 +5,6 @@ that is only in the log was interrupted halfway or has outlived Meta, and one th
 state. The queue of a deleted topic leaves the log first, since only its entry proves that the topic was deleted.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence

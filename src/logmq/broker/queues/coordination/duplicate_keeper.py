@@ -11,8 +11,6 @@ that are still needed to the end of the topic, and the release point moves on to
 So duplicates take no memory, and a queue that has none needs no pass.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing

@@ -4,8 +4,6 @@ Such a row may be a child of a job whose record has expired meanwhile. So the gr
 have caught up.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

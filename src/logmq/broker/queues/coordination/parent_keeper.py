@@ -20,8 +20,6 @@ Nothing is stored about passes. After a restart, or while passes fail, the relea
 child again, which covers the copies too.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Collection, Iterator, Sequence
 from functools import partial

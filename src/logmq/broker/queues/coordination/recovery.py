@@ -3,8 +3,6 @@
 The rule is that of G10: in doubt, jobs are repeated rather than skipped, and the queue reports it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 

@@ -8,8 +8,6 @@ The streams of workers stay registered with a queue that is *asleep*, but they n
 jobs. When the queue wakes up, it puts them back in line. A *resting* queue also skips most of its periodic work.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable
 from functools import partial

@@ -1,7 +1,5 @@
 """Applies a worker's acknowledgement to a queue, or says why the worker no longer holds the job."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace

@@ -15,8 +15,6 @@ Calls that all fail may mean an outage, or many bad jobs. Only a call without th
 pauses between calls, every other call of a partition is a *probe*, with the jobs that are least likely to be bad.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from math import ceil

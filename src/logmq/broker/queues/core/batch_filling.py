@@ -1,7 +1,5 @@
 """Tells whether a batch could still grow, and for how long it has waited to do so."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from math import inf
 from typing import NamedTuple

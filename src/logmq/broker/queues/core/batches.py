@@ -4,8 +4,6 @@ A *batch* is the jobs of one lock, which share a slot and an outcome. A job that
 has a bookmark is never in a batch. batch_filling.py tells when a batch is full, and batch_failures.py splits it.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator
 from heapq import heappop, heappush

@@ -1,7 +1,5 @@
 """What the gate tells the tools about an exclusive key, or the key of a limit, for which jobs wait."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from logmq.wire.http.queues import KeyWait

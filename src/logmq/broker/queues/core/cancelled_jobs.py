@@ -1,7 +1,5 @@
 """The jobs of a queue that were cancelled lately, and the workers that still run some of them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from logmq.broker.queues.core.owner import StateOwner

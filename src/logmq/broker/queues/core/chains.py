@@ -4,8 +4,6 @@ When a topic grows, keys move to other partitions. So a job also waits for those
 (decision 44). To know them, the queue must first have read every partition up to the boundary.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence

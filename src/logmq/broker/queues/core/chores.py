@@ -1,7 +1,5 @@
 """Background work whose failure is noticed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

@@ -6,8 +6,6 @@ The queue keeps the keys as headers. The gate and the job's next worker see them
 A job that already has a unique or exclusive key can only get a limit. That job stays cleared, and keeps its key.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from logmq.broker.queues.core.queue import Queue

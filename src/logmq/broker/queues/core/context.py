@@ -1,7 +1,5 @@
 """All that the queues use of the rest of the broker, and what they share among themselves."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

@@ -1,7 +1,5 @@
 """Counts the ends of a queue's jobs and attempts, from its changes."""
 
-from __future__ import annotations
-
 from logmq.broker.queues.core.owner import StateOwner
 from logmq.broker.queues.state.changes import Failed, Finished, MessagesRead, Requeued
 from logmq.broker.queues.state.job_list import packed_count

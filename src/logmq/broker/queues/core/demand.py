@@ -5,8 +5,6 @@ is woken, and its owner takes the job from the log. A long poll (`serving/polls.
 demand that ends with its first jobs, and a stream (`protocols/kafka/job_stream.py`) is demand that stays.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Sequence

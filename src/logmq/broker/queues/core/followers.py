@@ -6,8 +6,6 @@ success may never be stored. So a follower cannot end before that job, and goes 
 This relies only on `Lock.after`, since a queue that has just been loaded does not know its keys yet.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from itertools import groupby

@@ -9,8 +9,6 @@ A queue that only readers of its topic have used holds records back for a limite
 topic would be enough to keep it from ever being erased.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The tables of job_index.py that were used last, for all queues of a broker."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Hashable
 

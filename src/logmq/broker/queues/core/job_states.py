@@ -1,7 +1,5 @@
 """The state of one job, also of a job that its queue has not read yet. This module does no I/O."""
 
-from __future__ import annotations
-
 from logmq.broker.queues.core.queue import Queue
 from logmq.model import TopicPartition
 from logmq.wire.jobs import JobId, JobState

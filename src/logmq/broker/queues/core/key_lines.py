@@ -7,8 +7,6 @@ All lines are one sorted sequence of rows, in blocks. So a job can join its line
 longer for a long line or for many keys. Keys with the same hash merely wait for each other.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator

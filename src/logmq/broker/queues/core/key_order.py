@@ -7,8 +7,6 @@ A chain is a line of key_lines.py, in the order of offsets. A job *leads* it if 
 joined, such as a dead job that is sent back.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Set
 from itertools import filterfalse, takewhile

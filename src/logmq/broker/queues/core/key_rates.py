@@ -8,8 +8,6 @@ ready, and jobs that have gathered while the workers were busy cannot start toge
 shown as ready. Only its interval is stored, so after a restart each key allows its first start at once.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Iterator
 from heapq import heappop, heappush

@@ -1,7 +1,5 @@
 """The places and the rate that apply to a job with a limit: the job's own, unless an operator has overridden them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 Each method turns an outcome into changes, with their records. `StateOwner` does the rest.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Mapping
 

@@ -5,8 +5,6 @@
 An operation tells nobody what it has done. Each part of a queue listens for the kinds of changes that concern it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from typing import Any, TypeVar

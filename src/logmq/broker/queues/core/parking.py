@@ -12,8 +12,6 @@ A job gives up its place in a limit if no connected worker can run it. That job 
 stored, and is parked from there. It returns to the gate too, for a new place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from math import ceil
 from typing import TypeAlias

@@ -3,8 +3,6 @@
 Prefetching never skips a job. It stops at the first that needs a free slot, so that one soon gets a slot.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from heapq import heapify, heappop, heappush

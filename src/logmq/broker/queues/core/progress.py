@@ -4,8 +4,6 @@ When that is used up, the queue that has the most loses its older half. Workers 
 to be refused, and a queue with little progress is not affected by one with much.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import islice
 from operator import attrgetter

@@ -4,8 +4,6 @@ Every decision is made and applied without an `await` in between. Locks expire b
 setting the date nor a stall of the broker affects them; due times are dates.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence

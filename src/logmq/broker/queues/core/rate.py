@@ -1,7 +1,5 @@
 """The limit on the jobs that a queue starts per second (`queue.rate.limit`): a token bucket that reads no clock."""
 
-from __future__ import annotations
-
 from collections import deque
 from math import ceil
 

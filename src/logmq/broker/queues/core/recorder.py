@@ -1,7 +1,5 @@
 """Makes the records of a queue's jobs when their attempts end. results.py moves them to their topic."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from itertools import groupby, repeat
 from operator import attrgetter

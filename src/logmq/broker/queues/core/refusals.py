@@ -5,8 +5,6 @@ while. The worker then gets one of the parked jobs, and either runs it, refuses 
 has waited for too long. Nothing here is stored. Forgetting it costs some deliveries, and lets jobs wait longer.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Iterable
 from itertools import islice

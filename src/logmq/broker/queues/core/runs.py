@@ -1,7 +1,5 @@
 """Saves the bookmarks of a queue's jobs, counts their runs, and tells which jobs advance and which get nowhere."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from itertools import filterfalse, islice

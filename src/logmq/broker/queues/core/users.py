@@ -1,7 +1,5 @@
 """What queues need to know about users, because they write dead letters on their behalf."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 

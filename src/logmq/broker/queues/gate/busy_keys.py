@@ -1,7 +1,5 @@
 """Finds the keys for which the most jobs of a queue wait. The lines may change while they are being walked."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator

@@ -14,8 +14,6 @@ and a module like the three above. All jobs meet in `_clear` once their parents 
 waiting also has its part in `remove`, `due_ms`, `advance` and `close`, and in `Gate.follow` and `Gate.waits_for`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable

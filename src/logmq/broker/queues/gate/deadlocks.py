@@ -9,8 +9,6 @@ for where they are, and the child *steps aside*: it leaves the chain of its key 
 Like the chains, this is not stored. A child that runs after a tree needs every member of that tree.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from typing import TypeAlias

@@ -3,8 +3,6 @@
 If a parent is the root of a tree, and the job is no member of that tree, the whole tree takes the parent's place.
 """
 
-from __future__ import annotations
-
 import asyncio
 from array import array
 from collections.abc import Callable, Iterable

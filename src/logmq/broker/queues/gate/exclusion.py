@@ -6,8 +6,6 @@ job, because the job that it is behind may need the same key.
 The key for which a job waits is that of its line, which is its *own key* unless shared_lines.py says otherwise.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 

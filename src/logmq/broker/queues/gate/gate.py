@@ -4,8 +4,6 @@ All queues of a group have one coordinator and one log, so this needs no locks a
 module listens to the queues and watches the time; conditions.py has the steps through which each job passes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress

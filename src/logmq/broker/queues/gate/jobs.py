@@ -1,7 +1,5 @@
 """A job at the gate: where it is, and what its message asks for."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

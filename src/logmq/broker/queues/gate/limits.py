@@ -11,8 +11,6 @@ Tasks and queues share the places, so a job that cannot use its place must not k
 - A job that key order blocks, or that no worker can run, loses its place at the next call of `lend_places`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from math import ceil

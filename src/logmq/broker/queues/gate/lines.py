@@ -1,7 +1,5 @@
 """The jobs that wait for keys, and the jobs that hold keys. Exclusive keys and limits are both built on these."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import groupby, takewhile

@@ -10,8 +10,6 @@ A parent is looked up once, when its first child arrives. What happens next depe
 A missing parent may be the root of a tree, which is given up only after a look has shown that no outbox has it.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from functools import partial

@@ -11,8 +11,6 @@ The order is the same for all jobs, and no job waits for a key while it has a pl
 deadlock. Key order can close a cycle, which `reclaim` breaks.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 

@@ -4,8 +4,6 @@ A root does not wait if it is in key order, or if a job that runs after its tree
 The members of all open trees could be behind such a job, so that there would never be room.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
 

@@ -4,8 +4,6 @@ A job can name such a line, as tasks do for keys that are equal but spelled diff
 follow it there, because they must still exclude it, even if they name no line.
 """
 
-from __future__ import annotations
-
 from logmq.broker.queues.core.key_lines import KeyLines
 from logmq.broker.queues.gate.jobs import Source
 

@@ -4,8 +4,6 @@ Tasks always name it (`logmq-job-line`). Other producers need not, and jobs that
 Once a job has told the usual spelling of a key, the other jobs with that key are stored with the usual one too.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterator
 

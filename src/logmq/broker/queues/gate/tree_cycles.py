@@ -5,8 +5,6 @@
 The way may also lead through the members of other trees.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from logmq.broker.queues.gate.dependencies import Child, Dependencies

@@ -12,8 +12,6 @@ If workers compute the keys, the first call of a backlog may start before the ga
 merged into it, since it has started after they were stored. That is not stored: after a restart, one more call runs.
 """
 
-from __future__ import annotations
-
 import heapq
 import struct
 from collections import OrderedDict, defaultdict

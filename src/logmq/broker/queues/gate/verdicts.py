@@ -1,7 +1,5 @@
 """What the end of a parent means for its children."""
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple
 
 from logmq.broker.queues.gate.jobs import Source

@@ -1,7 +1,5 @@
 """Enters the messages that a queue has read as jobs: each is ready, delayed, gated, malformed or a duplicate."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from logmq.broker.queues.core.key_order import KeyOrder, Keys

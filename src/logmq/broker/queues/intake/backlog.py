@@ -3,8 +3,6 @@
 That is not the difference of two offsets if they count bytes, or if compaction or transactions have left gaps.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from itertools import chain

@@ -4,8 +4,6 @@ The file may be put back, so nothing is dropped. Jobs that the queue knows are s
 read yet becomes a gap. Only the gaps are stored: a queue that is loaded finds the damage again, if it is still there.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from contextlib import suppress
 

@@ -6,8 +6,6 @@ earlier window than that job. The jobs of earlier windows are therefore kept too
 The id of a tree's member has no window. It is compared with the ids that the tree's members in the queue have had.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from hashlib import blake2b
 

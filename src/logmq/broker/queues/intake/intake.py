@@ -5,8 +5,6 @@ while enough jobs are ready, so a long backlog stays on disk. Only its urgent pa
 the topic, the task sleeps for as long as new messages are ordinary and the queue has workers (arrivals.py).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Collection, Sequence

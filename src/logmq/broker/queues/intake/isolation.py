@@ -4,8 +4,6 @@ The state does not say how a job was read, so those that it had when it was load
 transactional batches need a second look, which they get when they are handed out.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue

@@ -4,8 +4,6 @@ The chains of keys are not stored, so they are rebuilt after a queue is loaded. 
 start. If there are several partitions, the rest is read in the background, so that each gets its turn.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Collection

@@ -10,8 +10,6 @@ turn. The cursor moves past it, and the messages before it stay on disk as a gap
 Zones decide only when a message is read. Whether it has been read follows from the cursor and the gaps alone.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from operator import attrgetter
 

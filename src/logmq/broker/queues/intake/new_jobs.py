@@ -1,7 +1,5 @@
 """Sorts the messages that a queue has just read into the lists of its state."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from itertools import accumulate, compress

@@ -3,8 +3,6 @@
 Only a single broker hears of each commit. In a cluster, any partition may have such messages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from logmq.broker.queues.core.queue import Queue

@@ -4,8 +4,6 @@ Until a backlog has been searched, any of its messages may have parents whose re
 by bytes, and decodes only the chunks that name parents. Nothing is stored, so it starts again when the queue is loaded.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import suppress

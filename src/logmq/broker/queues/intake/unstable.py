@@ -5,8 +5,6 @@ are committed, or in no transaction, are jobs all the same, so they are looked a
 cancel them. None of this is stored, except that a job was cancelled.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict, deque
 from contextlib import suppress

@@ -10,8 +10,6 @@ After a crash, whoever loads the queue repeats step 2, and the topic recognizes 
 step 3 the jobs are listed as dead, are never handed out, and keep retention from deleting their messages.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import suppress

@@ -12,8 +12,6 @@ from its headers and the queue's state. After a loss of that state, a forgotten 
 the queue's entry keeps the time of the loss, and earlier letters stay.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from contextlib import suppress

@@ -6,8 +6,6 @@ nobody has deleted it, is moved to the `lost` counterpart of its destination. It
 letter is looked for again whenever the queue is loaded.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Mapping

@@ -4,8 +4,6 @@ Topic `orders` with group `eu.billing`, and topic `orders.eu` with group `billin
 that finds it taken gets a unique name instead. The headers of the first letter tell which queue a topic belongs to.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ A queue owns its results topic and its automatic dead-letter topic by their name
 settings have named are stored, for as long as the settings name them or they have letters of the queue's jobs.
 """
 
-from __future__ import annotations
-
 from logmq.broker.queue_registry import Registration, automatic_topics
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.letters.letter_lookup import all_letter_lists

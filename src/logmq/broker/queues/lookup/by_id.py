@@ -1,7 +1,5 @@
 """Looks up one job of a queue by its id, with its message and its result."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from logmq.broker.queues.core.queue import Queue

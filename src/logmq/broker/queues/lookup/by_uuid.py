@@ -7,8 +7,6 @@ The first of these that has a uuid gives the id of its job:
 A record gives no more than the id unless it is final, since its job may have gone on.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Finds the last record of a job, which is in the queue's state until it has been moved to the results topic."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import aclosing, suppress
 from itertools import takewhile

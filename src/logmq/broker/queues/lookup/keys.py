@@ -1,7 +1,5 @@
 """Tells the exclusive key and the limit of a job from its message, for the tools."""
 
-from __future__ import annotations
-
 from logmq.broker.queues.core.queue import Queue
 from logmq.errors import InvalidJobHeader
 from logmq.records.job_headers import read_conditions

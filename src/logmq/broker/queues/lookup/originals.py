@@ -5,8 +5,6 @@ Likewise, the record of a root counts for as long as its tree is known, and coor
 The coroutines take all queues of a group, and raise Unavailable and UnknownTopic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Finds the parents of jobs. A parent that was a duplicate stands for the job that does its work."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Says why a job has not started. Every client, command and page shows this text. This module does no I/O."""
 
-from __future__ import annotations
-
 import time
 
 from logmq.broker.queues.core.queue import Queue

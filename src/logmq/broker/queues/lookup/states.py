@@ -1,7 +1,5 @@
 """What a queue's state and the last record of a job say about that job. This module does no I/O."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from msgspec.structs import replace

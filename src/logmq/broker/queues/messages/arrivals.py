@@ -16,8 +16,6 @@ last queue has stopped, and a queue can ask which of them have had commits.
 Under load, several commits are handed over together (coalescing.py).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Iterable
 from itertools import takewhile

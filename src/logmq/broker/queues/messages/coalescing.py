@@ -6,8 +6,6 @@ at an interval. A producer that waits for each job before it sends the next one 
 nothing from it. So a pause that was in vain ends the pauses, and doubles the evidence that the next one needs.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 _INTERVAL_PER_QUEUE_S = 0.0005

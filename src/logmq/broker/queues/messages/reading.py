@@ -4,8 +4,6 @@ Workers mostly take neighboring messages one after another, so the chunks that w
 positions of its records. Records are never decoded here: a part of a batch is a slice of its bytes with a new header.
 """
 
-from __future__ import annotations
-
 import asyncio
 from array import array
 from bisect import bisect_left, bisect_right

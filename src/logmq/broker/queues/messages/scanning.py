@@ -1,7 +1,5 @@
 """Finds the jobs in a chunk of a topic, with their keys and job headers. Only batches with such headers are decoded."""
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left
 from collections import Counter

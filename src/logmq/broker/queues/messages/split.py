@@ -4,8 +4,6 @@ The broker stores the batches of Kafka producers without looking inside, so a re
 checked before it is handed out: whoever gets a batch from here can decode it.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Checks the arguments of acknowledgements, before any of them reaches a queue."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

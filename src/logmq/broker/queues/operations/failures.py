@@ -1,7 +1,5 @@
 """The failures and the activity of an application, across its queues."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import NamedTuple
 

@@ -12,8 +12,6 @@ Lookups and polls go to the queue's coordinator, wherever that is. After any oth
 client learns the reason by asking over HTTP.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable, Iterable

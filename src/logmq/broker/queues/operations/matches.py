@@ -1,7 +1,5 @@
 """The jobs that a search has found for a retry or a cancellation, and the order in which they are changed."""
 
-from __future__ import annotations
-
 import asyncio
 from array import array
 from collections.abc import Container, Hashable, Iterable, Iterator

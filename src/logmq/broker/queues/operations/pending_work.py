@@ -1,7 +1,5 @@
 """The disk space that the unfinished jobs of all queues will need when they end (decision 41)."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import suppress
 from functools import cache

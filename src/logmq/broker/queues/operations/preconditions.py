@@ -1,7 +1,5 @@
 """What an operation on queues checks before it is sent to their coordinator."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from logmq.broker.groups.offsets import check_group_name

@@ -3,8 +3,6 @@
 They work for every group of a cluster, whichever broker they are called on. Those of workers are in workers.py.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Mapping, Sequence

@@ -7,8 +7,6 @@ A dry run of a change counts the jobs, and returns a *preview*: that count, the 
 A change with this preview leaves out the jobs that have been enqueued or have failed since.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import struct

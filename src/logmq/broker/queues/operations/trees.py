@@ -1,7 +1,5 @@
 """Shows, cancels and retries trees of jobs."""
 
-from __future__ import annotations
-
 from logmq.broker.queues.coordination.coordinator import QueueCoordinator
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.operations.preconditions import Preconditions

@@ -1,7 +1,5 @@
 """The operations of workers: taking jobs and acknowledging them. They work on any broker of a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import suppress

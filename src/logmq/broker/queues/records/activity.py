@@ -4,8 +4,6 @@ Each is counted in one cell of the queue's summary: that of its minute during th
 hour. Charts, rates, totals and metrics are all sums of such cells.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Sequence

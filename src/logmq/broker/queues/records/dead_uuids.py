@@ -3,8 +3,6 @@
 The letters are read once, when a lookup first needs them, or beforehand if there are many. Nothing is stored.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Collection

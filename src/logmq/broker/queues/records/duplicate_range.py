@@ -1,7 +1,5 @@
 """The part of a results topic that may have records of duplicates. This module does no I/O."""
 
-from __future__ import annotations
-
 from logmq.broker.queues.state.job_list import NEVER
 
 

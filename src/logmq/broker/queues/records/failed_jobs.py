@@ -5,8 +5,6 @@ else from its dead letter. A job can also fail without becoming dead, as Celery'
 record.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Iterable, Sequence

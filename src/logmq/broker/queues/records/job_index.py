@@ -9,8 +9,6 @@ A table can always be made again from its block. Those of a results topic are al
 delayed or retried widen its ranges, and a lookup may then need many tables.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Sequence

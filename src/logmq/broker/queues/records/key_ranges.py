@@ -11,8 +11,6 @@ The gaps are stored as their starts and ends in ascending order, each as 8 bytes
 a release that knows only the range reads more blocks, but finds the same messages. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import struct
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence

@@ -10,8 +10,6 @@ crash writes the same values under the same keys, so it needs no producer id.
 The attempts of an event handler take the same way. Unless its queue keeps records, the move only counts them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, OrderedDict
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable, Sequence

@@ -5,8 +5,6 @@ summary's coverage, and are read when somebody first asks. That takes two passes
 those, and so is much quicker than the one that counts them all and stores how far it has come.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_right
 from collections.abc import AsyncGenerator, Iterator

@@ -5,8 +5,6 @@ A name stays for as long as the queue is loaded, as the counts of the task's job
 The ids of each task's newest jobs are kept as well, to count those that have yet to start.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

@@ -4,8 +4,6 @@ They are in their messages or dead letters. The queue decodes messages for that 
 a lasting backlog that would take long to decode then.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import suppress
 

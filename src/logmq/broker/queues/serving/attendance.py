@@ -1,7 +1,5 @@
 """Notices that a queue has no worker. It is looked at every second, so taking a job costs nothing extra."""
 
-from __future__ import annotations
-
 from logmq.broker.queues.core.queue import Queue
 
 _ABSENT_S = 3.0

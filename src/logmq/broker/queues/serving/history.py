@@ -1,7 +1,5 @@
 """How many attempts of a queue were done and how many failed, for each minute of the last day. It is not stored."""
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 

@@ -5,8 +5,6 @@ goes on without looking at any queue. That loses no wake-up: a queue with a job 
 leaves all lines and passes the wake-up on. The worker's next request starts afresh.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from msgspec.structs import replace

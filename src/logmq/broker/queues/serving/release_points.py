@@ -8,8 +8,6 @@
 Nothing here is stored. `core/holds.py` takes the points to the leaders of those partitions.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import NamedTuple, TypeAlias
 

@@ -4,8 +4,6 @@ A job that has passed the gate is sent only when its lock is durable. A single b
 its outcomes are durable. So each such job would wait for two commits, one after the other, and not share one.
 """
 
-from __future__ import annotations
-
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.state.values import Lock
 from logmq.wire.jobs import Taken

@@ -4,8 +4,6 @@ Celery acknowledges each task with a request of its own. If that gets its own co
 syncs instead of one. But waiting slows the workers down, so it stops when they fall behind.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from math import inf
 

@@ -1,7 +1,5 @@
 """A queue together with its intake and its dead letters, and the way from ready jobs to a worker's response."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress

@@ -3,8 +3,6 @@
 core/parking.py describes the states.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue

@@ -4,8 +4,6 @@ A change with a tag is stored as it is: as a MessagePack array that starts with 
 fields go at the end, with a default, so that stored rows stay readable. For the others, see rows.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TypeAlias
 

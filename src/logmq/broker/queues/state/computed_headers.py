@@ -1,7 +1,5 @@
 """The job headers that workers have computed. A message cannot change, so its queue keeps them beside it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec

@@ -4,8 +4,6 @@ They are spread over several dictionaries, because growing one with a million en
 These are plain dictionaries, since a million ids in an `OrderedDict` add 0.3 s to a garbage collection.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice

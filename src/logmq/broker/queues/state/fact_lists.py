@@ -3,8 +3,6 @@
 Other code reads a fact through these methods, or unpacks whole columns that are on their way to or from a row.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator
 from itertools import repeat
 from math import ceil

@@ -10,8 +10,6 @@ removing a job is a binary search and a short move, and runs of jobs are added, 
 Packed, some jobs are their three arrays one after the other, little-endian.
 """
 
-from __future__ import annotations
-
 import struct
 import sys
 from array import array

@@ -5,8 +5,6 @@ starts after the jobs that were ready before it. Otherwise each job of a long ba
 all other keys by the time it got its key, and would go first.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from itertools import accumulate, chain, islice

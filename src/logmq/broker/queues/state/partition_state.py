@@ -4,8 +4,6 @@ In each partition a queue has a cursor. The messages from there on have not been
 finished, which takes no memory, or in a gap that is still unread, or in exactly one collection of `PartitionState`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from operator import attrgetter

@@ -4,8 +4,6 @@ A partition starts with a plain `JobList`, which becomes part of the level for p
 read. So a queue without them runs none of this code.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from heapq import merge

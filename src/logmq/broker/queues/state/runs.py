@@ -1,7 +1,5 @@
 """What a queue keeps of a job's earlier runs, apart from their number: how they have ended, and its bookmark."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ between `ready`, `blocked`, `paced`, `parked` and `unreadable`, and between a de
 counterpart. A parked job that has given up its place is stored as gated, and moves from there to `parked`.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, defaultdict
 from collections.abc import Container, Iterable
 

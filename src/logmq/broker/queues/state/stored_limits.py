@@ -1,7 +1,5 @@
 """Gives the jobs that release 0.14 has cleared their limits. That release stores only exclusive keys with numbers."""
 
-from __future__ import annotations
-
 from logmq.broker.queues.state.facts import JobFacts
 from logmq.broker.queues.state.job_list import Columns
 from logmq.records.job_keys import NO_KEY, translate_short_form

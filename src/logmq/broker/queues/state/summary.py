@@ -8,8 +8,6 @@ The partitions have the number of a kind for each retrying or failed job. An upd
 snapshot consists of updates too. These are MessagePack arrays: a new field goes at the end and has a default.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import pairwise

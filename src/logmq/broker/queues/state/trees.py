@@ -8,8 +8,6 @@ A count changes with the row that moves the member, so the counts fit the jobs a
                 dead --> cancelled
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from copy import copy

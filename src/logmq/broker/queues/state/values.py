@@ -3,8 +3,6 @@
 They are stored as MessagePack arrays, so a new field goes at the end and has a default.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 

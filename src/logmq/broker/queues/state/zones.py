@@ -1,7 +1,5 @@
 """The zone map of a queue: bounds on the messages that it has searched but not read. This module does no I/O."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
 from itertools import pairwise

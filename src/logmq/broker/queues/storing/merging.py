@@ -5,8 +5,6 @@ two states, and each knows of finished jobs that the other does not. The one tha
 the jobs that the other has finished. Whatever else the other knew is given up, which can only repeat a job.
 """
 
-from __future__ import annotations
-
 from itertools import chain
 
 from logmq.broker.queues.state.changes import Finished

@@ -5,8 +5,6 @@ changes share one kind of row, `Scanned`. Every release sets a partition's curso
 that moves no cursor therefore repeats the current one: that of partition 0 if the change concerns the whole queue.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from operator import attrgetter
 from typing import Any

@@ -1,7 +1,5 @@
 """The rows that rebuild the state of a queue."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from copy import copy
 from functools import partial

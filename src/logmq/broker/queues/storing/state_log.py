@@ -15,8 +15,6 @@ Unreadable rows may come back. Until they do, or the operator gives them up, sna
 them are kept, and a later load merges the two states (merging.py).
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_right
 from collections.abc import Callable, Iterator

@@ -15,8 +15,6 @@ original is still known. The copy has the same key, value and time, and the head
 copy in milliseconds. Only the lookups of parents and duplicates use it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Which jobs some changes may have ended. A lookup of any other finished job need not wait until they are stored."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 from logmq.broker.queues.state.changes import Failed, Finished, Purged, Sought, Tagged

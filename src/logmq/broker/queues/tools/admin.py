@@ -1,7 +1,5 @@
 """What every tool needs of a queue: a state that is up to date, and the lists that have its jobs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterable, Sequence
 

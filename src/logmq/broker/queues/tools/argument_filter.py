@@ -4,8 +4,6 @@ A call stores the names of its positional arguments. Those of Celery and of rele
 found only by their positions. In a message that is not a call, such as an event, the name is that of a field.
 """
 
-from __future__ import annotations
-
 import json
 from functools import lru_cache
 from typing import Any, NamedTuple

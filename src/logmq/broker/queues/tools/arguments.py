@@ -3,8 +3,6 @@
 Nothing is parsed further than needed, so numbers keep their digits, and pickled bodies are never read.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from itertools import islice

@@ -1,7 +1,5 @@
 """How operators change jobs: they run them now, send dead letters back, and cancel jobs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection
 from itertools import groupby, starmap

@@ -4,8 +4,6 @@ Changing a job changes others: it passes its keys on, and ends or releases its c
 and the newest jobs are cancelled first, or a worker could start one of them between two steps.
 """
 
-from __future__ import annotations
-
 import asyncio
 from array import array
 from collections import defaultdict

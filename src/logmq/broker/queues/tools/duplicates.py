@@ -4,8 +4,6 @@ Retrying a merged call retries the job that does its work. Any other request sta
 The coroutines take all queues of the group, and also raise Damaged, Unavailable and UnknownTopic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Sums up the failed jobs and the activity of several queues: groups of failures, releases, and charts."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from contextlib import suppress

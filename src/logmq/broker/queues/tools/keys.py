@@ -1,7 +1,5 @@
 """Reports the keys for which the most jobs of a queue wait."""
 
-from __future__ import annotations
-
 from math import isclose
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Lists the jobs of a queue that are in one state, in the order of their ids."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import suppress

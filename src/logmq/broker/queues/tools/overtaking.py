@@ -3,8 +3,6 @@
 The queue forgets the keys of finished jobs. So this reads the keys of the messages that follow the failed events.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from logmq.broker.consuming.chunks import read

@@ -4,8 +4,6 @@ It never decides that a job matches. What it cannot judge, such as a compressed 
 candidate.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The report of a queue: its counts, partitions, workers and problems."""
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 

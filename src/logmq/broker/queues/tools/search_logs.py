@@ -4,8 +4,6 @@ A job that has not finished is found by its message, in a partition of the queue
 record (search_records.py). Both logs are in the order of time, so a search needs no index to begin with the newest.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from bisect import bisect_left

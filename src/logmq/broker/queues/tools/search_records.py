@@ -5,8 +5,6 @@ names a record by its job and its time. If the record has been moved by the next
 offset, so no record is skipped or found twice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import aclosing, suppress
 from operator import itemgetter

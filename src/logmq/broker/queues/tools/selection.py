@@ -1,7 +1,5 @@
 """Which jobs a search finds."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from msgspec.structs import astuple

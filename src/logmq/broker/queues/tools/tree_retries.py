@@ -1,7 +1,5 @@
 """Retries the failed members of a tree, and the jobs that have failed because the tree has."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack
 

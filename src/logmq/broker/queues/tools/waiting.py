@@ -1,7 +1,5 @@
 """Waits until jobs are finished or dead."""
 
-from __future__ import annotations
-
 import asyncio
 
 from logmq.broker.queues.lookup.by_id import find_done_job, find_job

@@ -1,7 +1,5 @@
 """Cancels the unfinished members of cancelled trees, in small steps. Members that have failed stay as they are."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 

@@ -10,8 +10,6 @@ Any change of the tree's members starts this again. Members in a topic without a
 their tree open only for some seconds, and then make it fail.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection
 from functools import partial

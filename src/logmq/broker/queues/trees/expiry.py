@@ -4,8 +4,6 @@ One retention of results after its end, a tree loses its deduplication ids. Its 
 dead, or a job that runs after the root may still need them.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from heapq import heappop, heappush

@@ -1,7 +1,5 @@
 """What the queues of a group store about each tree, seen as a whole."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Any

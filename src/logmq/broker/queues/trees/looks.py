@@ -1,7 +1,5 @@
 """Asks whether a group's outboxes have members of a tree, until a relay has looked and found none."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection
 from contextlib import suppress

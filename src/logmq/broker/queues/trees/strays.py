@@ -7,8 +7,6 @@ A send also creates a deleted topic again, and its client creates the queue only
 only if no queue has come for them within some seconds.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple

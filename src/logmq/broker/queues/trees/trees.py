@@ -1,7 +1,5 @@
 """The trees of one group. This module listens to the group's queues, and answers the gate and the tools."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from functools import partial

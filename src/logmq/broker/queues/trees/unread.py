@@ -4,8 +4,6 @@ A backlog is searched as bytes, and only once. For each chunk that has members, 
 until the queue has read the chunk. So a long backlog holds open only the trees that are in it. Nothing is stored.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, deque
 from collections.abc import Mapping, Sequence

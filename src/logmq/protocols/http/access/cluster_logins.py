@@ -5,8 +5,6 @@ each request. So nothing is stored that could be stolen or restored, and a login
 Brokers send each other only the cookie's hash.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 

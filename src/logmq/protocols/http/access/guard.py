@@ -11,8 +11,6 @@ Programs other than browsers send neither header and pass; sessions.py authentic
 A platform checks the broker's health under a name of its own. So the two probes answer any host, without the reason.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import socket

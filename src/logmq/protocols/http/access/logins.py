@@ -12,8 +12,6 @@ A request may have several such cookies: one from before TLS was turned on, or t
 The first that names a login counts, and a login or a logout ends them all.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections import OrderedDict

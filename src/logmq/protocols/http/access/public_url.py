@@ -4,8 +4,6 @@ The proxy says so in `X-Forwarded-Proto` and `X-Forwarded-Prefix`. They need no 
 and the cookie in the response to whoever has sent them.
 """
 
-from __future__ import annotations
-
 import re
 
 from starlette.requests import HTTPConnection

@@ -10,8 +10,6 @@ browser histories and logs (RFC 6750, 5.3). Only a webhook may have `?token=`, s
 but a URL, and only that of a user who cannot read the topic.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import re

@@ -3,8 +3,6 @@
 A handshake needs no login and grants nothing: its cookies and credentials are ignored, and the client logs in inside.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

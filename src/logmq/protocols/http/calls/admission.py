@@ -1,7 +1,5 @@
 """Checks common to all calls, made before the handler sees the request, according to the call's row in the table."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 

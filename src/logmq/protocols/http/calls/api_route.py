@@ -1,7 +1,5 @@
 """The description of a call of the HTTP API, used to route, to check, to audit and to document it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Any, Literal, TypeAlias

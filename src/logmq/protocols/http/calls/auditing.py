@@ -3,8 +3,6 @@
 Logins are audited in handlers/logins.py, and requests without a valid login in sessions.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from starlette.requests import Request

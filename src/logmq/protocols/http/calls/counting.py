@@ -1,8 +1,6 @@
 """Counts HTTP requests by call, with their errors and the time until the answer begins. Also reports them for the audit
 log."""
 
-from __future__ import annotations
-
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 

@@ -7,8 +7,6 @@
 The table of calls has the quota of each.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncIterable, AsyncIterator

@@ -1,7 +1,5 @@
 """Applies the translations of `wire/protocol_3.py` to the requests of its clients, and to the answers for them."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from urllib.parse import parse_qsl, urlencode
 

@@ -8,8 +8,6 @@ once has bytes waiting, not requests. Bytes that cannot be parsed are answered i
 the connection. Bodies have their own limits in bodies.py, where they can be answered like any other error.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from email.utils import formatdate

@@ -1,7 +1,5 @@
 """Checks the head of a request beyond its syntax, which the parser has checked. Pure functions on bytes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import TypeAlias

@@ -6,8 +6,6 @@ than the system call. Connections offer their output as an extension of the ASGI
 the usual way.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any, cast

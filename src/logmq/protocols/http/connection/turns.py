@@ -5,8 +5,6 @@
 A turn only reports that a response ends the connection; the connection decides how.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -3,8 +3,6 @@
 uvicorn's class for this is missing from its older releases, and lacks backpressure and pings in many later ones.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Examples of requests and answers, for the documentation of the calls."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass

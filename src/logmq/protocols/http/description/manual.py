@@ -3,8 +3,6 @@
 It is plain HTML, so that its policy can forbid all scripts. `BASE` stands for the broker's own URL.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The OpenAPI 3.1 document, generated from the table of calls and their types."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Iterable, Sequence

@@ -4,8 +4,6 @@
 64 bits wide, which many client generators do not assume.
 """
 
-from __future__ import annotations
-
 import types
 from collections.abc import Iterable
 from typing import Annotated, Any, Literal, Union, get_args, get_origin

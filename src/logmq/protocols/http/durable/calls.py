@@ -3,8 +3,6 @@
 `TABLE` gives each stream error its status, its code, and the header or parameter at fault.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from functools import wraps
 

@@ -1,7 +1,5 @@
 """Parses and checks the headers of Durable Streams requests."""
 
-from __future__ import annotations
-
 import re
 from datetime import datetime
 

@@ -8,8 +8,6 @@ A cursor counts intervals of 20 seconds. Clients send it back, so that a cache d
 polls forever.
 """
 
-from __future__ import annotations
-
 import re
 
 from logmq.protocols.http.problems import InvalidInput

@@ -11,8 +11,6 @@ New content is sent as `data`, followed by the reader's position as `control`:
 Content types other than text and JSON are sent as base64.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from base64 import b64encode

@@ -5,8 +5,6 @@ http_more    the number of a response          -> the next part of the raw body
 http_end     the number of a response          -> nothing: the rest is not needed
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from logmq.peers.link import Procedure

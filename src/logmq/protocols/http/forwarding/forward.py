@@ -1,7 +1,5 @@
 """Sends a whole request to another broker, and passes the response to the client as it arrives."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import suppress

@@ -4,8 +4,6 @@ The other broker fetches the answer piece by piece, and the handler waits if it 
 and no longer fetches it, the response is dropped after a while.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Access rules: list, add, remove."""
 
-from __future__ import annotations
-
 import msgspec
 from starlette.requests import Request
 from starlette.responses import Response

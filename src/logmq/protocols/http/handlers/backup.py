@@ -8,8 +8,6 @@ broker write to a path or connect to an address. The response is a row of object
     problem 93\n<a problem document>                      it is not
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing
 

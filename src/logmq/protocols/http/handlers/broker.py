@@ -1,7 +1,5 @@
 """The broker itself: its description, settings, statistics and health."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

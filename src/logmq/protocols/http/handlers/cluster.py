@@ -1,7 +1,5 @@
 """This broker's cluster: its live brokers, the leaders of its lanes, and how fast its services answer."""
 
-from __future__ import annotations
-
 from starlette.requests import Request
 from starlette.responses import Response
 

@@ -6,8 +6,6 @@ content security policy allows scripts, resources and requests only from this br
 the page as markup could do nothing.
 """
 
-from __future__ import annotations
-
 import gzip
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass

@@ -7,8 +7,6 @@
 The conversion continues if the client disconnects. The same request waits for it again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing

@@ -7,8 +7,6 @@
 The copy is cancelled if the client disconnects.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

@@ -1,7 +1,5 @@
 """The API's own documentation: for programs, and for people."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Durable streams: PUT creates one, POST appends or closes, DELETE deletes, GET reads or follows, HEAD describes."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 from functools import partial

@@ -1,7 +1,5 @@
 """The settings of a group, which it can have before it exists."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

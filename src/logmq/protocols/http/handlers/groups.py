@@ -4,8 +4,6 @@ A share group has queues instead of committed offsets. Setting its offsets moves
 of their unfinished jobs.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress

@@ -9,8 +9,6 @@ Progress is reported only while the work advances, so a client times out if the 
 If the client disconnects while jobs are being found, nothing is changed. Once all are found, the change goes on.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Coroutine
 from typing import Any

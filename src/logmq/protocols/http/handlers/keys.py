@@ -1,7 +1,5 @@
 """The newest record of a key, as from a table; all its records; and the hash that places a topic's keys."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 from functools import partial

@@ -1,7 +1,5 @@
 """The overrides of the limits that tasks share. They are stored among the settings of their group."""
 
-from __future__ import annotations
-
 import msgspec
 from starlette.requests import Request
 from starlette.responses import Response

@@ -1,7 +1,5 @@
 """Console logins: log in, log out, and show the current user."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import msgspec

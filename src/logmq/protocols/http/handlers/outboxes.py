@@ -1,7 +1,5 @@
 """Outboxes: the reports of relays, the list for operators, and cancelling refused rows."""
 
-from __future__ import annotations
-
 import msgspec
 from msgspec.structs import replace
 from starlette.requests import Request

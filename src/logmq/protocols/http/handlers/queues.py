@@ -1,7 +1,5 @@
 """Queues: their counts and workers, the jobs in each state, and retrying and cancelling jobs."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Sequence

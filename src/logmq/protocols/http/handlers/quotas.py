@@ -1,7 +1,5 @@
 """Quotas: how fast users may produce and read, for single users and by default."""
 
-from __future__ import annotations
-
 import msgspec
 from starlette.requests import Request
 from starlette.responses import Response

@@ -1,7 +1,5 @@
 """Records: produce in any of the formats, read, wait, download."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

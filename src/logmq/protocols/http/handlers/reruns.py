@@ -1,7 +1,5 @@
 """Runs a task's job again, by enqueueing a copy of its stored message. The arguments never leave the broker."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import msgspec

@@ -1,7 +1,5 @@
 """The calls of Confluent's REST Proxy that produce, and those with which its clients find the cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Schedules, which append a record to a topic at every tick."""
 
-from __future__ import annotations
-
 import msgspec
 from starlette.requests import Request
 from starlette.responses import Response

@@ -8,8 +8,6 @@
 A thread scans the log slice by slice, so that other requests are served meanwhile.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Literal

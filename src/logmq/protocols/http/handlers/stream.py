@@ -1,7 +1,5 @@
 """Live records of a topic, as Server-Sent Events or over a WebSocket, which can also produce."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

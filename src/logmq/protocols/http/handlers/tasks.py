@@ -1,7 +1,5 @@
 """All queues of an application together: its tasks, failures and workers, and searching and changing jobs."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from contextlib import suppress

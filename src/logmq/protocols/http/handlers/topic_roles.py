@@ -4,8 +4,6 @@ A user can give a topic any name, so a name alone never decides. A topic has a r
 topic in that role.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from logmq.broker.broker import BrokerCore

@@ -1,7 +1,5 @@
 """Topics: list, create, describe, alter, delete, empty."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -1,7 +1,5 @@
 """Transactions: records for several topics and the offsets of groups, stored atomically in one request."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 

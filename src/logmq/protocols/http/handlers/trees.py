@@ -1,7 +1,5 @@
 """Trees of jobs: their counts, and cancelling and retrying all their members."""
 
-from __future__ import annotations
-
 from starlette.requests import Request
 from starlette.responses import Response
 

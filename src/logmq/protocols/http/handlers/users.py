@@ -3,8 +3,6 @@
 Users may change their own password and tokens without any right.
 """
 
-from __future__ import annotations
-
 import msgspec
 from starlette.requests import Request
 from starlette.responses import Response

@@ -1,7 +1,5 @@
 """Webhooks: stores any request as one record, for senders whose requests the user cannot change."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from urllib.parse import unquote_to_bytes

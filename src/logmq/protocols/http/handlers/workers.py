@@ -1,7 +1,5 @@
 """The calls of a worker: take jobs, with a long poll, and say what became of them."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Sequence
 

@@ -11,8 +11,6 @@
 Everything is framed once, here, so that the same bytes can be written to every subscriber.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Sequence
 from typing import Protocol

@@ -3,8 +3,6 @@
 The `Hub` holds the feeds of a broker, and counts references to them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import NamedTuple, Protocol, cast
 

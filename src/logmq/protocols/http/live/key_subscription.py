@@ -1,7 +1,5 @@
 """A subscriber of one key. It reads by itself, at the pace of its client."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 

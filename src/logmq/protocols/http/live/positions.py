@@ -8,8 +8,6 @@ A stream resumes after the position in an id. -1 is before the first record. A p
 added later. With an epoch, the broker can tell whether it has lost some of the records before that position.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Reads a topic from given positions, samples the records if the subscriber set a rate, and encodes them as events."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Sequence

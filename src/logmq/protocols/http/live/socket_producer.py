@@ -7,8 +7,6 @@
 Responses have the order of the messages. Several are stored at a time, so that they share a commit.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

@@ -4,8 +4,6 @@ begin -> catching up -> served by a feed -> ended: the client left, the broker s
              ^----------------' its user has read more than its quota allows
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from enum import Enum

@@ -3,8 +3,6 @@
 The library takes some 6 us for each series, which is fine for some hundred of them; see series.py for the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import chain
 from math import inf

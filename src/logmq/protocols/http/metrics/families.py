@@ -6,8 +6,6 @@ its Grafana dashboards and alerts work; lag is in the unit of the topic's offset
 Source: https://github.com/danielqsj/kafka_exporter, https://prometheus.io/docs/practices/naming/.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal

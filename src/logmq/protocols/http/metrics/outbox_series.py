@@ -1,7 +1,5 @@
 """The metrics of outboxes, as text. Each is reported by the broker that coordinates its application's group."""
 
-from __future__ import annotations
-
 from logmq.broker.broker import BrokerCore
 from logmq.protocols.http.metrics.series import Lines, escape
 

@@ -1,7 +1,5 @@
 """The metrics of queues and their tasks, as text. Each queue is reported by the broker that coordinates it."""
 
-from __future__ import annotations
-
 from itertools import accumulate
 from typing import get_args
 

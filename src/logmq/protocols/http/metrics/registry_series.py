@@ -1,7 +1,5 @@
 """The metrics of the schema registry, as text. They are reported by the broker that has its table loaded."""
 
-from __future__ import annotations
-
 from logmq.broker.broker import BrokerCore
 from logmq.protocols.http.metrics.series import Lines
 

@@ -1,7 +1,5 @@
 """The metrics of schedules, as text. They are reported by the broker that sends the ticks."""
 
-from __future__ import annotations
-
 from logmq.broker.broker import BrokerCore
 from logmq.protocols.http.metrics.series import Lines
 

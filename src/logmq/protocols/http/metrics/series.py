@@ -5,8 +5,6 @@ The text is what the library would write, and the same in both of Prometheus' fo
 with whole numbers. It is built in slices, so that other clients are served in between.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence

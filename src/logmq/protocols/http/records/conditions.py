@@ -7,8 +7,6 @@ The timestamp tells a record from a later one at its offset, after a restore or 
 leave it out, and then concerns only the newest record.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import NamedTuple

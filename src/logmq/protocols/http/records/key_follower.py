@@ -8,8 +8,6 @@ A follower's position has the last record that it got from each partition, as PA
 The last record alone would not do, since a late write can take its place in the history before that one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import re

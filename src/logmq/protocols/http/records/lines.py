@@ -3,8 +3,6 @@
 An invalid line ends the request. Records stored before it stay, and the problem document has their number.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

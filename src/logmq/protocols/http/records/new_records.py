@@ -10,8 +10,6 @@ any other JSON       its text, unchanged
 Records can be sent as the broker returns them and as `logmq consume` prints them; what else these have is ignored.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from typing import TypeAlias

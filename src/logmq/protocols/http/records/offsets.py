@@ -1,7 +1,5 @@
 """What offsets count, and the ways in which a request can name an offset."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime
 

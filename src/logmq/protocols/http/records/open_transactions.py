@@ -1,7 +1,5 @@
 """The open transactions that hold readers back, as part of the responses about topics and groups."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from starlette.requests import Request

@@ -5,8 +5,6 @@ appends     0: [a, c]    1: [b]              one call, one commit (or one for ea
 placed      0/7      1/3      0/8            in the order of the records
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import ExitStack
 

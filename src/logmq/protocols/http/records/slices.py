@@ -6,8 +6,6 @@
 A splitter defines what a part is: a line, or a JSON object.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """What all calls of the registry have in common: rights, quotas, metrics and the audit log."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from starlette.requests import Request

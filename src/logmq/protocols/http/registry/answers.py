@@ -1,7 +1,5 @@
 """Responses in Confluent's format."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Reads the registry's requests. As in Confluent's registry, unknown parameters and fields are ignored."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, TypeVar
 from uuid import UUID

@@ -1,7 +1,5 @@
 """The table of the registry's calls, with their handlers and the rights that they need."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

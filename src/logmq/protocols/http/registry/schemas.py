@@ -1,7 +1,5 @@
 """The handlers of /schemas, and of what the registry says about itself."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 from starlette.requests import Request
 from starlette.responses import Response

@@ -1,7 +1,5 @@
 """The handlers of /config and /mode. Each serves a subject, or without one in the path the whole registry."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 

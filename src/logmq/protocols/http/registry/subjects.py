@@ -1,7 +1,5 @@
 """The handlers of /subjects and /compatibility."""
 
-from __future__ import annotations
-
 from starlette.requests import Request
 from starlette.responses import Response
 

@@ -1,7 +1,5 @@
 """Reads parameters and bodies, within bounds, and writes answers as JSON."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterable, AsyncIterator, Iterable, Mapping

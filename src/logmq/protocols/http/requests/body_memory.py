@@ -1,7 +1,5 @@
 """A request body's share of the memory in transit: while the body arrives, and from then on until its response."""
 
-from __future__ import annotations
-
 import asyncio
 
 from starlette.requests import HTTPConnection

@@ -1,7 +1,5 @@
 """Long polls and other slow work, cancelled when the client disconnects or the broker shuts down."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Content negotiation (RFC 9110, 12.5) and conditional requests."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from starlette.requests import Request

@@ -4,8 +4,6 @@
 /groups/eu%2Fbilling        the group eu/billing; decoded first, it would be another path
 """
 
-from __future__ import annotations
-
 import re
 from urllib.parse import quote, unquote
 

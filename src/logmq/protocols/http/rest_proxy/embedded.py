@@ -1,7 +1,5 @@
 """Keys and values embedded in a request: base64, any JSON, or text."""
 
-from __future__ import annotations
-
 import binascii
 from typing import Literal, TypeAlias
 

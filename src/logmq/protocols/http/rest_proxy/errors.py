@@ -3,8 +3,6 @@
 {"error_code": 40402, "message": "..."}      the code is a status, or a status followed by two digits
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

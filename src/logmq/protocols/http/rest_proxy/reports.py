@@ -4,8 +4,6 @@ A record is reported as soon as it is durable, so that a client can wait for tha
 invalid record does not prevent others from being stored: its report has the error.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 
 import msgspec

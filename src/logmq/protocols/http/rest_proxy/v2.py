@@ -4,8 +4,6 @@
 {"offsets": [{"partition": 1, "offset": 100, "error_code": null, "error": null}], "key_schema_id": null, ...}
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated
 

@@ -6,8 +6,6 @@
  "key": {"type": "BINARY", "size": 3}, "value": {"type": "JSON", "size": 13}}
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from typing import Annotated
 

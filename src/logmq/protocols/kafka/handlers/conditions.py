@@ -1,7 +1,5 @@
 """AppendIf (10005), a request of LogMQ's own. `wire/conditions.py` describes it."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

@@ -1,7 +1,5 @@
 """GetFencingTokens (10006), a request of LogMQ's own. `wire/fencing.py` describes it."""
 
-from __future__ import annotations
-
 import msgspec
 
 from logmq.errors import LogMQError, NotAuthorized

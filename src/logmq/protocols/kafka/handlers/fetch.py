@@ -7,8 +7,6 @@ compared instead of decoded, and a response is built once for all who want it.
 A consumer may have a session (fetch_sessions.py). If it has many partitions, only those that have changed are read.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

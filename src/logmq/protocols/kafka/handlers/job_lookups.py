@@ -1,7 +1,5 @@
 """LookUpJob (10008), a request of LogMQ's own. `wire/job_lookups.py` describes it."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

@@ -1,7 +1,5 @@
 """TakeJobs (10000), AcknowledgeJobs (10001) and StreamJobs (10003), which `job_messages.py` describes."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from functools import partial

@@ -4,8 +4,6 @@ acks=1 and acks=all (-1) mean the same: a commit with the durability of the sync
 failure closes the connection to alert the client, as in Kafka.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

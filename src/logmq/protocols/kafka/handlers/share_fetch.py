@@ -4,8 +4,6 @@ Clients send them to the leader of a partition. Any broker serves them, because 
 the queue. So a consumer loses no acknowledgement when a leader changes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """GetTopicVersion (10007), a request of LogMQ's own. `wire/topic_versions.py` describes it."""
 
-from __future__ import annotations
-
 import msgspec
 
 from logmq.errors import LogMQError

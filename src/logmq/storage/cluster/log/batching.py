@@ -1,7 +1,5 @@
 """What the pipeline holds before a commit: the contents of the next batch, when that is due, and who waits."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence

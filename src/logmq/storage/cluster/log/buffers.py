@@ -1,7 +1,5 @@
 """The bytes of an extent in the buffers that they came in: large appends are stored and cached without a copy."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from logmq.limits import KIB

@@ -4,8 +4,6 @@ An extent is *spare* once all recent readers of its log have passed it, or nobod
 share a small part of the cache, so a broker whose consumers keep up needs little memory.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from collections import OrderedDict

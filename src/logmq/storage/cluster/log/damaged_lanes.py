@@ -9,8 +9,6 @@ A log with records in 8 or 9 shows which of its offsets were in 7, and where it 
 it seems.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress

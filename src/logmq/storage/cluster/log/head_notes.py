@@ -10,8 +10,6 @@ be taken for garbage because it does not name them, and no number may be given o
 up to date. The notes also tell it which commits, and which version of the metadata, it must find.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """`KeyStorage` in the object store, under `keys/`. No lane refers to these objects, and garbage.py ignores them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress

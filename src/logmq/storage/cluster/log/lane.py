@@ -1,7 +1,5 @@
 """The state of a lane: commits are applied to it one by one, both by its leader and by a new leader that reads them."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass, field

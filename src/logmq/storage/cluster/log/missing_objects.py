@@ -1,7 +1,5 @@
 """Finds recent records whose objects are no longer in the object store, without reading any."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple

@@ -9,8 +9,6 @@ after the highest number that it may hold, and only blocks with a marker are lis
 the index to look for the object. In format 2, a segment's name is `segments/<incarnation>/<number>`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Awaitable, Callable

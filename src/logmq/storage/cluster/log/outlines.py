@@ -7,8 +7,6 @@ An extent has one checksum, so a part of it could not be verified. An outline ha
 part. It is made from verified bytes, and is only in memory.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import OrderedDict
 from collections.abc import Iterator

@@ -9,8 +9,6 @@ A page is never changed (paging.py), not even by a trim. Entries that end at or 
 ignored, and their objects may be gone.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_right
 from collections import OrderedDict

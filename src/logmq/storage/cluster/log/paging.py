@@ -4,8 +4,6 @@ A change writes new copies of the pages from the root down to the extents concer
 previous tree. It may be interrupted at any time: the previous tree remains valid until a checkpoint names the new root.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace

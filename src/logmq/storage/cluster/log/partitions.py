@@ -1,7 +1,5 @@
 """The known logs, and the lanes that hold their records: the state that pipeline, reader and maintenance share."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Mapping
 

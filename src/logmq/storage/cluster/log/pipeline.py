@@ -15,8 +15,6 @@ Nothing is acknowledged before its transaction. If this broker is declared dead,
 NotLeader if it was certainly not stored, Unavailable if nobody can know.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress

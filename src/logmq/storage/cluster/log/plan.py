@@ -7,8 +7,6 @@ committed, and a broker that can no longer commit discards its plan. A lane is o
 is in progress.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Reading committed records from the cache, or from ranges of objects, whose checksums are verified."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

@@ -6,8 +6,6 @@ concludes the same, since it reads the topics after the heads of its lanes. Each
 a list in the topic's key, and the last one makes it a batch topic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from logmq.errors import Throttled

@@ -6,8 +6,6 @@ difference who wrote the name: this broker after the former leader died, or the 
 over.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """Writes objects, again and again until they are known to be there."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -12,8 +12,6 @@ What a collector remembers only saves it work. Segments of format 2 are in no bl
 long as a checkpoint of that format exists.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections import defaultdict
 from collections.abc import Mapping, Sequence

@@ -7,8 +7,6 @@ garbage finds each new object either in a checkpoint or still out of its reach.
 How far a log is compacted is stored in the same checkpoint, so the next leader continues from there.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from itertools import groupby

@@ -11,8 +11,6 @@ Packs stay, since a leader may have moved records into one without a checkpoint 
 the brokers' own collection will read them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 
 from logmq.storage.cluster.formats import SEGMENTS, WAL, Extent, Head

@@ -10,8 +10,6 @@ searched: the few that have to move are listed beside the root. A cluster in whi
 work. As with compaction, the old objects remain valid until a checkpoint names the new ones.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_right
 from collections.abc import Container, Sequence

@@ -47,8 +47,6 @@ deleted much later. It does depend on leaders whether anything is collected: aft
 leader must write a checkpoint first, which it soon does if it lives.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

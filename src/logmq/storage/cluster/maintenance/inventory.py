@@ -4,8 +4,6 @@ An old cluster has tens of millions of objects. So their names are kept in a tem
 few megabytes of memory and moves the rest to a file without a name in `TMPDIR`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import AsyncIterator, Iterable, Iterator

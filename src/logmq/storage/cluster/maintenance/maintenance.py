@@ -1,7 +1,5 @@
 """What a leader does in the background: retention, checkpoints, segments, and garbage collection."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass

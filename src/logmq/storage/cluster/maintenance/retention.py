@@ -1,7 +1,5 @@
 """Where a log has to start according to its retention by age and size. Extents expire as a whole."""
 
-from __future__ import annotations
-
 from logmq.model import TopicSettings
 from logmq.storage.cluster.formats import Page
 from logmq.storage.cluster.log.lane import LaneLog

@@ -12,8 +12,6 @@ after a quarter of the time or size that is kept. So do those of a compacted log
 young to be compacted.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -8,8 +8,6 @@ The turn admits one applicant at a time, so of two that find no member, the seco
 Only availability depends on all this: commits are fenced as ever.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
 from contextlib import asynccontextmanager, suppress

@@ -4,8 +4,6 @@ The broker hands its lanes over and continues without any. The key stays until t
 stopped, so an interrupted command changes nothing: the drain continues, and can be undone.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

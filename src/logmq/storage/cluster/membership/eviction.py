@@ -17,8 +17,6 @@ with the same address is gone, if that ran in the same network namespace; elsewh
 more, and rejoins as if its lease had expired.
 """
 
-from __future__ import annotations
-
 import asyncio
 import platform
 from collections.abc import Callable, Mapping

@@ -9,8 +9,6 @@ the logs in its lanes and then strikes these lanes off the list; striking the la
 crashes in between, the lanes' next leader finds the key and drops the logs again, which does no harm.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """`Membership` of a cluster, from this broker's last view of it."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 

@@ -13,8 +13,6 @@ it wins move; when one leaves, only those that it had. Source: Thaler and Ravish
 Rendezvous", 1996. Hashes alone spread unevenly, so a broker joins under the best of many names.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field

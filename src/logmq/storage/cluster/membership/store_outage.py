@@ -11,8 +11,6 @@ take its lanes, and it rejoins when it reaches the store again. If the store is 
 step 2, and all lanes stay where they are.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

@@ -4,8 +4,6 @@ Every commit changes a head, but while each lane is served, a member needs only 
 together with the key `MOVED`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 

@@ -5,8 +5,6 @@ joining/verdicts/<name>/<incarnation>    empty if that member has reached the ap
 joining/turn                             the name of the applicant that was admitted last
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -18,8 +18,6 @@ Numbers have a fixed width, so that later names sort after earlier ones.
 etcd assigns a catalog's name before it is written. So an etcd that does not know the last name is outdated.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

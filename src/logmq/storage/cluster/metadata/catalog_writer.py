@@ -5,8 +5,6 @@ it before it is saved, but write no object until it is. If its author does not s
 a command, they do.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import suppress

@@ -10,8 +10,6 @@ An outdated `retention.ms` or `cleanup.policy` would destroy records within seco
 Only a recovery raises doubts where there were none, so they never appear while a broker runs.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

@@ -7,8 +7,6 @@
 Each topic has an entry of its own, since etcd limits the size of a value. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 

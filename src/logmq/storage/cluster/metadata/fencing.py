@@ -12,8 +12,6 @@ acknowledges is in the store before the recovery reads it, even if that broker w
 relies on consistent listings and on the rate of monotonic clocks, but not on conditional writes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Iterable

@@ -9,8 +9,6 @@ id, which the KV store holds too; if the two differ, nothing is written or delet
 A broker with a lower protocol number leaves the location alone: it would misread the objects, or report damage.
 """
 
-from __future__ import annotations
-
 import json
 
 from logmq.storage.cluster.formats import COUNTERS, FORMAT, LANES, OLDEST_FORMAT, decode_head

@@ -5,8 +5,6 @@ exists, THEN write the new heads. If no answer arrives there are three cases, wh
 carried out; it was not, and is sent again; or this broker was declared dead, and another one leads.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterable, Mapping
 from functools import partial

@@ -15,8 +15,6 @@ late the other arrives, as both compare the counters; and the token shows whethe
 A change of topics or entries returns only when it is in the object store too (catalog_writer.py).
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from base64 import urlsafe_b64encode

@@ -9,8 +9,6 @@ A starting broker of any version does the opposite: it announces itself, and the
 leads anything. So an older broker is either seen in (2), or it sees the mark from (1) and exits.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from logmq.errors import StartupError

@@ -1,7 +1,5 @@
 """The state of the cluster in its KV store: the living brokers, the drained ones, and which of them leads what."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping

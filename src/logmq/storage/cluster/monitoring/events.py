@@ -1,7 +1,5 @@
 """The cluster events that this broker has seen: brokers that joined, left or died, and failovers."""
 
-from __future__ import annotations
-
 import logging
 from collections import Counter, deque
 

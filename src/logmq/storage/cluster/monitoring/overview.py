@@ -1,7 +1,5 @@
 """The state of a cluster from its KV store and objects, for brokers and for tools."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

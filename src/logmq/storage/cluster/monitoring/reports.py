@@ -7,8 +7,6 @@
 The reports of dead brokers are ignored, and deleted by the next broker that makes its first report.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import deque

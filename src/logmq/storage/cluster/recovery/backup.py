@@ -10,8 +10,6 @@ last good copy, nor by one from another branch of the cluster's history (backup_
 into the object store of a cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial

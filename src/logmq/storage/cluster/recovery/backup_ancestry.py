@@ -14,8 +14,6 @@ A backup has these entries too. Earlier releases record no forks, but a recovery
 an epoch (metadata/epochs.py), which is therefore part of a branch's name. This module does no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

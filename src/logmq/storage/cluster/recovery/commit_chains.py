@@ -10,8 +10,6 @@ The last objects of a leader without a successor may or may not have been acknow
 spans several lanes counts for all of them or for none, since it may hold an atomic append.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress

@@ -13,8 +13,6 @@ A new run at a new address may be a copy, so the operator is asked first, unless
     continuity     JSON: a `Record`
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Iterable, Mapping

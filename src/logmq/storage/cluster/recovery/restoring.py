@@ -10,8 +10,6 @@ etcd counts as outdated until the very last transaction, so no broker starts on 
 that was interrupted is simply repeated.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterable, Iterator, Mapping

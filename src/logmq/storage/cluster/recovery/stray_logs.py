@@ -5,8 +5,6 @@ with a key can cause. Its label says where it belongs. If it has none, or that p
 own. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterator, Mapping
 from itertools import count

@@ -1,7 +1,5 @@
 """Counts the requests that an object store charges for. Deletions are free."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from logmq.model import Octets

@@ -1,7 +1,5 @@
 """Watches the size of a cluster's database, and for a second server that accepts writes, such as a former primary."""
 
-from __future__ import annotations
-
 import asyncio
 
 from logmq.diagnostics.log_relay import logger

@@ -4,8 +4,6 @@ Every call has a timeout and is sent once: the caller decides what a missing ans
 the cluster's name, so that several clusters can share an etcd.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from hashlib import sha256
 from typing import Any

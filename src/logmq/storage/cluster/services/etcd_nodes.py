@@ -8,8 +8,6 @@ gRPC hides its sockets, so the sign of a dead connection is a call that times ou
 channel (runtime/liveness.py), all channels are replaced. Calls on the old ones run on, so a wrong guess is cheap.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence

@@ -7,8 +7,6 @@ new lease, which the old leader does not know.
 Source: https://github.com/etcd-io/etcd/issues/15247
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from contextlib import suppress

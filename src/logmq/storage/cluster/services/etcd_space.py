@@ -1,7 +1,5 @@
 """Watches how full etcd is. Without auto-compaction it keeps every version of every head, and fills up in hours."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

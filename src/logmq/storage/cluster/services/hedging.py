@@ -5,8 +5,6 @@ Repeating one is safe, since a name always gets the same bytes. If the slower co
 collected as garbage, the next collection removes it again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable

@@ -1,7 +1,5 @@
 """Keeps the lease of this broker in etcd, without which the others consider it dead."""
 
-from __future__ import annotations
-
 import asyncio
 
 from logmq.diagnostics.log_relay import logger

@@ -1,7 +1,5 @@
 """A lock in etcd for recoveries and backups. It has a lease, so a holder that crashes releases it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """The address at which other brokers reach this one, if it listens on every interface."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import closing, suppress

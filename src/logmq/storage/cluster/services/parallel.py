@@ -1,7 +1,5 @@
 """Background work on many logs or objects, a few at a time, which hides the latency of the object store."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
 from typing import TypeVar

@@ -1,7 +1,5 @@
 """Makes the refusals of the object store known. The code that meets one keeps retrying, as somebody may fix it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager

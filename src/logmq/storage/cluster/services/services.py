@@ -4,8 +4,6 @@ Either may answer late or never. Then it is unknown whether a request was carrie
 later. Callers must be correct in each of these cases.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial

@@ -4,8 +4,6 @@ The broker may be writing meanwhile. It writes a merged object before it deletes
 vanished is found by listing again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence

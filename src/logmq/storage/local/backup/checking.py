@@ -1,7 +1,5 @@
 """Checking the records that are uploaded against their index, so that damage in the broker's own log is noticed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from logmq.records.checksum import crc32c

@@ -3,8 +3,6 @@
 Requests are repeated until they are answered. Meanwhile nothing piles up but the logs themselves.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable

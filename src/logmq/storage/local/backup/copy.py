@@ -1,7 +1,5 @@
 """A one-off backup. The broker makes its objects, and whoever asks for them writes them to a store."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
 from secrets import token_hex

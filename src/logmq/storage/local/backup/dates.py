@@ -1,7 +1,5 @@
 """The date by which history expires. Deleting cannot be undone, so a date that has jumped forward is doubted."""
 
-from __future__ import annotations
-
 from logmq.runtime.clock import Clock
 
 

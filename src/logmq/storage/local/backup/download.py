@@ -3,8 +3,6 @@
 Pieces that a file has already, with the right checksum, are not fetched. That is how an interrupted restore resumes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -21,8 +21,6 @@ The version is the protocol number, so an older broker refuses the backup as it 
 change has all of each changed log. A note of a sweep may have no header.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 import zlib

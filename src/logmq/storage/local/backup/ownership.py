@@ -18,8 +18,6 @@ is gone. Their tokens are *inherited*, and continuing from an inherited token ne
              It is padded to one sector. A copy follows in the next sector, except in files of releases before 0.11.1
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Putting the bytes of many streams into few objects, so that requests do not grow with the number of partitions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import count
 from operator import itemgetter

@@ -6,8 +6,6 @@ these, and no others.
     restoring   the line "LogMQ is restoring these files", then one name per line. Each attempt adds to them.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection
 from pathlib import Path

@@ -9,8 +9,6 @@ The result looks as if the broker had been stopped cleanly. Bytes that the backu
 the index, so reading them fails with an error that names their offsets, and all others are served.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing

@@ -4,8 +4,6 @@ A round takes a snapshot and uploads the bytes up to it. If files vanish before 
 others, and then takes another snapshot, for which little is left to do.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial

@@ -5,8 +5,6 @@ up until that file was. So the replacement waits for the upload, and points cont
 waits only while the backup keeps up: otherwise there is nothing to gain, and the broker must not depend on the store.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress

@@ -1,7 +1,5 @@
 """The object store of a backup: connecting to it, and giving up on it."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -12,8 +12,6 @@ The packs grow with the data, so they are listed only after a start and for a sw
 block of packs has. The next one opens only the blocks whose packs are different, or have a stream that must go.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Adding points to a backup, as the owner of one generation."""
 
-from __future__ import annotations
-
 from secrets import token_hex
 
 from logmq.storage.local.backup.catalog import Found, find_point, find_point_to_continue, list_objects

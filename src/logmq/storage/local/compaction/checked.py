@@ -1,7 +1,5 @@
 """Small notes with a checksum before them: 8 hex digits of their crc32c, a space, and the note."""
 
-from __future__ import annotations
-
 from logmq.records.checksum import crc32c
 
 

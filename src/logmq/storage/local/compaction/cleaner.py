@@ -11,8 +11,6 @@ The caller lets nothing else change the log's segments between the announcement 
 right for itself: of any key, only records that a later one outdates are gone.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Collection, Iterator
 from itertools import chain, pairwise

@@ -6,8 +6,6 @@
 Afterwards the name of the file tells where the log starts, even if all other files are lost.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from logmq.errors import Damaged

@@ -4,8 +4,6 @@ A segment may have nothing else. Kafka's clients mistake a response without reco
 more bytes the next time, and give up at some point. So what they read always has a record, if there is one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -6,8 +6,6 @@ Without it, or if it does not fit the logs, they are compacted from their start 
 longer. A log stays in it when its policy changes, which tells that it may have fewer records than offsets.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from logmq.storage.compaction.due import Compacted

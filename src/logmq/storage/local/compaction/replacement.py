@@ -17,8 +17,6 @@ A directory may have been copied while this happened. So the note is only follow
 there. Otherwise nothing is touched but the work files.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from logmq.model import TopicPartition

@@ -1,7 +1,5 @@
 """Writing a compacted segment into two work files: its batches, and their index."""
 
-from __future__ import annotations
-
 from logmq.limits import MIB
 from logmq.model import TopicPartition
 from logmq.storage.compaction.outdated import check_adjoining

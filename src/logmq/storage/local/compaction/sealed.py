@@ -3,8 +3,6 @@
 Everything is checked: by the index, by the checksum of each batch, and by its place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from logmq.errors import Damaged

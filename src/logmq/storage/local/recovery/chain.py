@@ -1,7 +1,5 @@
 """Reading the journal back: which commits came after the checkpoint, and which of them are valid."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from msgspec import Struct, field

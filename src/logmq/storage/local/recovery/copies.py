@@ -9,8 +9,6 @@ Normally `meta.sqlite` says what they are, and `finish_switches` gives them the 
 Such a decision deletes no records. The logs that lose are renamed to `.torn` files, which every start reports.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 

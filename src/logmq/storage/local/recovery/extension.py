@@ -8,8 +8,6 @@ Frames have no checksum of their own. If the journal once had theirs and a flipp
 not trusted but recorded as damaged, and stay where they are.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 
 from logmq.diagnostics.log_relay import logger

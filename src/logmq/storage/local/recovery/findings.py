@@ -1,7 +1,5 @@
 """The result of recovering local files, for the banner and for the log."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from logmq.diagnostics.log_relay import logger

@@ -5,8 +5,6 @@ say topic and partition, the bytes say the format, and the indexes, where there 
 knows the logs. Settings cannot be found again; the topics get the defaults.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """What a data directory holds at a start, and the report of what the start finds and does."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """Steps 1 to 4 of a recovery: opening each log up to its end."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from logmq.model import INTERNAL_TOPICS, TopicPartition

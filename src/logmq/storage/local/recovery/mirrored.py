@@ -1,7 +1,5 @@
 """Writes the segments of an internal table again that a copy of a running broker lacks, from the table's mirror."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import closing
 from itertools import groupby

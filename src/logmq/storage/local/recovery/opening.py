@@ -6,8 +6,6 @@ than that, the offsets up to there are reported as damaged, and the log continue
 is given twice, and a file that is put back fits again.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Mapping
 from itertools import takewhile

@@ -1,7 +1,5 @@
 """Finding the producers and transactions of a log in its records, where the checkpoint does not know them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from logmq.diagnostics.log_relay import logger

@@ -14,8 +14,6 @@ until the new checkpoint is in place, it writes only what the journal still hold
 the checkpoint: the logs are served, and appends are refused until there is.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from concurrent.futures import Executor
 

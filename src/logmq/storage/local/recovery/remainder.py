@@ -8,8 +8,6 @@ A journal that was written with a sync interval, or by the first version of LogM
 bytes may also belong to a commit that a power cut has torn, so all of them are set aside.
 """
 
-from __future__ import annotations
-
 from logmq.model import TopicPartition
 from logmq.storage.local.log import PartitionLog
 from logmq.storage.local.names import log_name

@@ -1,7 +1,5 @@
 """Finding records in the bytes of a log itself, where its index, the checkpoint or the journal do not have them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Replaying the journal: what commits appended after the checkpoint is written to the logs again, or checked there."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Mapping, Sequence
 

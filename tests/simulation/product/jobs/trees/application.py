@@ -1,7 +1,5 @@
 """The application whose tasks enqueue further tasks, and its workers with their relays."""
 
-from __future__ import annotations
-
 import asyncio
 import traceback
 from collections.abc import Sequence

@@ -12,8 +12,6 @@ model.py         the rules that a history has to follow; facts.py works out when
 planted_bugs.py  the bugs that the model has to find, with their scenarios
 """
 
-from __future__ import annotations
-
 import asyncio
 import traceback
 from collections.abc import Awaitable, Callable, Iterator, Sequence

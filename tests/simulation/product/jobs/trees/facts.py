@@ -3,8 +3,6 @@
 Where a fault leaves something open, the facts assume what is best for the product. So each violation is a real one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import inf
 

@@ -1,7 +1,5 @@
 """What the tasks, the application and the operator have done with trees, and what they were told, in true time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ Each rule is a function whose docstring is the promise. The rules compare what i
 have recorded, and with what the queues say about each single job.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from math import inf

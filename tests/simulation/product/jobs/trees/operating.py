@@ -1,7 +1,5 @@
 """The operator, who watches, cancels and retries trees, and at the end asks about every single job."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import suppress

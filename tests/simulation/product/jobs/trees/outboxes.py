@@ -7,8 +7,6 @@ reports and answers the questions of trees. These parts are simulated:
 - The relay's threads are greenlets, and it uses the session of its worker's `AsyncClient`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Coroutine, Sequence

@@ -1,7 +1,5 @@
 """Bugs that are put into trees on purpose, each with a scenario in which the model has to find it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice

@@ -4,8 +4,6 @@ All trees of a program follow one *plan*, so they use the same deduplication ids
 who import the same site.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, fields, replace
 from random import Random
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Generated trees on the whole product, judged by the model, which also has to find each planted bug."""
 
-from __future__ import annotations
-
 import pytest
 from tests.simulation.product.jobs.planted_bugs import PlantedBug
 from tests.simulation.product.jobs.program import Step

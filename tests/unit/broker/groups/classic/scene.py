@@ -1,7 +1,5 @@
 """A stage for a classic group: members are strings, time is moved by hand, and each request must be answered once."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from logmq.broker.groups.caller import Caller

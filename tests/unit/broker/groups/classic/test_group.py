@@ -1,7 +1,5 @@
 """The classic group: the answers to each request, and their time. Time is moved by hand."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 

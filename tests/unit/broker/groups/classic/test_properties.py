@@ -1,7 +1,5 @@
 """A classic group keeps its guarantees whatever its members do, in any order."""
 
-from __future__ import annotations
-
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule

@@ -1,7 +1,5 @@
 """Static members (KIP-345): a process that restarts with its instance id takes its old place."""
 
-from __future__ import annotations
-
 from tests.unit.broker.groups.classic.scene import REBALANCE_MS, SESSION_MS, Scene, request, subscription
 
 from logmq.broker.groups.caller import Caller

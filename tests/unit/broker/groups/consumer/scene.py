@@ -4,8 +4,6 @@ Clients begin to read what they are told to at once, and stop when they say so: 
 fetch, whatever the group believes.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """The assignors: every partition once, equal shares, few moves."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """A classic group that becomes a consumer group while its members read: old members stay, new ones join."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 from random import Random

@@ -1,7 +1,5 @@
 """Consumer groups (KIP-848) as a state machine: joining, reconciling, leaving, expiring, fencing."""
 
-from __future__ import annotations
-
 import pytest
 from tests.unit.broker.groups.consumer.scene import REBALANCE_MS, SESSION_MS, Stage
 

@@ -1,7 +1,5 @@
 """Regular expressions for topics: the syntax of RE2 that is useful for names, in bounded time."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Whatever consumers do, in any order, no partition is read by two of them, and the group settles."""
 
-from __future__ import annotations
-
 import json
 
 from hypothesis import settings

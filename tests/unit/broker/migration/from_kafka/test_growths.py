@@ -1,7 +1,5 @@
 """Where a topic has grown, as told by its keys alone."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import defaultdict
 from random import Random

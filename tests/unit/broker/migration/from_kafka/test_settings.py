@@ -1,7 +1,5 @@
 """Kafka's topic settings as LogMQ's."""
 
-from __future__ import annotations
-
 from logmq.broker.migration.from_kafka.admin import SourceSetting
 from logmq.broker.migration.from_kafka.settings import translate
 from logmq.config.kinds import INT64_MAX

@@ -1,7 +1,5 @@
 """What is beyond LogMQ's limits is named before anything is copied."""
 
-from __future__ import annotations
-
 from logmq.broker.migration.from_kafka.admin import SourceGroup, SourceTopic
 from logmq.broker.migration.from_kafka.commits import Commit
 from logmq.broker.migration.from_kafka.settings import Translation

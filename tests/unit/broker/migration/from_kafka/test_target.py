@@ -1,7 +1,5 @@
 """Records become batches, and batches are stored at their offsets."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """Trees on a rig: jobs are named by numbers, and a tree by the number of its root."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from typing import Any

@@ -1,7 +1,5 @@
 """A tree ends when no member is unfinished or on its way, and a last step waits for that."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

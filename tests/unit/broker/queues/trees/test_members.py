@@ -1,7 +1,5 @@
 """What becomes of the members of a tree, and how they are counted."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from typing import Any

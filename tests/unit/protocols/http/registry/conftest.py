@@ -1,7 +1,5 @@
 """A client of the schema registry."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Schemas and calls for the tests of the schema registry."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Access rules, quotas and the audit log cover subjects."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import AsyncIterator

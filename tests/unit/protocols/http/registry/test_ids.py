@@ -1,7 +1,5 @@
 """An id is never given to another schema. tests/integration/test_schema_registry.py has restores and lost files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Configs, modes and imports."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from uuid import UUID

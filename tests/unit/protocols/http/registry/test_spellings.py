@@ -1,7 +1,5 @@
 """A schema is found in the spelling in which a client sends it back, and an import keeps what cannot be parsed."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

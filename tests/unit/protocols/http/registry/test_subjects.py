@@ -1,7 +1,5 @@
 """Confluent's API for subjects, versions and schemas."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """A compacted topic under test: what was written to it, and what must be left of it."""
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.contract.stores import Bench

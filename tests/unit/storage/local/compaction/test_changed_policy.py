@@ -1,7 +1,5 @@
 """A log that was compacted is treated as such after its policy has changed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from msgspec.structs import replace

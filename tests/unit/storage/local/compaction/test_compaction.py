@@ -1,7 +1,5 @@
 """Log compaction of the local engine, from the outside."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

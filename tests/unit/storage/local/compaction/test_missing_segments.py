@@ -1,7 +1,5 @@
 """A compacted log starts without one of its segments, which is put back later."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -7,8 +7,6 @@ constant that was never valid input: it gives way to the reader's default. After
 no longer fits (outdated_nones.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Finds the marked fields of some JSON in the models that were made of it, and those that the models refuse."""
 
-from __future__ import annotations
-
 from collections.abc import Set
 from contextlib import suppress
 from typing import Any

@@ -9,8 +9,6 @@ That is the same JSON to any other reader, such as an HTTP client, and strings c
 In memory it is a *tree* of dicts, lists and scalars, with an `Unset` in place of each marked value.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from enum import Enum

@@ -1,7 +1,5 @@
 """Marks the unset fields in the JSON of any value, whatever its models do when they write or read it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -4,8 +4,6 @@ Validation may fail in any way and need not name the field, so the misfits are f
 out, and then put back, one field at a time. Those that the model accepts stay as they are stored.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import suppress

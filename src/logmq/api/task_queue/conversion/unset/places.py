@@ -1,7 +1,5 @@
 """Matches the parts of a value's JSON with the fields that its type declares, for a reader that has no value yet."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence, Set
 from dataclasses import is_dataclass

@@ -1,7 +1,5 @@
 """In a `TestCase`, a task's `on_commit` callbacks run after the task. They still need the task's context variables."""
 
-from __future__ import annotations
-
 from contextvars import ContextVar
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Treats each job as Django treats a request, and keeps a forked process off its parent's connections."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Iterator

@@ -3,8 +3,6 @@
 No other connection sees the rows in the test's transaction, and with SQLite no other could add one.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager

@@ -1,7 +1,5 @@
 """Makes sure that the logs and the telemetry of a worker process arrive."""
 
-from __future__ import annotations
-
 import logging
 import pickle
 import queue

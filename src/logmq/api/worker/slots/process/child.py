@@ -1,7 +1,5 @@
 """A worker process, which runs one job at a time on its main thread."""
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import gc

@@ -4,8 +4,6 @@ It must not flush a file to which another thread of the parent was writing durin
 thread's data, or wait for its lock for ever. The parent finds those out afterwards, and tells it in shared memory.
 """
 
-from __future__ import annotations
-
 import gc
 import io
 import mmap

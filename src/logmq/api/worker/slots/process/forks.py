@@ -5,8 +5,6 @@ run exit handlers, or to prepare the queues and locks of `multiprocessing` after
 private names. If they change, `test_work_children.py` fails.
 """
 
-from __future__ import annotations
-
 import atexit
 import multiprocessing
 import multiprocessing.util

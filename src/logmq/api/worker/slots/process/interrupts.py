@@ -8,8 +8,6 @@ An exception in the middle of a query would leave its connection unusable for th
 the query has been cancelled, and the driver has read the server's answer.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import os
 import pickle

@@ -1,7 +1,5 @@
 """The memory that a worker process uses itself, without what it shares with its parent."""
 
-from __future__ import annotations
-
 import mmap
 import sys
 from contextlib import suppress

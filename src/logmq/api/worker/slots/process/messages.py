@@ -24,8 +24,6 @@ itself, are tuples because a pickle takes several times as long if it names a cl
 Both sides have the same version of LogMQ (versions.py), so these messages may change freely.
 """
 
-from __future__ import annotations
-
 import pickle
 import struct
 import traceback

@@ -11,8 +11,6 @@ when its pipe closes. It imports only the standard library. The pipe has two kin
     7                    number 7 has ended
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -4,8 +4,6 @@ The driver and the channels to the children are on the client's event loop. The 
 children, since that blocks, and since a forked process continues the thread that has forked it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import logging

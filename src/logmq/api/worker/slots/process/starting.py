@@ -1,7 +1,5 @@
 """Starts the children of a worker with the start method of `multiprocessing`, and paces the attempts if that fails."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import pickle

@@ -12,8 +12,6 @@ threads have taken since. It answers one request at a time:
 To a job, the template is its parent process. So it reports the signals that it gets, on a second socket.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

@@ -6,8 +6,6 @@ child then exits before it unpickles anything else, and its parent stops.
 A parent of any version may name `exit_if_other_version` and expect `EXIT_CODE`, so these two must stay as they are.
 """
 
-from __future__ import annotations
-
 import importlib
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The URL of a database, as libpq defines it, with one more parameter: `schema`."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping

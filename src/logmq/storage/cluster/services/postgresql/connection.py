@@ -4,8 +4,6 @@ It uses psycopg's wrapper of libpq instead of cursors, which cancel their statem
 cancelled. A commit that is cancelled while it waits for a synchronous standby takes effect without that standby.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

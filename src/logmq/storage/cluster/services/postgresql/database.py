@@ -5,8 +5,6 @@ revisions again. So each call names the server and the highest revision that thi
 refuses it if either is wrong. To continue on another server, a broker connects and joins its cluster anew.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import closing, suppress

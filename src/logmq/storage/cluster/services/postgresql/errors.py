@@ -1,7 +1,5 @@
 """What PostgreSQL's errors mean to callers and to operators."""
 
-from __future__ import annotations
-
 from logmq.storage.objects.contract import ServiceRefused, ServiceTimeout, StoreFull
 
 READ_ONLY = (

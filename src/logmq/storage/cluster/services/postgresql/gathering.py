@@ -1,7 +1,5 @@
 """Combines the reads that begin in one turn of the event loop into one statement."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Generic, TypeVar

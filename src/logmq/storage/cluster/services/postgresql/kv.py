@@ -1,7 +1,5 @@
 """`KVStore` and `Presence` on PostgreSQL. Every call is sent once: the caller decides what a missing answer means."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 

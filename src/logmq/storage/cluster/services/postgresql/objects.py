@@ -1,7 +1,5 @@
 """`Objects` on PostgreSQL: one row for each object."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from logmq.limits import GIB, KIB, MIB

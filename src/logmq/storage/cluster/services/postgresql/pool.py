@@ -4,8 +4,6 @@ A statement takes the first connection that becomes free, whether that is a new 
 connection limit a broker carries on with those that it has, even with one. Of two or more, one is left for the lease.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable

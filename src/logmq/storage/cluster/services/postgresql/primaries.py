@@ -1,7 +1,5 @@
 """Chooses among the servers in an address. libpq takes the first that accepts writes, which may be a former primary."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Creates a cluster's schema, checks its version, and identifies the server that has it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from importlib.resources import files
 from typing import NamedTuple

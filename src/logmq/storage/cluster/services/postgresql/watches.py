@@ -4,8 +4,6 @@ LISTEN could not replace it: poolers and reconnections lose notifications silent
 accusation is evicted (see membership/eviction.py).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass

@@ -41,7 +41,7 @@ KEPT = {
         "integration/python/results/test_job_lookups.py": "LOOKUP_TIME_MAX_S _FALL_BACK_AFTER_S",
         "integration/python/tasks/test_daily_work.py": "_LISTING_TIME_S",
         "integration/python/failures/test_task_failures.py": "_MOVE_WAIT_S JOB_SEARCH_TIME_S",
-        "integration/test_described_numbers.py": "COUNT_TIME_MAX_S",
+        "integration/cli/test_described_numbers.py": "COUNT_TIME_MAX_S",
     },
     "the test counts or orders the steps of real threads, which this timer would change at any moment": {
         "integration/celery/test_costs.py": (

@@ -45,7 +45,7 @@ def test_what_differs_works(tmp_path: Path) -> None:
 @pytest.mark.timeout(600)
 def test_the_first_five_minutes_work(tmp_path: Path) -> None:
     """The README's first commands."""
-    run(tmp_path, "tests/integration/test_first_five_minutes.py")
+    run(tmp_path, "tests/integration/manual/test_first_five_minutes.py")
 
 
 @pytest.mark.long

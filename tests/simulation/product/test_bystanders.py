@@ -1,6 +1,6 @@
 """A good client never waits for one that misbehaves, or for the timeout that ends it.
 
-Computing takes no virtual time, so `tests/integration/test_misbehaving.py` limits the broker's processor time.
+Computing takes no virtual time, so `tests/integration/serving/test_misbehaving.py` limits the broker's processor time.
 """
 
 import asyncio

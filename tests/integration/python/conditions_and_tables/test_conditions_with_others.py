@@ -4,7 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from confluent_kafka import Producer
-from tests.integration.test_examples_together import run_page
+from tests.integration.manual.test_examples_together import run_page
 from tests.unit.cli.example_lines import logmq as command
 
 import logmq

@@ -1,4 +1,4 @@
-"""An id is never given to another schema. tests/integration/test_schema_registry.py has restores and lost files."""
+"""An id is never given to another schema. tests/integration/schemas has restores and lost files."""
 
 from pathlib import Path
 from typing import Any

@@ -20,7 +20,7 @@ import logmq.testing
 
 pytestmark = pytest.mark.needs("promtool")
 
-RULES = Path(__file__).parents[2] / "deploy" / "prometheus" / "alerts.yml"
+RULES = Path(__file__).parents[3] / "deploy" / "prometheus" / "alerts.yml"
 OF_WORK = ("logmq_queue_", "logmq_task_", "logmq_group_", "logmq_schedule_", "logmq_request_errors", "logmq_problems")
 """The other metrics describe the machine on which the test runs."""
 SCRAPE_S = 120

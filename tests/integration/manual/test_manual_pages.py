@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 from tests.integration.broker import BrokerProcess
-from tests.integration.shells import shell
+from tests.integration.manual.shells import shell
 
-DOCS = Path(__file__).parents[2] / "docs" / "start"
+DOCS = Path(__file__).parents[3] / "docs" / "start"
 TUTORIAL = (DOCS / "tutorial.md").read_text()
 
 

@@ -20,7 +20,7 @@ from tests.support.waiting import until
 from logmq import Client
 from logmq.config import load_config
 
-DEPLOY = Path(__file__).parents[2] / "deploy"
+DEPLOY = Path(__file__).parents[3] / "deploy"
 COMPOSE = yaml.safe_load((DEPLOY.parent / "compose.yaml").read_text())
 DASHBOARD: dict[str, Any] = json.loads((DEPLOY / "grafana" / "logmq.json").read_text())
 ALERTS: list[dict[str, Any]] = yaml.safe_load((DEPLOY / "prometheus" / "alerts.yml").read_text())["groups"][0]["rules"]

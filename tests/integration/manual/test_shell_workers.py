@@ -11,7 +11,7 @@ import pytest
 from tests.integration.broker import BrokerProcess
 from tests.support.waiting import until
 
-DOCS = Path(__file__).parents[2] / "docs" / "reference"
+DOCS = Path(__file__).parents[3] / "docs" / "reference"
 SEND = "#!/bin/sh\ncat > job\n[ -e failed ] || { touch failed; exit 1; }\ncat job >> sent\n"
 """Fails for its first job."""
 

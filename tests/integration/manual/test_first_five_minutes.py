@@ -17,10 +17,10 @@ from pathlib import Path
 
 import pytest
 from tests.integration.broker import BrokerProcess, environment
+from tests.integration.manual.shells import shell
 from tests.integration.output import Output
-from tests.integration.shells import shell
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 
 
 def suggestion(broker: BrokerProcess) -> str:

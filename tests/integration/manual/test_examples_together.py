@@ -10,7 +10,7 @@ from tests.unit.cli.example_lines import run_line
 
 from logmq.testing import Broker
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 PAGES = [
     f"docs/{name}.md" for name in ("start/tutorial", "start/concepts", "events/sending-and-reading", "reference/cli")
 ]

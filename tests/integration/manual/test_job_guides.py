@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 from tests.integration.broker import environment
-from tests.integration.shells import shell
-from tests.integration.test_examples_together import ROOT, examples
+from tests.integration.manual.shells import shell
+from tests.integration.manual.test_examples_together import ROOT, examples
 
 from logmq.testing import Broker
 

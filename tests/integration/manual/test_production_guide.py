@@ -5,7 +5,7 @@ import tomllib
 
 import pytest
 from tests.integration.broker import BrokerProcess
-from tests.integration.shells import shell
+from tests.integration.manual.shells import shell
 from tests.needs import ROOT
 from tests.support.waiting import until
 

@@ -7,8 +7,8 @@
 VENV := .venv
 BIN := $(VENV)/bin
 
-# The virtual environment uses the first of these interpreters that is new enough. The tests need lz4, which has no build
-# for Python 3.15 yet, so this and .python-version prefer 3.14.
+# The virtual environment uses the first of these interpreters that is new enough. A few tests need lz4, which has no build
+# for Python 3.15 yet. They skip there, so this and .python-version prefer 3.14.
 PYTHON ?= python3.14 python3 python3.15
 # Flags for `logmq serve` or `mkdocs serve`, for pytest, and for `python -m bench`.
 ARGS ?=

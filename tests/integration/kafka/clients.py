@@ -6,6 +6,7 @@ What no package of Python brings (.ci/kafka-clients installs it) lies in $KAFKA_
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -73,6 +74,7 @@ CLIENTS: tuple[Client, ...] = (
     Client(
         "kafka-python",
         _python("kafka_python_driver"),
+        codecs=tuple(codec for codec in CODECS if codec != "lz4" or find_spec("lz4")),  # Python 3.15 lacks the package
         lacks=frozenset({"new-protocol", "null-header"}),
     ),
     Client(

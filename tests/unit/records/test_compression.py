@@ -8,7 +8,6 @@ from functools import partial
 from random import Random
 
 import cramjam
-import lz4.frame
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -17,6 +16,11 @@ from logmq.records.batches import Compression
 from logmq.records.compression import CannotDecompress, ExpandsTooMuch, compress, decompress, has_parts, may_have_parts
 
 CODECS = list(Compression)[1:]
+
+
+def lz4_frame(data: bytes, **options: bool) -> bytes:
+    """As the reference implementation compresses. Skips the test on a Python for which that has no build."""
+    return pytest.importorskip("lz4.frame").compress(data, **options)
 
 
 def xerial(data: bytes, block_size: int = 100) -> bytes:
@@ -124,7 +128,7 @@ def test_all_members_and_frames_are_read(compression: Compression) -> None:
 def test_lz4_frames_with_optional_fields_are_told_apart(option: str) -> None:
     """A skippable frame between them is ignored."""
     data = b"text " * 30_000
-    frame = lz4.frame.compress(data, **{"store_size": False, "block_linked": False, option: True})
+    frame = lz4_frame(data, **{"store_size": False, "block_linked": False, option: True})
     skippable = bytes.fromhex("502a4d18 02000000 abcd")
     assert decompress(Compression.LZ4, frame + skippable + frame, 1 << 20) == 2 * data
 
@@ -137,8 +141,8 @@ def test_padding_after_gzip_is_ignored() -> None:
 ENCODERS = {
     "gzip": (Compression.GZIP, gzip.compress),
     "xerial": (Compression.SNAPPY, lambda data: xerial(data, 1 << 15)),
-    "lz4": (Compression.LZ4, lz4.frame.compress),
-    "lz4 with checksums": (Compression.LZ4, partial(lz4.frame.compress, block_checksum=True, content_checksum=True)),
+    "lz4": (Compression.LZ4, lz4_frame),
+    "lz4 with checksums": (Compression.LZ4, partial(lz4_frame, block_checksum=True, content_checksum=True)),
     "zstd": (Compression.ZSTD, partial(compress, Compression.ZSTD)),
 }
 

@@ -34,6 +34,7 @@ from logmq.storage.producers import Remembered
 from logmq.storage.transactions import AbortEntry, LogTransactions, Undecided
 from logmq.wire.job_messages import ACKNOWLEDGE_JOBS, TAKE_JOBS, JobsRequest
 from logmq.wire.jobs import Ack, Outcome, TakeRequest
+from logmq.wire.protocol import PROTOCOL
 
 Inputs = Iterator[tuple[str, bytes]]
 _NOW_MS = 1_700_000_000_000
@@ -83,7 +84,7 @@ def kafka() -> Inputs:
 
 def _jobs_request(key: int, request: JobsRequest) -> bytes:
     """One of LogMQ's own requests."""
-    return framed(struct.pack(">hhih", key, 0, 1, 4) + b"test" + msgspec.msgpack.encode(request))
+    return framed(struct.pack(">hhih", key, PROTOCOL, 1, 4) + b"test" + msgspec.msgpack.encode(request))
 
 
 def _share_session(topic_id: UUID) -> bytes:

@@ -218,7 +218,7 @@ export interface components {
         PlacementAnswer: {
             partitions: number[];
             partition_count: number;
-            partitioner: "crc32" | "murmur2";
+            partitioner: "crc32" | "fnv1a" | "murmur2";
             has_strays: boolean;
             version: number;
             exact_hash?: string | null;

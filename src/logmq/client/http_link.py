@@ -23,7 +23,7 @@ from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.problems import NOT_SERVING_HEADER, Problem
 from logmq.wire.http.registry import ErrorAnswer, is_registry_path
-from logmq.wire.protocol import HTTP_PARAMETER, PROTOCOL
+from logmq.wire.protocol import HTTP_PARAMETER, PROTOCOL, UNNUMBERED_PATHS
 
 A = TypeVar("A")
 
@@ -33,8 +33,6 @@ _JSON = "application/json"
 _AWAY = (HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
 _NOT_A_BROKERS = "WRONG_PROTOCOL"
 """The code for a refusal that is in none of the broker's formats."""
-_FOR_ANY_PROTOCOL = ("/cluster", "/healthz", "/readyz")
-"""An operator needs the calls below these paths during a rolling upgrade, whichever release the command has."""
 
 
 class RequestRefused(ServerError):
@@ -347,7 +345,7 @@ class _Answer:
 def _with_protocol(target: str) -> str:
     """Add this client's protocol number as the first parameter. The registry's API is Confluent's, and has none."""
     path, _, query = target.partition("?")
-    if path.startswith(_FOR_ANY_PROTOCOL) or is_registry_path(path):
+    if path.startswith(UNNUMBERED_PATHS) or is_registry_path(path):
         return target
     return f"{path}?{HTTP_PARAMETER}={PROTOCOL}&{query}".removesuffix("&")
 

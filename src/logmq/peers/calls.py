@@ -50,8 +50,6 @@ class AppendPart(msgspec.Struct, frozen=True, array_like=True):
     offset_count: int
     timestamp_ms: int | None
     producer: ProducerBatch | None
-    decision: int = 0
-    """Brokers of protocol 3 (wire/protocol_3.py) send the producer's `decision` here, instead of in `producer`."""
 
     @classmethod
     def of(cls, append: Append) -> AppendPart:
@@ -72,10 +70,7 @@ class AppendPart(msgspec.Struct, frozen=True, array_like=True):
         """Convert it back to an append with this data."""
         starts = self.starts.positions()
         offsets = starts if self.offsets is None else self.offsets.positions()
-        producer = self.producer
-        if producer is not None and self.decision:
-            producer = producer._replace(decision=self.decision)
-        return Append(self.partition, data, starts, offsets, self.offset_count, self.timestamp_ms, producer)
+        return Append(self.partition, data, starts, offsets, self.offset_count, self.timestamp_ms, self.producer)
 
 
 class AppendRequest(msgspec.Struct, frozen=True, array_like=True):

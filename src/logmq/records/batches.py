@@ -57,7 +57,7 @@ ORIGINAL_SIZE_TAG = 10_000
 client compressed it (u32). Limits and quotas apply to that, so the same messages are accepted with any codec."""
 CHOSEN_TIMES_TAG = 10_000
 """A tagged field of a topic in a Produce request: the partitions (i32 each) in which the caller of LogMQ's client has
-chosen some of the timestamps. Every batch has timestamps, so the batch does not tell. Protocol 3 names none."""
+chosen some of the timestamps. Every batch has timestamps, so the batch does not tell."""
 
 
 class Compression(IntEnum):

@@ -294,11 +294,11 @@ class Taken(Struct, frozen=True, array_like=True):
     is_ordered: bool = False
     """Whether the jobs with the same message key run one at a time."""
     keeps_bookmarks: bool = True
-    """Always true; see `protocol_3.py`."""
+    """Unused. It keeps the positions of the later fields."""
     bookmarks: dict[int, bytes] | None = None
     """The JSON that some of the jobs have saved, by offset."""
     counts_progress: bool = True
-    """Always true; see `protocol_3.py`."""
+    """Unused. It keeps the positions of the later fields."""
     forgiven: dict[int, int] | None = None
     """For some of the jobs, how many of their attempts do not count towards a limit or the back-off."""
     is_batch: bool = False

@@ -48,7 +48,7 @@ PARTITIONERS: Mapping[KeyHash, Callable[[bytes, int], int]] = {
 }
 
 AUTOMATIC_HASHES: tuple[KeyHash, ...] = ("murmur2", "crc32")
-"""The hashes that `key.hash=auto` may choose. Clients before 0.14 cannot decode the name of any other."""
+"""The hashes that `key.hash=auto` prefers. It takes FNV-1a only if that explains its whole sample."""
 
 
 def homes_of(key: bytes, partition_counts: Iterable[int], hashes: Collection[KeyHash] = AUTOMATIC_HASHES) -> set[int]:

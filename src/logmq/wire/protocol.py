@@ -15,12 +15,12 @@ The number travels with requests that a client makes anyway:
                        makes every broker refuse the request before it has any effect.
     text               The line `PROTOCOL <number>` goes out together with a connection's first request.
 
-docs/adr/0046-the-protocol-number.md has the reasons. What only the previous number needs is in `protocol_3.py`.
+docs/adr/0046-the-protocol-number.md has the reasons, and says where the code for the previous number goes.
 """
 
 from logmq.limits import MIB
 
-PROTOCOL = 4
+PROTOCOL = 5
 PREVIOUS_PROTOCOL = PROTOCOL - 1
 
 MISMATCH_CODE = "PROTOCOL_MISMATCH"
@@ -33,6 +33,13 @@ PLAIN_REQUEST_SIZE_MAX = 4 * MIB
 """The size of a Kafka request other than Produce. A Metadata request for 100,000 topics fits, and no request can keep
 the broker busy for long."""
 HTTP_PARAMETER = "logmq_protocol"
+UNNUMBERED_PATHS = ("/cluster", "/healthz", "/readyz")
+"""The calls below these paths have no number, since an operator needs them during a rolling upgrade."""
+CLIENT_TOO_OLD = (
+    f"{MISMATCH_CODE}: this client is LogMQ 0.14 or earlier, but the broker has protocol {PROTOCOL}:"
+    " upgrade LogMQ in the client"
+)
+"""For the clients that had no number yet. It names the code, since they show only the text of some errors."""
 
 
 def mismatch_of(client: int, broker: int) -> str | None:

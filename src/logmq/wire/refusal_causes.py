@@ -14,8 +14,6 @@ class RefusalCause(IntEnum):
     OTHER = 0
     DISK_FULL = 1
     """Unlike after other storage errors, nothing was stored."""
-    PLAIN_TOPIC = 2
-    """The topic's format is at fault, rather than a message. Only the clients of protocol 3 act on this."""
     REPLACED = 3
     """The broker refuses writes, because another has taken its backup over (`BrokerReplaced`). Nothing was stored."""
     KEYS_MOVED = 4

@@ -8,11 +8,9 @@ from tests.simulation.product.test_key_order import MOVING
 
 from logmq.testing import Broker
 
-OF_PROTOCOL_3 = {"Accept": "application/json", "Content-Type": "application/json", "Content-Length": "0"}
-
 
 def test_after_is_checked_unless_the_follower_cannot_say_what_it_has_seen():
-    """A request without a User-Agent is checked like any other. Only a client of 0.14 says it by a missing suffix."""
+    """A request without a User-Agent is checked like any other."""
     with Broker() as broker, httpx.Client(trust_env=False) as client:
         broker.create_topic("t", 2, settings={"key.hash": "murmur2"})
         topic = broker.topic("t", int)
@@ -23,10 +21,9 @@ def test_after_is_checked_unless_the_follower_cannot_say_what_it_has_seen():
         first, last = topic.read(key=MOVING)
         topic.send(-1, key=MOVING, partition=OLD_HOME, timestamp=first.timestamp + timedelta(milliseconds=1))
 
-        def status(rest="", headers=None):
+        def status(rest=""):
             tag = f"{last.partition}-{last.offset}-{last.timestamp_ms}"
             url = f"http://{broker.address}/topics/t/keys/{MOVING}/records?position=earliest&after={tag}{rest}"
-            return client.send(httpx.Request("GET", url, headers=headers)).status_code
+            return client.send(httpx.Request("GET", url)).status_code
 
         assert (status(), status("&check_after=false")) == (412, 200)
-        assert (status("", OF_PROTOCOL_3), status(f"_{OLD_HOME}-0", OF_PROTOCOL_3)) == (200, 412)

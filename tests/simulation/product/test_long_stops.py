@@ -12,8 +12,6 @@ from logmq.broker.queues.coordination.coordinator import QueueCoordinator
 from logmq.broker.queues.records.results import Results
 from logmq.errors import Unavailable
 from logmq.model import TopicPartition
-from logmq.storage.sole_member import SoleMember
-from logmq.wire import protocol_3
 from logmq.wire.job_records import new_uuid
 
 pytestmark = pytest.mark.slow
@@ -311,21 +309,6 @@ async def test_a_topic_stays_owned_until_no_failed_job_has_a_letter_there(simula
     await shop.queue.cancel(failed)
     await asyncio.sleep(SETTLE_S)
     assert registry.held_from(TopicPartition("failures", 0)) is None
-
-
-@on_one_broker(**SETTINGS)
-async def test_a_leader_with_the_earlier_protocol_finds_offset_0_for_every_owned_partition(simulation, monkeypatch):
-    shop = await shop_on(simulation)
-    await shop.mq.create_topic("failures", 2)
-    registry = simulation.hosts[0].broker.queue_registry
-    with monkeypatch.context() as patch:
-        patch.setattr(SoleMember, "protocol", protocol_3.NUMBER)
-        await shop.configure({"errors.deadletterqueue.topic.name": "failures"})
-        stored = {automatic_letter_topic(GROUP, TOPIC): {0: 0}, "failures": {0: 0, 1: 0}, RESULTS: {0: 0}}
-        assert registry.of_group(GROUP)[TOPIC].letters == stored
-
-    await asyncio.sleep(SETTLE_S)
-    assert registry.of_group(GROUP)[TOPIC].letters == {"failures": {}}
 
 
 @on_a_cluster(**SETTINGS, cluster_lease_ms=600_000)

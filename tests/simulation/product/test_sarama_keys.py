@@ -49,10 +49,10 @@ async def test_all_producers_follow_the_setting_and_a_key_keeps_its_order(simula
 
 
 @on_one_broker
-async def test_a_client_that_does_not_know_the_hash_is_told_to_ask_for_each_key(simulation):
+async def test_a_client_is_told_the_hash(simulation):
     await simulation.client().create_topic("t", 4, {"key.hash": "fnv1a"})
     answer = (await simulation.http("POST", "/topics/t/partitioner", {"keys": [b64encode(b"ada").decode()]})).json
-    assert (answer["partitioner"], answer["has_strays"]) == ("murmur2", True)
+    assert (answer["partitioner"], answer["has_strays"]) == ("fnv1a", False)
     assert answer["partitions"] == [fnv1a_partition_of(b"ada", 4)]
 
 

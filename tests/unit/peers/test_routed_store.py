@@ -240,14 +240,10 @@ async def test_transactions_are_decided_where_they_are_led(tmp_path: Path) -> No
         await network.close()
 
 
-def test_the_decision_of_a_marker_arrives_from_brokers_of_both_protocols() -> None:
-    """Protocol 3 sends the decision beside a shorter tuple."""
+def test_the_decision_of_a_marker_arrives() -> None:
     append = marker(7, Role.COMMIT, decision=9)
-    part = AppendPart.of(append)
-    of_protocol_3 = msgspec.structs.replace(part, producer=append.producer[:5], decision=9)
-    for sent in (part, of_protocol_3):
-        received = msgspec.msgpack.decode(msgspec.msgpack.encode(sent), type=AppendPart)
-        assert received.append(memoryview(append.data)).producer == append.producer
+    received = msgspec.msgpack.decode(msgspec.msgpack.encode(AppendPart.of(append)), type=AppendPart)
+    assert received.append(memoryview(append.data)).producer == append.producer
 
 
 async def test_prefetch_asks_all_leaders_at_once(tmp_path: Path) -> None:

@@ -304,13 +304,6 @@ async def test_an_invalid_request_gets_an_error(line: bytes, code: bytes) -> Non
     assert not await stored(session.broker, T0)
 
 
-async def test_the_probe_of_protocol_3_keeps_its_connection() -> None:
-    """That client sends a bare SEND, and waits for the answer."""
-    session = await _session_with_topics()
-    assert (await session.say(b"SEND\n")).startswith(b"ERR MISSING_ARGUMENT ")
-    assert await session.say(b"PING\n") == b"PONG\n"
-
-
 BODY = b"a\ndrop t\nb c"
 NOTE = "Привет, это заметка\ndrop t"
 

@@ -27,6 +27,7 @@ from logmq.runtime.transit import Share, Transit, Upload
 from logmq.wire.job_messages import STREAM_JOBS, JobsRequest
 from logmq.wire.jobs import TakeRequest
 from logmq.wire.key_messages import LOOK_UP_KEY, KeyRequest, KeyResponse, NewJobWatch
+from logmq.wire.protocol import PROTOCOL
 
 SIZE = 8 * MIB
 LARGE = b"x" * (200 * KIB)
@@ -363,7 +364,7 @@ async def test_a_wait_for_memory_does_not_count_as_a_workers_silence(staged, tra
     worker = await Worker(staged.session()).start(1, wait_ms=60_000)
     body = msgspec.msgpack.encode(JobsRequest("g", [replace(worker.done(0), json=RESULT)], None, limit=1))
     with congested(transit.outcomes):
-        worker.session.receive(framed(STREAM_JOBS, 0, 1, b"test", body)[:1000])
+        worker.session.receive(framed(STREAM_JOBS, PROTOCOL, 1, b"test", body)[:1000])
         monkeypatch.setattr(loop, "time", lambda: real_time() + 61)
         await worker.values(1)
         assert worker.deliveries == []
@@ -402,7 +403,7 @@ async def test_the_lookups_of_large_values_take_turns(http, staged, transit):
     await http.post("c", b'{"key": "k", "value": %b}' % RESULT, headers={"content-type": "application/jsonl"})
     kafka = staged.session()
     with filling(transit.answers):
-        kafka.receive(framed(LOOK_UP_KEY, 0, 1, b"test", msgspec.msgpack.encode(KeyRequest("c", b"k"))))
+        kafka.receive(framed(LOOK_UP_KEY, PROTOCOL, 1, b"test", msgspec.msgpack.encode(KeyRequest("c", b"k"))))
         assert msgspec.msgpack.decode((await kafka.response())[8:], type=KeyResponse).is_declined
         reading = asyncio.create_task(http.client.get("/topics/c/keys/k"))
         await eventually(lambda: transit.answers.waiting or reading.done())

@@ -6,7 +6,7 @@ then looks the key up, which reveals any lasting error, and opens the watch agai
 
 A follower reads the history itself. Its watch reports without a record when it has begun, and from then on carries the
 new records in runs. Whenever it leaves any out, for want of memory or of a sure order, it reports without a record
-again, and the follower reads up to the end. A client before 0.11 gets only such reports.
+again, and the follower reads up to the end.
 """
 
 import asyncio

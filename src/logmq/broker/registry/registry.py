@@ -14,7 +14,7 @@ from logmq.broker.registry.lookups import Found, Used
 from logmq.broker.registry.registering import Outcome, Registrar, Submission
 from logmq.broker.registry.table import GLOBAL, WRITING, RegistryTable, Setting, SettingKind, Version
 from logmq.broker.tables.coordinators import Coordinators
-from logmq.broker.tables.routing import routed, served
+from logmq.broker.tables.routing import routed
 from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import RegistryError, UnknownTopic
 from logmq.limits import REGISTRY_CACHE_S, REGISTRY_CACHE_SIZE, REGISTRY_ROW_SIZE
@@ -22,7 +22,6 @@ from logmq.model import SCHEMAS_TOPIC, TopicPartition
 from logmq.runtime.clock import Clock
 from logmq.runtime.turns import in_turns
 from logmq.storage.engine import LogStore, Meta
-from logmq.wire import protocol_3
 from logmq.wire.http.registry import LATEST
 
 _PARTITION = TopicPartition(SCHEMAS_TOPIC, 0)
@@ -93,10 +92,6 @@ class Registry:
         if not await self.exists():
             await self.coordinators.create_topic()
         return self
-
-    @served(protocol_3.CHECK_REGISTRY)
-    async def _supported(self) -> None:
-        """Confirm that this broker has a registry."""
 
     def counts_here(self) -> list[tuple[int, int, int, int]]:
         """The numbers of subjects, versions, schemas and bytes, if this broker has the table loaded."""

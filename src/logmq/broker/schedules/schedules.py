@@ -13,7 +13,7 @@ from logmq.broker.schedules.scheduler import Scheduler, ScheduleServices, has_to
 from logmq.broker.schedules.table import Definition, Deleted, Entry, Schedule, ScheduleTable, size_of
 from logmq.broker.schedules.timing import Cron
 from logmq.broker.tables.coordinators import Coordinators
-from logmq.broker.tables.routing import routed, served
+from logmq.broker.tables.routing import routed
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import TooManySchedules, UnknownSchedule, UnknownTopic
@@ -23,7 +23,6 @@ from logmq.records.job_headers import as_copy
 from logmq.records.records import BatchRecord
 from logmq.runtime.turns import in_turns
 from logmq.storage.engine import LogStore
-from logmq.wire import protocol_3
 from logmq.wire.http.records import HeaderAnswer, field_of
 from logmq.wire.http.schedules import TASK_SCHEDULE_PREFIX, ScheduleAnswer, ScheduleMessage
 from logmq.wire.job_records import task_in
@@ -101,10 +100,6 @@ class Schedules:
         checked_size(topic, message_of(definition, self._services.clock.now_ms()))
         await self.coordinators.open()
         return await self._set(definition)
-
-    @served(protocol_3.CHECK_SCHEDULES)
-    async def _supported(self) -> None:
-        """Confirm that this broker has schedules."""
 
     @routed("schedules.set", key=_only_partition)
     async def _set(self, definition: Definition) -> ScheduleAnswer:

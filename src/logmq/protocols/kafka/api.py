@@ -15,7 +15,7 @@ from logmq.wire.fencing import GET_FENCING_TOKENS
 from logmq.wire.job_lookups import LOOK_UP_JOB
 from logmq.wire.job_messages import ACKNOWLEDGE_JOBS, STREAM_JOBS, TAKE_JOBS
 from logmq.wire.key_messages import LOOK_UP_KEY, WATCH_KEYS
-from logmq.wire.protocol import PROTOCOL
+from logmq.wire.protocol import PREVIOUS_PROTOCOL, PROTOCOL
 from logmq.wire.topic_versions import GET_TOPIC_VERSION
 
 # The keys of the APIs that code outside the table treats specially.
@@ -172,7 +172,7 @@ APIS: Mapping[int, Api] = {api.key: api for api in _TABLE}
 """By key."""
 
 OWN_APIS: Mapping[int, Api] = {
-    key: Api(key, name, 0, PROTOCOL, PROTOCOL + 1, f"{module}.{name}_frame", rights)
+    key: Api(key, name, PREVIOUS_PROTOCOL, PROTOCOL, PROTOCOL + 1, f"{module}.{name}_frame", rights)
     for key, module, name, rights in (
         (TAKE_JOBS, "jobs", "take_jobs", needs("read group", "read topic")),
         (ACKNOWLEDGE_JOBS, "jobs", "acknowledge_jobs", needs("read group", "read topic")),
@@ -187,5 +187,5 @@ OWN_APIS: Mapping[int, Api] = {
 }
 """LogMQ's own requests for its Python API, which `wire/` describes. They are not advertised.
 
-The version of a request is its client's protocol number, or 0 from a client that sends none.
+The version of a request is its client's protocol number. Clients before 0.15 send 0, and are refused.
 """

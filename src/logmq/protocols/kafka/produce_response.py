@@ -13,8 +13,8 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-from logmq.broker.producing.batches import NO_APPEND_TIME, NoTransactions
-from logmq.errors import DiskFull, LogMQError, NotLeader, ValuesOnly
+from logmq.broker.producing.batches import NO_APPEND_TIME
+from logmq.errors import DiskFull, LogMQError, NotLeader
 from logmq.model import TopicPartition
 from logmq.protocols.kafka.api import PRODUCE
 from logmq.protocols.kafka.context import KafkaContext
@@ -169,7 +169,7 @@ def _cause_of(error: LogMQError) -> RefusalCause:
         return RefusalCause.KEYS_MOVED
     if isinstance(error, BrokerReplaced):
         return RefusalCause.REPLACED
-    return RefusalCause.PLAIN_TOPIC if isinstance(error, ValuesOnly | NoTransactions) else RefusalCause.OTHER
+    return RefusalCause.OTHER
 
 
 def _pack_faults(faults: Sequence[int], reason: bytes, *, flexible: bool) -> bytes:

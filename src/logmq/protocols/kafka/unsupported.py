@@ -10,14 +10,20 @@ from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+import msgspec
 from kio.index import KioIndexError, load_response_schema
 from kio.schema.errors import ErrorCode
 
+from logmq.errors import InvalidJobRequest
 from logmq.protocols.kafka.api import APIS
 from logmq.protocols.kafka.encoding import Fields, encode
 from logmq.protocols.kafka.framing import Frame, respond
 from logmq.protocols.kafka.schemas import SchemaField, fields_of
+from logmq.wire.failures import failure_of
+from logmq.wire.job_messages import ACKNOWLEDGE_JOBS, STREAM_JOBS, TAKE_JOBS, JobsResponse
+from logmq.wire.protocol import CLIENT_TOO_OLD
 
+_JOB_APIS = frozenset({TAKE_JOBS, ACKNOWLEDGE_JOBS, STREAM_JOBS})
 _ERROR_ONLY = ErrorCode.unsupported_version.value.to_bytes(2)
 _NO_TAGS = b"\x00"
 _EMPTY_VALUES: Mapping[str, object] = {
@@ -33,6 +39,11 @@ _EMPTY_VALUES: Mapping[str, object] = {
 
 def refusal_of_unsupported(frame: Frame) -> bytes:
     """The whole response."""
+    if frame.key in _JOB_APIS and frame.version == 0:
+        # A worker before 0.15 would take a bare error code for a broker without queues.
+        refusal = JobsResponse(error=failure_of(InvalidJobRequest(CLIENT_TOO_OLD)))
+        return respond(frame, msgspec.msgpack.encode(refusal))
+
     try:
         schema: Any = load_response_schema(frame.key, frame.version)
     except KioIndexError:

@@ -32,7 +32,6 @@ from logmq.protocols.text.commands import parse_line
 from logmq.protocols.text.errors import LineTooLong, MessageLineTooLong, MissingNewline, UnfinishedLine
 from logmq.protocols.text.requests import AnnouncedWrite, Blank, Invalid, ProduceMessages, Request, Send
 from logmq.protocols.text.runs import REACH_MIN, take_consumes, take_produces
-from logmq.wire import protocol_3
 
 
 class _Mode(Enum):
@@ -192,8 +191,7 @@ class Parser:
             parsed = parse_line(line)
         except LogMQError as error:
             error.with_traceback(None)  # a traceback would keep the chunk alive
-            is_probe = protocol_3.is_send_probe(line, following=self._data[self._position : self._position + 4])
-            return self._give_up(error) if _may_announce_body(line) and not is_probe else Invalid(error)
+            return self._give_up(error) if _may_announce_body(line) else Invalid(error)
         if isinstance(parsed, AnnouncedWrite):
             return self._begin_body(parsed)
         return parsed

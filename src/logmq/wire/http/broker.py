@@ -47,7 +47,7 @@ class BrokerAnswer(Struct, frozen=True):
     """The broker, with counts of the topics that the client may know about; `cluster` is null on local files.
 
     `connections` are the open ones by protocol, with their `total` and the `max`. `problems` are this broker's lasting
-    problems, for clients that may describe the cluster. `features` is a constant, for clients of 0.14.
+    problems, for clients that may describe the cluster. `features` is empty; clients of 0.15 require the field.
     """
 
     version: str

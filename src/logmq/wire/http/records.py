@@ -255,13 +255,10 @@ class PlacementAnswer(Struct, frozen=True, omit_defaults=True):
 
     partitions: list[int]
     partition_count: int
-    partitioner: Literal["murmur2", "crc32"]
+    partitioner: KeyHash
     has_strays: Annotated[bool, Meta(description="whether some keys are not where the hash leads, so ask for each")]
     version: Annotated[int, Meta(description="changes whenever keys are placed differently")]
-    exact_hash: Annotated[
-        str | None,
-        Meta(description="a hash that places all keys but that `partitioner` cannot name; ignore it if it is unknown"),
-    ] = None
+    exact_hash: Annotated[str | None, Meta(description="never sent")] = None
     warning: Annotated[str | None, Meta(description="why other producers may place the same keys elsewhere")] = None
 
 

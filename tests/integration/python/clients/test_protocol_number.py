@@ -5,6 +5,7 @@ tests/compatibility has the same with the real last release.
 
 import socket
 from contextlib import ExitStack
+from http.client import HTTPResponse
 
 import httpx
 import pytest
@@ -65,3 +66,27 @@ def test_the_number_is_not_among_the_parameters_of_an_http_call(broker):
     broker.topic("t").send_many([b"a", b"b"])
     url = f"http://{broker.address}/topics/t/records?logmq_protocol={PROTOCOL}&count=1"
     assert len(httpx.get(url, verify=False).json()["records"]) == 1
+
+
+OF_0_14 = ["Host: 127.0.0.1", "Accept: application/json", "Content-Type: application/json", "Content-Length: 0"]
+
+
+@pytest.mark.parametrize(
+    ("path", "headers", "status"),
+    [
+        pytest.param("/topics/t", OF_0_14, 400, id="0.14"),
+        pytest.param("/topics/t", [*OF_0_14, "X-Forwarded-For: 127.0.0.1"], 400, id="0.14 behind a proxy"),
+        pytest.param("/healthz", OF_0_14, 200, id="a health check of any release"),
+        pytest.param("/subjects", OF_0_14, 200, id="the registry's API of any release"),
+        pytest.param("/topics/t", [*OF_0_14, "User-Agent: mine"], 200, id="a library"),
+        pytest.param("/topics/t", [OF_0_14[0], "Accept: */*", *OF_0_14[2:]], 200, id="curl without its User-Agent"),
+        pytest.param("/topics/t", ["Host: 127.0.0.1:8080", *OF_0_14[1:]], 200, id="written by hand"),
+        pytest.param("/topics/t", OF_0_14[:1], 200, id="nc"),
+    ],
+)
+def test_over_http_only_the_client_of_0_14_is_refused_for_sending_no_number(broker, path, headers, status):
+    host, port = broker.address.split(":")
+    with socket.create_connection((host, int(port)), 60) as connection, HTTPResponse(connection) as response:
+        connection.sendall("\r\n".join([f"GET {path} HTTP/1.1", *headers, "", ""]).encode())
+        response.begin()
+        assert (response.status, b"PROTOCOL_MISMATCH" in response.read()) == (status, status == 400)

@@ -12,7 +12,6 @@ from tests.support.exposition import Exposition
 from tests.unit.cli.logmq_command import logmq as command
 
 import logmq
-from logmq.storage.sole_member import SoleMember
 
 QUEUE = "/groups/tasks/queues/tasks.queue.default"
 SECRET = "hunter2-hunter2"
@@ -114,14 +113,6 @@ def test_retry_all_changes_only_the_jobs_in_the_named_states(broker):
     queue = broker.queue("tasks", "tasks.queue.default")
     assert (queue.retry_all("waiting"), queue.info().delayed) == (5, 2)
     assert (queue.retry_all("delayed"), queue.info().delayed) == (2, 0)
-
-
-def test_beside_a_broker_of_protocol_3_waiting_and_delayed_jobs_are_only_changed_together(broker, monkeypatch):
-    """Such a broker might coordinate the queue, and would change both."""
-    monkeypatch.setattr(SoleMember, "protocol", 3)
-    url = f"http://{broker.address}{QUEUE}/jobs/cancel"
-    assert "upgraded" in httpx.post(url, json={"states": ["delayed"]}, verify=False).text
-    assert httpx.post(url, json={"states": ["delayed", "waiting"]}, verify=False).json() == {"count": 7}
 
 
 def test_keys_are_listed_by_their_backlogs_as_hashes_and_without_secrets(get):

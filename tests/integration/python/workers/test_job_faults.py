@@ -30,6 +30,7 @@ from logmq.testing import Broker
 from logmq.wire.acl import parse_rule
 from logmq.wire.job_messages import JobsRequest, JobsResponse
 from logmq.wire.jobs import TakeRequest
+from logmq.wire.protocol import PROTOCOL
 
 
 @pytest.fixture(scope="module")
@@ -486,7 +487,7 @@ def test_taken_jobs_count_against_the_quota() -> None:
 def test_a_malformed_request_ends_its_connection(broker: Broker, key: int, body: bytes, caplog: Any) -> None:
     with socket.create_connection(("127.0.0.1", broker.port)) as connection:
         versions = struct.pack(">ihhih", 10, 18, 0, 0, 0)  # which shows the broker that this is Kafka's protocol
-        connection.sendall(versions + struct.pack(">ihhih", 10 + len(body), key, 0, 1, 0) + body)
+        connection.sendall(versions + struct.pack(">ihhih", 10 + len(body), key, PROTOCOL, 1, 0) + body)
         answers = connection.makefile("rb").read()
     assert len(answers) == 4 + int.from_bytes(answers[:4])
     assert [one for one in caplog.records if one.levelname == "ERROR"] == []
@@ -504,6 +505,6 @@ def test_an_oversized_request_is_refused_at_once(
     with socket.create_connection(("127.0.0.1", broker.port)) as connection, connection.makefile("rb") as answers:
         connection.sendall(struct.pack(">ihhih", 10, 18, 0, 0, 0))
         answers.read(int.from_bytes(answers.read(4)))
-        connection.sendall(struct.pack(">ihhih", 10 + len(body), key, 0, 1, 0) + body)
+        connection.sendall(struct.pack(">ihhih", 10 + len(body), key, PROTOCOL, 1, 0) + body)
         response = msgspec.msgpack.decode(answers.read(int.from_bytes(answers.read(4)))[4:], type=JobsResponse)
     assert reason in response.error.sentence

@@ -13,6 +13,7 @@ from logmq.wire.job_messages import DELIVERY, STREAM_JOBS, JobsRequest, JobsResp
 from logmq.wire.jobs import Ack, Outcome, Taken, TakeRequest
 from logmq.wire.login_method import Method
 from logmq.wire.principals import Principal
+from logmq.wire.protocol import PROTOCOL
 
 FIRST_ID = 1_000
 AN_HOUR_MS = 3_600_000
@@ -37,7 +38,7 @@ class Worker:
 
     def send(self, *acks: Ack, take: TakeRequest | None = None, **fields: Any) -> None:
         body = msgspec.msgpack.encode(JobsRequest(self.group, list(acks), take, **fields))
-        self.session.receive(framed(STREAM_JOBS, 0, 1, b"test", body))
+        self.session.receive(framed(STREAM_JOBS, PROTOCOL, 1, b"test", body))
 
     async def ask(self, *acks: Ack, limit: int) -> JobsResponse:
         count = len(self.answers)

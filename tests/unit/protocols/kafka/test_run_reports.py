@@ -14,12 +14,13 @@ from logmq.wire.job_messages import TAKE_JOBS, JobsRequest, JobsResponse
 from logmq.wire.jobs import JobReceipt, Run, RunReport
 from logmq.wire.login_method import Method
 from logmq.wire.principals import Principal
+from logmq.wire.protocol import PROTOCOL
 
 
 async def refusal(session: KafkaSession, group: str, topic: str) -> str | None:
     report = RunReport("w", 2, [Run(topic, JobReceipt(0, 0, 1), 1, "done", 0, 1)])
     body = msgspec.msgpack.encode(JobsRequest(group, [], None, report=report))
-    session.receive(framed(TAKE_JOBS, 0, 1, b"test", body))
+    session.receive(framed(TAKE_JOBS, PROTOCOL, 1, b"test", body))
 
     answers: list[bytes] = []
     await eventually(lambda: answers.extend(session.responses()) or answers)

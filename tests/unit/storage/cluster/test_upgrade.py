@@ -64,7 +64,7 @@ def member_with(facts: dict) -> dict[str, bytes]:
 
 def test_the_cluster_has_the_number_of_its_lowest_member_and_never_falls() -> None:
     """Meanwhile it writes the newest format of objects, which both numbers know."""
-    previous = member_with({"format": PREVIOUS_PROTOCOL, "debounce": True})
+    previous = member_with({"format": PREVIOUS_PROTOCOL})
 
     async def scenario() -> None:
         world = older_cluster(World())
@@ -90,8 +90,8 @@ def test_the_cluster_has_the_number_of_its_lowest_member_and_never_falls() -> No
     ("facts", "may_join"),
     [
         ({}, False),
-        ({"format": 3, "version": "0.13.0"}, False),
-        ({"format": 3, "version": "0.14.1", "debounce": True}, True),
+        ({"format": 3, "version": "0.14.1", "debounce": True}, False),
+        ({"format": PREVIOUS_PROTOCOL}, True),
         ({"format": PROTOCOL + 1}, True),
         ({"format": PROTOCOL + 2}, False),
     ],
@@ -106,13 +106,14 @@ def test_a_broker_joins_only_members_whose_number_differs_by_one_at_most(facts: 
     run(scenario())
 
 
-def test_an_older_broker_that_joins_just_before_the_mark_changes_is_noticed() -> None:
+@pytest.mark.parametrize("older", [OLDER_BROKER, member_with({"format": PREVIOUS_PROTOCOL - 1})])
+def test_an_older_broker_that_joins_just_before_the_mark_changes_is_noticed(older: dict[str, bytes]) -> None:
     """The older broker has seen the old mark and keeps running, so ours must write nothing."""
 
     class Racing(World):
         def put(self, name: str, data: bytes) -> None:
             if name == "cluster" and name in self.objects:
-                self.commit({}, OLDER_BROKER, ())
+                self.commit({}, older, ())
             super().put(name, data)
 
     async def scenario() -> None:

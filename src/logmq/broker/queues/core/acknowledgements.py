@@ -124,9 +124,8 @@ def _note_call(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
 def _split(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
     """Halve a failed batch for its next delivery, and count and record the failure."""
     queue.batches.failures.halve(lock.partition, offsets)
-    if not ack.is_snooze:  # a worker of 0.11 asks for a split after a snooze too
-        queue.counters.failed_batches += 1
-        queue.records.note_failed_batch(lock, offsets[0], shortened(ack.reason, 1))
+    queue.counters.failed_batches += 1
+    queue.records.note_failed_batch(lock, offsets[0], shortened(ack.reason, 1))
 
 
 def _note_refusal(queue: Queue, ack: Ack) -> bool:

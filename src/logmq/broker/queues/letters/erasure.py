@@ -35,7 +35,6 @@ from logmq.model import TopicPartition
 from logmq.records.records import BatchRecord, encode
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import Append
-from logmq.wire import protocol_3
 from logmq.wire.jobs import JobId
 
 _PAUSE_S = 60.0
@@ -104,8 +103,6 @@ class LetterErasure:
         name = automatic_letter_topic(group, source, is_unique=entry.has_unique_name)
         topic = self._logs.topics.by_name.get(name)
         if topic is None or may_delete(topic) or registry.of_topic(name) or registry.owners_of(name) != [group]:
-            return None
-        if self._logs.cluster.membership.protocol <= protocol_3.NUMBER:  # its brokers would ignore `LettersCopied`
             return None
         return Destination(name, topic.id, 0)
 

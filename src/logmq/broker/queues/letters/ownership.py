@@ -7,7 +7,6 @@ settings have named are stored, for as long as the settings name them or they ha
 from logmq.broker.queue_registry import Registration, automatic_topics
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.letters.letter_lookup import all_letter_lists
-from logmq.wire import protocol_3
 
 
 async def store_ownership(queue: Queue, letter_topic: str | None) -> None:
@@ -41,14 +40,5 @@ def _topics_in_use(queue: Queue, letter_topic: str | None) -> set[str]:
 
 def _as_stored(queue: Queue, entry: Registration, names: set[str]) -> dict[str, dict[int, int]]:
     """The value of `Registration.letters` for a queue that uses these dead-letter topics."""
-    logs = queue.context.logs
     automatic = automatic_topics(queue.state.group, queue.state.topic, entry)
-    if logs.cluster.membership.protocol > protocol_3.NUMBER:
-        return {name: {} for name in sorted(names - automatic)}
-
-    # A leader with an earlier protocol knows no owners, and keeps only the records from the stored offsets on.
-    stored = {}
-    for name in sorted(names | automatic):
-        topic = logs.topics.by_name.get(name)
-        stored[name] = dict.fromkeys(range(1 if topic is None else topic.partition_count), 0)
-    return stored
+    return {name: {} for name in sorted(names - automatic)}

@@ -45,7 +45,6 @@ from logmq.model import QUEUES_TOPIC, TopicMetadata, TopicPartition
 from logmq.runtime.transit import Share
 from logmq.runtime.turns import in_turns, uninterrupted
 from logmq.storage.engine import LogStore, PendingWork
-from logmq.wire import protocol_3
 from logmq.wire.http.queues import KeyList
 from logmq.wire.jobs import (
     NOT_READY,
@@ -424,9 +423,6 @@ class Queues:
     async def locate_all(self, group: str, topic: str, uuids: Sequence[str]) -> list[JobId]:
         """The ids of the jobs with these uuids in one queue, in their order. Raises: as `locate`."""
         await self.preconditions.check_exists(group)
-        if self._logs.cluster.membership.protocol <= protocol_3.NUMBER:  # the coordinator may lack the call for many
-            return [(await self._locate(group, [topic], uuid))[1] for uuid in uuids]
-
         ids = []
         async for start in in_turns(range(0, len(uuids), _UUIDS_PER_STEP), 1):
             found = await self._locate_all(group, [topic], list(uuids[start : start + _UUIDS_PER_STEP]))
@@ -545,10 +541,8 @@ class Queues:
     async def override_limits(self, group: str, changes: Mapping[str, str | None]) -> None:
         """Change those settings of a group that override limits, and return when its queues use them.
 
-        Durability: when it returns. Raises: InvalidJobRequest, and as `GroupSettings.alter`.
+        Durability: when it returns. Raises: as `GroupSettings.alter`.
         """
-        if self._logs.cluster.membership.protocol <= protocol_3.NUMBER:
-            raise InvalidJobRequest("limits can be overridden only once all brokers have been upgraded")
         await self._context.group_settings.alter(group, changes)
         with suppress(UnknownGroup):  # its first queue will find them
             await self.preconditions.check_exists(group)
@@ -591,7 +585,6 @@ class Queues:
         InvalidJobRequest.
         """
         _check_states(states, NOT_READY, "retried")
-        self._check_waiting_filter(are_waiting)
         await self.preconditions.check_exists(group)
         named = None if ids is None else list(ids)
         return await self._retry(
@@ -643,7 +636,6 @@ class Queues:
         be cancelled before the first worker starts. Dead letters stay in their topic.
         """
         _check_states(states, NOT_RUNNING if ids is None else list(JobState), "cancelled")
-        self._check_waiting_filter(are_waiting)
         await self.preconditions.prepare(group, [topic])
         return await self._cancel(
             group, topic, None if ids is None else list(ids), list(states), request_id, are_waiting
@@ -663,13 +655,6 @@ class Queues:
         return await self.coordinators.of(group).cancel(
             group, topic, ids, set(states), request_id, are_waiting=are_waiting
         )
-
-    def _check_waiting_filter(self, are_waiting: bool | None) -> None:
-        """Raise InvalidJobRequest if a coordinator might ignore `are_waiting`, and so change too many jobs."""
-        if are_waiting is not None and self._logs.cluster.membership.protocol <= protocol_3.NUMBER:
-            raise InvalidJobRequest(
-                "until all brokers have been upgraded, the delayed and the waiting jobs can only be changed together"
-            )
 
     async def seek(self, group: str, topic: str, offsets: Mapping[int, int], *, is_kafka: bool = False) -> None:
         """Let a queue continue at these offsets, by partition: earlier messages count as done, later ones as new.

@@ -43,9 +43,9 @@ from logmq.broker.tables.routing import routed
 from logmq.errors import InvalidJobRequest, JobOvertaken, UnknownQueue, UnknownTopic
 from logmq.limits import JOB_SEARCH_EXAMINED_MAX, JOB_SEARCH_LOGS_MAX, JOB_SEARCH_TIME_S, JOB_SEARCHES_MAX
 from logmq.runtime.turns import in_turns
-from logmq.wire import protocol_3
 from logmq.wire.http.tasks import ChangedJobs, FoundJob, FoundJobs
-from logmq.wire.jobs import JobFilter, JobId, JobState
+from logmq.wire.jobs import JobId, JobState
+from logmq.wire.protocol import CLIENT_TOO_OLD
 
 _PLACE = struct.Struct(">Iq")
 """A number of a log's `Place` in a cursor, after a hash of the log's topic and number."""
@@ -104,21 +104,9 @@ class JobSearch:
         self._last_matches = LastMatches()
         self._searching = asyncio.Semaphore(JOB_SEARCHES_MAX)
 
-    async def page(self, group: str, topics: list[str], wanted: JobFilter, cursor: str, count_max: int) -> FoundJobs:
+    async def page(self, group: str, topics: list[str], wanted: JobSelection, cursor: str, count_max: int) -> FoundJobs:
         """The next jobs of a group's queues for `topics`, the newest first. `cursor` is empty, or an earlier `next`."""
-        selection = JobSelection.of(wanted)
-        self._check_new_filters(selection)
-        return await self._page(group, topics, selection, cursor, count_max, True)
-
-    def _check_new_filters(self, wanted: JobSelection) -> None:
-        """Raise InvalidJobRequest if a coordinator might ignore a filter, and so find too many jobs."""
-        if self._context.logs.cluster.membership.protocol > protocol_3.NUMBER:
-            return
-        for name, value in (("key", wanted.key), ("tree", wanted.tree)):
-            if value is not None:
-                raise InvalidJobRequest(
-                    f"jobs can be selected by their {name} only once all brokers have been upgraded"
-                )
+        return await self._page(group, topics, wanted, cursor, count_max, True)
 
     async def preview(
         self,
@@ -134,7 +122,6 @@ class JobSearch:
 
         With `other_states`, the matches in those and in the wanted states are also counted by state, in the same pass.
         """
-        self._check_new_filters(wanted)
         progress = progress or ChangeProgress()
         time_ms = await self._time_ms(group)
         states = sorted({*wanted.states, *other_states})
@@ -175,7 +162,6 @@ class JobSearch:
 
         All jobs are found first, since changing some of them changes the states of others.
         """
-        self._check_new_filters(wanted)
         progress = progress or ChangeProgress()
         seen = None if preview is None else _Preview.parse(preview)
         if seen is not None and not seen.job_count:
@@ -205,24 +191,12 @@ class JobSearch:
 
     # -- searching -----------------------------------------------------------------------------------------------------
 
-    @routed(protocol_3.FILTER_JOBS)
-    async def _filtered_page(
-        self, group: str, topics: list[str], wanted: JobFilter, cursor: str, count_max: int, with_reasons: bool
-    ) -> FoundJobs:
-        return await self._page(group, topics, JobSelection.of(wanted), cursor, count_max, with_reasons)
-
-    @routed(protocol_3.SELECT_JOBS)
-    async def _selected_page(
-        self, group: str, topics: list[str], wanted: JobSelection, cursor: str, count_max: int, with_reasons: bool
-    ) -> FoundJobs:
-        return await self._page(group, topics, wanted, cursor, count_max, with_reasons)
-
     @routed("queues.select_2")
     async def _page(
         self, group: str, topics: list[str], wanted: JobSelection, cursor: str, count_max: int, with_reasons: bool
     ) -> FoundJobs:
-        if self._context.logs.cluster.membership.protocol <= protocol_3.NUMBER:  # the caller may be such a broker
-            wanted = replace(wanted, is_for_protocol_3=True)
+        if wanted.is_for_protocol_3:
+            raise InvalidJobRequest(CLIENT_TOO_OLD)
         queues = existing_queues(self.coordinators.of(group), group, topics)
         for served in queues if wanted.needs_failures else ():
             if not cursor or not served.results.summaries.failed.has_matched_queue:
@@ -298,7 +272,7 @@ class JobSearch:
 
         None if there is no such text.
         """
-        if wanted.has_state("running") or self._context.logs.cluster.membership.protocol <= protocol_3.NUMBER:
+        if wanted.has_state("running"):
             return None
         mark = await self._mark_queues(group, list(topics))
         return mark and f"{group} {wanted} {mark}"

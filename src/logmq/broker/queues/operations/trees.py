@@ -6,8 +6,6 @@ from logmq.broker.queues.operations.preconditions import Preconditions
 from logmq.broker.queues.operations.workers import WAIT_SLICE_MS
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
-from logmq.errors import InvalidJobRequest
-from logmq.wire import protocol_3
 from logmq.wire.trees import TreeReport
 
 
@@ -27,7 +25,7 @@ class TreeOperations:
 
     async def report(self, group: str, root: str, wait_ms: int = 0) -> TreeReport:
         """A tree as it is when it has ended, or after `wait_ms`."""
-        await self._check(group)
+        await self._preconditions.check_exists(group)
         clock = self._context.clock
         deadline_s = clock.monotonic() + wait_ms / 1000
         while True:
@@ -45,7 +43,7 @@ class TreeOperations:
 
     async def cancel(self, group: str, root: str) -> TreeReport:
         """Mark a tree as cancelled, unless it is done. Its members are cancelled in the background."""
-        await self._check(group)
+        await self._preconditions.check_exists(group)
         return await self._cancel(group, root)
 
     @routed("queues.cancel_tree")
@@ -61,14 +59,9 @@ class TreeOperations:
         A call that repeats the `request_id` of a successful call gets that call's result.
         Also raises InvalidJobRequest, if the tree was cancelled.
         """
-        await self._check(group)
+        await self._preconditions.check_exists(group)
         return await self._retry(group, root, request_id)
 
     @routed("queues.retry_tree", once=True)
     async def _retry(self, group: str, root: str, request_id: str) -> int:
         return await self.coordinators.of(group).retry_tree(group, root, request_id)
-
-    async def _check(self, group: str) -> None:
-        if self._context.logs.cluster.membership.protocol <= protocol_3.NUMBER:
-            raise InvalidJobRequest("trees of jobs can be used only once all brokers have been upgraded")
-        await self._preconditions.check_exists(group)

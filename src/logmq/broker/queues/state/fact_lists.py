@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, Entry, JobList, pack_run
 from logmq.broker.queues.state.runs import Returns, Setbacks
-from logmq.records.job_keys import NO_KEY, JobKeys, JobLimit, hash_of_name
+from logmq.records.job_keys import JobKeys, JobLimit, hash_of_name
 
 _MICROSECONDS = 1_000_000
 
@@ -58,8 +58,8 @@ class KeyHashes(JobList):
 class ExclusiveKeys(KeyHashes):
     """The value is the hash of a job's exclusive key, or 0, and the attempts are 1.
 
-    A job that has a limit with several places, and no exclusive key, has that limit's key and places here instead.
-    Release 0.14 stores such entries, and needs them if it takes a queue over during an upgrade.
+    In what releases up to 0.15 have stored, a job with a limit of several places and no exclusive key has that
+    limit's key and places here instead.
     """
 
     __slots__ = ()
@@ -67,8 +67,6 @@ class ExclusiveKeys(KeyHashes):
     @staticmethod
     def entry(offset: int, keys: JobKeys) -> Entry:
         """Make the entry for a job with these keys."""
-        if keys.exclusive == NO_KEY and keys.limit is not None and keys.limit.places > 1:
-            return offset, keys.limit.key, keys.limit.places
         return offset, keys.exclusive, 1
 
     def exclusive_keys(self, offsets: Iterable[int]) -> list[tuple[int, int]]:

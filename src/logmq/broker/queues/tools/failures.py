@@ -15,7 +15,6 @@ from logmq.broker.queues.tools.arguments import arguments_of, shown
 from logmq.errors import Damaged, UnknownJob
 from logmq.limits import FAILURE_GROUPS_LISTED_MAX, RELEASES_LISTED_MAX
 from logmq.runtime.turns import in_turns
-from logmq.wire import protocol_3
 from logmq.wire.failure_causes import cause_of, chain_of
 from logmq.wire.http.tasks import (
     FailureGroup,
@@ -214,10 +213,6 @@ async def _example(latest: _Latest) -> FoundJob | None:
             elif not latest.has_job:
                 return None
 
-        state = job.word
-        if served.queue.context.logs.cluster.membership.protocol <= protocol_3.NUMBER:
-            state = protocol_3.searched_state(served.queue.state.group, state, has_result=job.result is not None)
-
         task, uuid = job.identity()
         return FoundJob(
             id=str(job.id),
@@ -225,7 +220,7 @@ async def _example(latest: _Latest) -> FoundJob | None:
             task=task,
             queue=_name_of(served),
             topic=served.queue.state.topic,
-            state=state,
+            state=job.word,
             time_ms=latest.time_ms,
             arguments=None if job.record is None else shown(arguments_of(job.record, served.secret_parameters)),
             attempts=record.attempts,

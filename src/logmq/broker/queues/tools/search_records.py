@@ -230,7 +230,7 @@ class Ended(SearchedLog):
 
     def _word(self, end: StoredEnd) -> FoundState:
         """The state of a job if this is its last record."""
-        return self._wanted.state_of(self.served.queue.state.group, finished_report(end.id, None, end))
+        return finished_report(end.id, None, end).word
 
     def _match(self, end: StoredEnd, message: BatchRecord | None) -> FoundJob | None:
         record = end.record

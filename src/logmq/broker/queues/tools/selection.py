@@ -2,19 +2,15 @@
 
 from collections.abc import Collection
 
-from msgspec.structs import astuple
-
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.lookup.keys import keys_of_job
 from logmq.broker.queues.tools.argument_filter import ArgumentFilter
 from logmq.records.job_keys import NO_KEY
 from logmq.records.records import BatchRecord
-from logmq.wire import protocol_3
 from logmq.wire.failure_causes import cause_of, chain_of
 from logmq.wire.http.schedules import NAME_HEADER
 from logmq.wire.job_records import JobRecord
-from logmq.wire.job_state import FoundState
-from logmq.wire.jobs import JobFilter, JobId, JobReport, JobState
+from logmq.wire.jobs import JobFilter, JobId, JobState
 from logmq.wire.masking import SecretParameters
 from logmq.wire.trees import member_in
 
@@ -34,16 +30,11 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
     retrying: bool | None = None
     """Whether a job must be unfinished after a failed attempt, or must not. `release` is then that of the attempt."""
     is_for_protocol_3: bool = False
-    """Whether `states`, and the states of the jobs that are found, have their meanings of that protocol."""
+    """A broker of 0.15 sets this for a client of 0.14. Such a search is refused."""
     key: int | None = None
     """The hash of an exclusive key, or of a limit's key."""
     tree: str | None = None
     """The uuid of the root whose members it finds."""
-
-    @classmethod
-    def of(cls, wanted: JobFilter) -> JobSelection:
-        """A selection that finds the same jobs as this filter."""
-        return cls(*astuple(wanted))
 
     @property
     def needs_failures(self) -> bool:
@@ -73,15 +64,7 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
         if self.skips_records:
             return {"failed"} if self.since_ms and self.has_state("failed") else set()
         outcomes = super().outcomes()
-        if self.is_for_protocol_3 and self.has_state("finished"):
-            outcomes |= protocol_3.FINISHED_OUTCOMES
         return outcomes if self.failures is None else outcomes & {"failed"}
-
-    def state_of(self, group: str, job: JobReport) -> FoundState:
-        """The state in which it finds a job of this group."""
-        if self.is_for_protocol_3:
-            return protocol_3.searched_state(group, job.word, has_result=job.result is not None)
-        return job.word
 
     def has_failure(self, ids: Collection[str], release: str | None, time_ms: int) -> bool:
         """Whether it finds a job that has failed in this way. `ids` are those of its cause and its chain."""

@@ -10,18 +10,17 @@ from logmq.broker.broker import BrokerCore
 from logmq.errors import AuthenticationFailed, LogMQError
 from logmq.protocols.administration import catch_up
 from logmq.protocols.http.access.sessions import access_of, session_of
-from logmq.protocols.http.calls import translation
 from logmq.protocols.http.calls.api_route import ApiRoute, Endpoint
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import ProtocolMismatch, UnsupportedMediaType
 from logmq.protocols.http.requests.bodies import JSON, media_type_of, query_of
 from logmq.protocols.http.requests.negotiation import negotiate_type
 from logmq.protocols.rights import Rights
-from logmq.wire import protocol_3
 from logmq.wire.acl import CLUSTER_NAME, ResourceType
 from logmq.wire.http.call import Query
+from logmq.wire.http.registry import is_registry_path
 from logmq.wire.login_method import Method
-from logmq.wire.protocol import HTTP_PARAMETER, mismatch_of
+from logmq.wire.protocol import CLIENT_TOO_OLD, HTTP_PARAMETER, UNNUMBERED_PATHS, mismatch_of
 
 _TAKEN_FOR_JSON = frozenset({"", JSON, "application/x-www-form-urlencoded"})
 """`curl -d` declares its body a form. A form sent by another site's page cannot contain JSON, unless it is declared as
@@ -30,6 +29,8 @@ _PROBES = frozenset({"/healthz", "/readyz"})
 """Load balancers accept all sorts of types and only look at the status."""
 _PROTOCOL = re.compile(HTTP_PARAMETER.encode() + rb"=([0-9]{1,9})(?:&|\Z)")
 """Our clients put this parameter before those of the call."""
+_OLD_CLIENT_HEADERS = [b"host", b"accept", b"content-type", b"content-length"]
+_ADDRESS_WITHOUT_PORT = re.compile(rb"[0-9.]+|\[.+\]")
 _NO_CONTENT = 204
 _PARTS = {ResourceType.TOPIC: "topic", ResourceType.GROUP: "group"}
 """The part of a path that names a resource of this type."""
@@ -40,12 +41,14 @@ def admitted(route: ApiRoute, endpoint: Endpoint) -> Endpoint:
     takes_body = route.call.method in {"POST", "PUT", "PATCH"}
     takes_json = route.call.body is not None and route.body_types == (JSON,)
     offered = () if route.status == _NO_CONTENT or route.call.path in _PROBES else route.answer_types
-    has_translation = route.call.path in translation.PATHS
+    is_numbered = not (route.call.path.startswith(UNNUMBERED_PATHS) or is_registry_path(route.call.path))
 
     async def admitting(request: Request) -> Response:
         if named := _PROTOCOL.match(request.scope["query_string"]):
             _check_protocol(request, int(named[1]))
             request.scope["query_string"] = named.string[named.end() :]
+        elif is_numbered and _is_client_before_0_15(request.scope["headers"]):
+            raise ProtocolMismatch(CLIENT_TOO_OLD)
         if route.action is not None or route.reads_metadata:
             await catch_up_for(request)
         _check_rights(request, route.rights)
@@ -59,8 +62,6 @@ def admitted(route: ApiRoute, endpoint: Endpoint) -> Endpoint:
             negotiate_type(request, offered)
         if "topic" in request.path_params:
             await _refresh_topic(request.path_params["topic"], context_of(request).broker)
-        if has_translation and not named and protocol_3.is_client(request.scope["headers"]):
-            return await translation.translated(route.call.path, endpoint, request)
         return await endpoint(request)
 
     return admitting
@@ -70,6 +71,21 @@ def _check_protocol(request: Request, number: int) -> None:
     """Raise ProtocolMismatch unless the cluster serves clients with this protocol number."""
     if reason := mismatch_of(number, context_of(request).broker.cluster.membership.protocol):
         raise ProtocolMismatch(reason)
+
+
+def _is_client_before_0_15(headers: list[tuple[bytes, bytes]]) -> bool:
+    """Whether a request without a protocol number is from LogMQ's own client, and not from `curl` or another program.
+
+    That client would misread the states of jobs. It begins each request with the same four headers, names the broker
+    by its IP address without the port, and sends no User-Agent.
+    """
+    if len(headers) < len(_OLD_CLIENT_HEADERS) or headers[1][0] != b"accept":  # decides for nearly all other programs
+        return False
+    names = [name for name, _ in headers]
+    if names[: len(_OLD_CLIENT_HEADERS)] != _OLD_CLIENT_HEADERS or b"user-agent" in names:
+        return False
+    values = dict(headers)
+    return values[b"accept"] != b"*/*" and _ADDRESS_WITHOUT_PORT.fullmatch(values[b"host"]) is not None
 
 
 async def catch_up_for(request: Request) -> None:

@@ -16,7 +16,6 @@ from logmq.protocols.http.metrics.scrape import scrape
 from logmq.protocols.http.requests.bodies import answer_json
 from logmq.security.access import NOTHING, Operation, ResourceType
 from logmq.version import __version__
-from logmq.wire import protocol_3
 from logmq.wire.http.broker import (
     BrokerAnswer,
     Disk,
@@ -75,7 +74,7 @@ async def describe_broker(request: Request) -> Response:
             cluster=None if held.cluster is None else InCluster(held.cluster.lanes_led),
             backup=held.backup if is_operator else None,
             problems=broker.metrics.storage.problems.messages() if is_operator else [],
-            features=list(protocol_3.CLIENT_FEATURES),
+            features=[],
         )
     )
 

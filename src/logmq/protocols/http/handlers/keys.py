@@ -67,15 +67,12 @@ async def place_keys(request: Request) -> Response:
         size_max = topic.settings.message_size_max_bytes
         place = await placement.for_keys(topic, [key for key in body.keys if len(key) <= size_max])
 
-    # Clients before 0.14 cannot decode the name fnv1a. They are told of strays instead, and so ask for each key.
-    key_hash = topic.key_layout.key_hash or "murmur2"
     answer = PlacementAnswer(
         partitions=[place(key) if len(key) <= size_max else 0 for key in body.keys],
         partition_count=topic.partition_count,
-        partitioner="murmur2" if key_hash == "fnv1a" else key_hash,
-        has_strays=key_hash == "fnv1a" or topic.key_layout.has_strays,
+        partitioner=topic.key_layout.key_hash or "murmur2",
+        has_strays=topic.key_layout.has_strays,
         version=topic.layout_version,
-        exact_hash=key_hash if key_hash == "fnv1a" and not topic.key_layout.has_strays else None,
         warning=placement.warning_for(topic),
     )
     return answer_json(answer)

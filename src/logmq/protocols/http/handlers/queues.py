@@ -17,7 +17,6 @@ from logmq.errors import GroupHasMembers, InvalidJobId, UnknownGroup, UnknownJob
 from logmq.limits import JOBS_LISTED_MAX, JOBS_SEARCHED_MAX, QUEUE_HISTORY_INTERVAL_MS
 from logmq.protocols.http.access.sessions import access_of, session_of
 from logmq.protocols.http.calls.auditing import about
-from logmq.protocols.http.calls.translation import untranslated_parameters
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.problems import Fault, InvalidInput
 from logmq.protocols.http.records.stored_records import RecordView, answers_of, view_of
@@ -170,7 +169,7 @@ async def list_jobs(request: Request) -> Response:
     query, queues, queue = query_of(request, JobsQuery), context_of(request).broker.queues, queue_of(request)
     view = view_of(query, query.values)
     after = _job_id(query.after, "after") if query.after else None
-    state, are_waiting = HELD_AS[query.state], _waiting_filter(request, query)
+    state, are_waiting = HELD_AS[query.state], waiting_filter([query.state])
     if query.search:
         jobs, last = await _search(request, query, after)
     else:
@@ -181,16 +180,10 @@ async def list_jobs(request: Request) -> Response:
     return answer_json(JobPage(answers, str(last) if has_more else None))
 
 
-def _waiting_filter(request: Request, query: JobsQuery) -> bool | None:
-    """For a client of protocol_3, the delayed jobs include the waiting ones unless it says otherwise."""
-    given = untranslated_parameters(request)
-    return None if given is not None and "waiting" not in given else waiting_filter([query.state])
-
-
 async def _search(request: Request, query: JobsQuery, after: JobId | None) -> tuple[list[JobReport], JobId | None]:
     """The next jobs that match, and the last job that was examined; None if there are no more."""
     queues, needle, found = context_of(request).broker.queues, query.search.casefold(), list[JobReport]()
-    state, are_waiting = HELD_AS[query.state], _waiting_filter(request, query)
+    state, are_waiting = HELD_AS[query.state], waiting_filter([query.state])
     _, topic = queue_of(request)
     for _ in range(JOBS_SEARCHED_MAX // JOBS_LISTED_MAX):
         jobs = await queues.jobs(*queue_of(request), state, after, JOBS_LISTED_MAX, are_waiting=are_waiting)

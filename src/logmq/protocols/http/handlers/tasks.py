@@ -22,7 +22,6 @@ from logmq.config.groups import is_task_queue
 from logmq.errors import InvalidJobRequest, UnknownGroup, UnknownQueue
 from logmq.protocols.http.access.sessions import access_of
 from logmq.protocols.http.calls.auditing import about, audit_change
-from logmq.protocols.http.calls.translation import untranslated_parameters
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.handlers.job_changes import answer_change
 from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
@@ -224,15 +223,14 @@ def _worker_line(name: str, by_queue: dict[str, WorkerReport]) -> WorkerLine:
 async def search_jobs(request: Request) -> Response:
     """Search the jobs of an application in all states, including ended ones, the newest first."""
     query = query_of(request, JobSearchQuery)
-    is_of_protocol_3 = untranslated_parameters(request) is not None
-    if query.state == "finished" and not is_of_protocol_3:
+    if query.state == "finished":
         raise InvalidJobRequest("a finished job has no record, so no search finds it; search for done jobs instead")
 
     topics = await _topics(request, query.group, query.queue, Operation.DESCRIBE, Operation.READ)
     if not topics:
         return answer_json(FoundJobs([], None))
 
-    wanted = replace(_selection(query, [query.state] if query.state else []), is_for_protocol_3=is_of_protocol_3)
+    wanted = _selection(query, [query.state] if query.state else [])
     search = context_of(request).broker.queues.search
     return answer_json(await search.page(query.group, topics, wanted, query.after, query.limit))
 

@@ -103,11 +103,6 @@ async def hold_body(request: Request) -> bytes:
     return body
 
 
-def replace_body(request: Request, body: bytes) -> None:
-    """Let the readers of a request's body get this one instead."""
-    request.scope[_HELD] = body
-
-
 async def _read(request: Request) -> bytes:
     clock = context_of(request).clock
     deadline = clock.monotonic() + HTTP_BODY_TIME_MAX_S

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from datetime import timedelta
 from functools import cache
 from typing import TYPE_CHECKING
@@ -18,7 +17,6 @@ from logmq.protocols.kafka.framing import Frame, respond
 from logmq.protocols.kafka.items import SUCCESS, failure
 from logmq.protocols.kafka.messages import Fields, read_request, write_response
 from logmq.protocols.kafka.sasl import MECHANISMS
-from logmq.wire import protocol_3
 
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests
@@ -62,8 +60,6 @@ def api_versions_frame(frame: Frame, context: KafkaContext) -> Answer:
         return respond(frame, write_response(API_VERSIONS, frame.version, {"error_code": code, "api_keys": ()}))
     client = getattr(request, "client_software_name", "")
     context.software.identify(client, getattr(request, "client_software_version", ""))
-    if client == protocol_3.CLIENT_SOFTWARE:
-        return respond(frame, _versions_body_for_protocol_3(frame.version))
     return respond(frame, _versions_body(frame.version, client == _JAVA))
 
 
@@ -79,27 +75,21 @@ def _check_destination(request: requests.ApiVersions, context: KafkaContext) -> 
 
 @cache
 def _versions_body(version: int, with_features: bool) -> bytes:
-    features = _features(version, _FEATURES) if with_features else {}
+    features = _features(version) if with_features else {}
     return write_response(API_VERSIONS, version, {**versions_response(ErrorCode.none), **features})
 
 
-@cache
-def _versions_body_for_protocol_3(version: int) -> bytes:
-    features = _features(version, protocol_3.KAFKA_FEATURES)
-    return write_response(API_VERSIONS, version, {**versions_response(ErrorCode.none), **features})
-
-
-def _features(version: int, levels: Mapping[str, tuple[int, int]]) -> Fields:
+def _features(version: int) -> Fields:
     return {
         "supported_features": [
             {"name": name, "min_version": lowest, "max_version": level}
-            for name, (lowest, level) in levels.items()
+            for name, (lowest, level) in _FEATURES.items()
             if lowest > 0 or version >= _LEVEL_0_SINCE
         ],
         "finalized_features_epoch": 0,
         "finalized_features": [
             {"name": name, "max_version_level": level, "min_version_level": level}
-            for name, (_, level) in levels.items()
+            for name, (_, level) in _FEATURES.items()
         ],
     }
 

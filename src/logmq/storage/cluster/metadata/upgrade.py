@@ -12,11 +12,11 @@ leads anything. So an older broker is either seen in (2), or it sees the mark fr
 from contextlib import suppress
 
 from logmq.errors import StartupError
-from logmq.storage.cluster.formats import FORMAT, OLDEST_FORMAT
+from logmq.storage.cluster.formats import OLDEST_FORMAT
 from logmq.storage.cluster.metadata import identity
 from logmq.storage.cluster.metadata.applicants import read_brokers
 from logmq.storage.cluster.services.services import KVStore, Objects
-from logmq.wire.protocol import PROTOCOL
+from logmq.wire.protocol import PREVIOUS_PROTOCOL, PROTOCOL
 
 
 class FormatGate:
@@ -31,7 +31,7 @@ class FormatGate:
     async def enter(self) -> None:
         """Advance for the first time, before this broker writes any object. Raises: StartupError, ServiceTimeout."""
         await self.advance()
-        if self.protocol < FORMAT:  # a broker that cannot read our objects may have started at the same moment
+        if self.protocol < PREVIOUS_PROTOCOL:  # a broker that is too old may have started at the same moment
             await check_members(self._kv)
 
     async def advance(self) -> None:

@@ -11,13 +11,13 @@ from logmq.storage.cluster.formats import (
     DRAINS,
     LANE_COUNT,
     LANES,
+    OLDEST_FORMAT,
     STOPPING,
     Head,
     decode_head,
 )
 from logmq.storage.cluster.services.services import KVStore, StoredValue
 from logmq.storage.engine import Node
-from logmq.wire import protocol_3
 from logmq.wire.protocol import PROTOCOL
 
 
@@ -97,8 +97,7 @@ async def look(kv: KVStore) -> ClusterView:
 def announcement(node: Node, version: str, machine: str = "", network: str = "") -> bytes:
     """The value of a broker's key."""
     facts = {"node_id": node.node_id, "host": node.host, "port": node.port, "version": version, "machine": machine}
-    features = dict.fromkeys(protocol_3.MEMBER_FEATURES, True)
-    return json.dumps(facts | features | {"format": PROTOCOL, "network": network}).encode()
+    return json.dumps(facts | {"format": PROTOCOL, "network": network}).encode()
 
 
 def announced(stored: StoredValue) -> Announcement:
@@ -110,6 +109,6 @@ def announced(stored: StoredValue) -> Announcement:
         facts.get("version", "?"),
         stored.revision,
         facts.get("machine", ""),
-        protocol_3.number_of_member(facts),
+        facts.get("format", OLDEST_FORMAT),
         facts.get("network", ""),
     )

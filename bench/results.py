@@ -28,7 +28,7 @@ class Figure(TypedDict):
     """The value of each round, in order. Some older results lack them."""
 
 
-Figures = dict[str, dict[str, Figure]]
+type Figures = dict[str, dict[str, Figure]]
 
 
 def figure_of(values: list[float]) -> Figure:

@@ -9,7 +9,6 @@ from itertools import chain
 from math import inf
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TypeVar
 
 from bench.page_cache import fill_free_memory
 from bench.peers.peer import Peer
@@ -18,8 +17,6 @@ from bench.results import Figures, figure_of
 Row = tuple[str, Mapping[str, float]]
 """A row's title, and its values by column. A scenario may yield a row in several parts."""
 Rows = Iterator[Row]
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +49,7 @@ class Run:
         if self.may_fill_memory and self.scale >= 1:
             fill_free_memory(self.directory)
 
-    def in_turns(self, contenders: Sequence[T]) -> list[T]:
+    def in_turns[T](self, contenders: Sequence[T]) -> list[T]:
         """The contenders, with another one first in each round."""
         first = self.round % len(contenders)
         return [*contenders[first:], *contenders[:first]]

@@ -28,7 +28,7 @@ _BATCH_SIZE = 1_000_000
 _REQUEST_SIZE_MAX = 2 << 20
 """Twice what the client puts into a batch."""
 
-Keep = Callable[[memoryview, Callable[[], None]], None]
+type Keep = Callable[[memoryview, Callable[[], None]], None]
 """Takes a Produce request, and calls back when it may be answered and its memory used again."""
 
 

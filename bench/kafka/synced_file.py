@@ -13,7 +13,7 @@ from queue import SimpleQueue
 _BUFFERS_MAX = os.sysconf("SC_IOV_MAX")
 """What one call can write."""
 
-_Part = tuple[memoryview, Callable[[], None]]
+type _Part = tuple[memoryview, Callable[[], None]]
 """Bytes, and what to call when they are on the disk."""
 
 

@@ -156,7 +156,7 @@ async def nats_events(directory: Path, *, is_filling: bool = False) -> AsyncIter
             yield server, NatsEvents(client)
 
 
-Start = Callable[..., AbstractAsyncContextManager[tuple[ServerProcess, Events]]]
+type Start = Callable[..., AbstractAsyncContextManager[tuple[ServerProcess, Events]]]
 STARTS: dict[str, Start] = {LogMQ.name: logmq_events, Nats.name: nats_events}
 
 

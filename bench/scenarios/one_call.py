@@ -40,7 +40,7 @@ VALUE = b"x" * 100
 WARM_UP_COUNT = 100
 CLIENT_COUNT = 64
 
-Figures = dict[str, float]
+type Figures = dict[str, float]
 
 
 class Bench(NamedTuple):

@@ -16,7 +16,7 @@ from bench.postgresql import queues
 from bench.postgresql.servers import Database, addresses, new_database, two_brokers
 from bench.rounds import Rows, Run
 
-OpenQueue = Callable[[queues.Tally], AbstractAsyncContextManager[queues.Queue]]
+type OpenQueue = Callable[[queues.Tally], AbstractAsyncContextManager[queues.Queue]]
 
 _PARTITIONS = 16
 """So many that both brokers lead some."""

@@ -36,7 +36,7 @@ CONCURRENCIES = (1, 50)
 RATE = "jobs per second"
 PATIENCE_S = 60.0
 
-Figures = dict[str, float]
+type Figures = dict[str, float]
 
 
 class Contender(NamedTuple):

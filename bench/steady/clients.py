@@ -26,7 +26,7 @@ _SENDER_COUNT = 8
 _DRAMATIQ_PREFETCH = 1000
 """By default, Dramatiq sleeps for 5 to 1,000 ms whenever it holds two messages for each thread, or finds none."""
 
-Handler = Callable[[bytes], None]
+type Handler = Callable[[bytes], None]
 
 
 class Client:

@@ -10,7 +10,7 @@ from uuid import UUID
 
 from pydantic import BaseModel
 
-Order = dict[str, Any]
+type Order = dict[str, Any]
 
 _WORDS = ("parcel", "Müller", "gift", "注文", 'a "quote"', "second floor", "42", "line\nbreak", "café")
 _NEW_YEAR = datetime(2026, 1, 1, tzinfo=UTC)

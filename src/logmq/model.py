@@ -3,7 +3,7 @@
 import re
 from collections.abc import Mapping
 from enum import StrEnum
-from typing import Any, Literal, NamedTuple, TypeAlias
+from typing import Any, Literal, NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -47,10 +47,10 @@ INTERNAL_TOPICS = frozenset(
 Cruise Control use some."""
 
 
-Octets: TypeAlias = bytes | bytearray | memoryview
+type Octets = bytes | bytearray | memoryview
 """Bytes to be read, wherever they lie: views of a buffer save copies."""
 
-SettingValue: TypeAlias = int | str | None
+type SettingValue = int | str | None
 """What one setting of a topic can be; None is without limit."""
 
 

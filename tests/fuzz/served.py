@@ -6,13 +6,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TypeVar
 
 from tests.unit.protocols.kafka.kafka_session import Stage, stage
 
 from logmq.config import Config, SyncMode
-
-T = TypeVar("T")
 
 
 class Watch(logging.Handler):
@@ -67,5 +64,5 @@ def served(
                 logger.removeHandler(watch)
 
 
-async def _awaited(awaitable: Awaitable[T]) -> T:
+async def _awaited[T](awaitable: Awaitable[T]) -> T:
     return await awaitable

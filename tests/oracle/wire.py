@@ -3,14 +3,12 @@
 import select
 import socket
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.support.waiting import attempts
 from tests.unit.protocols.kafka.kafka_session import decode_response, encode_request
 
 PATIENCE_S = 60.0
-
-T = TypeVar("T")
 
 
 class Wire:
@@ -60,7 +58,7 @@ class Wire:
         self._socket.close()
 
 
-def poll(ask: Callable[[], T], is_done: Callable[[T], object], interval_s: float = 0.01) -> T:
+def poll[T](ask: Callable[[], T], is_done: Callable[[T], object], interval_s: float = 0.01) -> T:
     """Ask until the answer is final, and return it. Raises: AssertionError."""
     answer = None
     for _ in attempts(PATIENCE_S, pause_s=interval_s, failure=lambda: f"the answer is still {answer}"):

@@ -7,12 +7,10 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from contextvars import Context, ContextVar, copy_context
 from heapq import heapify, heappop, heappush
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.simulation.cluster.virtual_time import VirtualLoop
 from tests.support.clocks import LoopClock
-
-T = TypeVar("T")
 
 _CLOCK_RESOLUTION_S = 1e-9
 _SLEEP_MAX_S = 86_400
@@ -98,7 +96,7 @@ class Party:
     def monotonic(self) -> float:
         return self._loop.time() + self._uptime_s
 
-    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def start[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Run a coroutine in this process. The task never ends if the process is killed first."""
         return self._loop.create_task(work, context=self.context.copy())
 

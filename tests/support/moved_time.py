@@ -6,14 +6,11 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import count
-from typing import TypeVar
 
 import pytest
 from tests.support.waiting import attempts
 
 from logmq.embedded.loop import StandardLoop
-
-T = TypeVar("T")
 
 
 class _LoopTime:
@@ -65,7 +62,7 @@ async def skip_until(condition: Callable[[], object], step_s: float) -> None:
         skip_time(step_s)
 
 
-async def skipping(call: Awaitable[T], step_s: float) -> T:
+async def skipping[T](call: Awaitable[T], step_s: float) -> T:
     """Await a call that waits for timers, and skip time in steps meanwhile."""
     task = asyncio.ensure_future(call)
     await skip_until(task.done, step_s)

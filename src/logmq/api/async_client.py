@@ -7,7 +7,7 @@ import weakref
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import closing
 from functools import partial
-from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Self, Unpack, overload
 
 from logmq.api.arguments.positions import Position
 from logmq.api.arguments.values import Duration
@@ -41,9 +41,6 @@ if TYPE_CHECKING:
     from logmq.api.worker.options import WorkArguments
     from logmq.wire.job_state import CountedState, RetriedState
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 
 class AsyncLog:
     """The methods that `AsyncClient` and `Broker.aio` share. Use it to annotate code that accepts either.
@@ -61,7 +58,7 @@ class AsyncLog:
     @overload
     def topic(self, name: str) -> AsyncTopic[bytes]: ...
     @overload
-    def topic(self, name: str, type: type[T]) -> AsyncTopic[T]: ...
+    def topic[T](self, name: str, type: type[T]) -> AsyncTopic[T]: ...
     @overload
     def topic(self, name: str, type: object) -> AsyncTopic[Any]: ...
     def topic(self, name: str, type: object = bytes) -> AsyncTopic[Any]:
@@ -185,7 +182,7 @@ class AsyncLog:
     @overload
     def queue(self, group: str, topic: str) -> AsyncQueue[bytes]: ...
     @overload
-    def queue(self, group: str, topic: AsyncTopic[T]) -> AsyncQueue[T]: ...
+    def queue[T](self, group: str, topic: AsyncTopic[T]) -> AsyncQueue[T]: ...
     def queue(self, group: str, topic: str | AsyncTopic[Any]) -> AsyncQueue[Any]:
         """Return an `AsyncQueue` handle for counting, listing, retrying and cancelling the jobs of `group` in `topic`.
 
@@ -202,10 +199,10 @@ class AsyncLog:
         return await all_queues(self._session().admin, group)
 
     @overload
-    def task(self, function: Callable[P, T], /) -> AsyncTask[P, T]: ...
+    def task[**P, T](self, function: Callable[P, T], /) -> AsyncTask[P, T]: ...
     @overload
-    def task(self, /, **options: Unpack[TaskArguments]) -> Callable[[Callable[P, T]], AsyncTask[P, T]]: ...
-    def task(self, function: Callable[P, T] | None = None, /, **options: Unpack[TaskArguments]) -> object:
+    def task[**P, T](self, /, **options: Unpack[TaskArguments]) -> Callable[[Callable[P, T]], AsyncTask[P, T]]: ...
+    def task[**P, T](self, function: Callable[P, T] | None = None, /, **options: Unpack[TaskArguments]) -> object:
         """Make a function, with or without `async`, into an `AsyncTask` that workers run. This makes no request.
 
             @mq.task(max_attempts=5)
@@ -251,7 +248,7 @@ class AsyncLog:
     @overload
     def remote_task(self, name: str) -> AsyncTask[..., Any]: ...
     @overload
-    def remote_task(self, name: str, result: type[T]) -> AsyncTask[..., T]: ...
+    def remote_task[T](self, name: str, result: type[T]) -> AsyncTask[..., T]: ...
     @overload
     def remote_task(self, name: str, result: object) -> AsyncTask[..., Any]: ...
     def remote_task(self, name: str, result: object = Any) -> AsyncTask[..., Any]:
@@ -316,7 +313,9 @@ class AsyncLog:
 
         self._tasks.middleware = checked_middleware(middleware)
 
-    def enqueue_many(self, calls: Iterable[BoundTask[AsyncTaskJob[T]]]) -> Coroutine[Any, Any, list[AsyncTaskJob[T]]]:
+    def enqueue_many[T](
+        self, calls: Iterable[BoundTask[AsyncTaskJob[T]]]
+    ) -> Coroutine[Any, Any, list[AsyncTaskJob[T]]]:
         """Enqueue many calls in batches, and return their jobs in the same order once all are durable.
 
             jobs = await mq.enqueue_many(read_page.bind(document_id, page) for page in range(1000))
@@ -331,7 +330,9 @@ class AsyncLog:
 
         return enqueueing.enqueue_many_async(self, calls)
 
-    def aenqueue_many(self, calls: Iterable[BoundTask[AsyncTaskJob[T]]]) -> Coroutine[Any, Any, list[AsyncTaskJob[T]]]:
+    def aenqueue_many[T](
+        self, calls: Iterable[BoundTask[AsyncTaskJob[T]]]
+    ) -> Coroutine[Any, Any, list[AsyncTaskJob[T]]]:
         """Enqueue many calls in batches. Await the result for their jobs, in the same order, once all are durable.
 
         `calls` are made with `task.bind(...)`. On this client the method equals `enqueue_many`, and exists for async
@@ -340,7 +341,7 @@ class AsyncLog:
         """
         return self.enqueue_many(calls)
 
-    def enqueue_many_sync(self, calls: Iterable[BoundTask[AsyncTaskJob[T]]]) -> list[TaskJob[T]]:
+    def enqueue_many_sync[T](self, calls: Iterable[BoundTask[AsyncTaskJob[T]]]) -> list[TaskJob[T]]:
         """Enqueue many calls from code that cannot await, and return their jobs in the same order once all are durable.
 
         `calls` are made with `task.bind(...)`. This method blocks, and so do the methods of the jobs. As with

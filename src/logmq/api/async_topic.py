@@ -9,7 +9,7 @@ from contextlib import AbstractAsyncContextManager, AbstractContextManager, supp
 from datetime import datetime, tzinfo
 from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Literal, Self, Unpack, overload
 
 from logmq.api import hooks
 from logmq.api.arguments.conditions import ANY, Last, condition_of
@@ -51,13 +51,12 @@ if TYPE_CHECKING:
     from logmq.api.jobs.asynchronous import AsyncJob, AsyncJobs
     from logmq.api.tables.asynchronous import AsyncTable
 
-T = TypeVar("T")
 
 INTERRUPTIONS = (asyncio.CancelledError, KeyboardInterrupt)
 """After these a block ends at once, without waiting for what is still being sent."""
 
 
-class AsyncTopic(TopicHandle[T]):
+class AsyncTopic[T](TopicHandle[T]):
     """A handle for a topic whose values have the type `T`. Get one from `mq.topic(name, type)`.
 
     Any number of tasks may share it.
@@ -544,7 +543,7 @@ class AsyncTopic(TopicHandle[T]):
         return AsyncSubscription(session.feed(plan, group, auto_commit=auto_commit), self._codec, session, self)
 
 
-class AsyncBuffer(Generic[T]):
+class AsyncBuffer[T]:
     """Sends messages in batches in the background. Get one from `AsyncTopic.buffered`.
 
     The end of its `async with` block calls `flush`. After a `SendError` it accepts no more messages. Any number of
@@ -604,7 +603,7 @@ class AsyncBuffer(Generic[T]):
             self._pending.abandon()
 
 
-class AsyncSubscription(FeedReader[T]):
+class AsyncSubscription[T](FeedReader[T]):
     """An async iterator over messages. Get one from `AsyncTopic.read` or `AsyncTopic.subscribe`.
 
     Iterate over it from one task at a time. It is closed when the iteration or its `async with` block ends, or when it
@@ -681,7 +680,7 @@ def _task_id() -> object:
     return weakref.ref(asyncio.current_task())
 
 
-class _Loop(AsyncIterator[T]):
+class _Loop[T](AsyncIterator[T]):
     """The iterator of one `async for` loop."""
 
     def __init__(self, items: AsyncIterator[T]) -> None:
@@ -691,7 +690,7 @@ class _Loop(AsyncIterator[T]):
         return self._next()
 
 
-class _Batches(AsyncIterator[list[Record[T]]]):
+class _Batches[T](AsyncIterator[list[Record[T]]]):
     def __init__(self, subscription: AsyncSubscription[T], filling: Filling) -> None:
         self._subscription = subscription
         self._filling = filling

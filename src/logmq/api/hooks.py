@@ -8,13 +8,11 @@ import weakref
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol
 
 from logmq.api.record import Receipt, Record
 
-R = TypeVar("R", Receipt, int)
-
-Received: TypeAlias = Record[Any] | list[Record[Any]]
+type Received = Record[Any] | list[Record[Any]]
 """A message, a job or a batch."""
 
 
@@ -42,7 +40,7 @@ class SendCall:
         """Whether the message is only added to a buffer or a transaction."""
         self.result: Receipt | int | None = None
 
-    def returning(self, result: R) -> R:
+    def returning[R: (Receipt, int)](self, result: R) -> R:
         """Note what the call returns: a receipt, or the number of messages."""
         self.result = result
         return result

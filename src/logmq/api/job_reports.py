@@ -2,13 +2,11 @@
 
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
-from typing import Any, Generic, Literal, TypedDict, TypeVar
+from typing import Any, Literal, TypedDict
 
 from logmq.api.arguments.values import Duration, ValueCodec
 from logmq.api.record import Record
 from logmq.wire.job_state import FoundState, run_count
-
-T_co = TypeVar("T_co", covariant=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +79,7 @@ class JobRecord:
 
 
 @dataclass(frozen=True, slots=True)
-class JobInfo(Generic[T_co]):
+class JobInfo[T]:
     """A job. `attempts` includes a running one, and `error` says why the last one failed.
 
     `state` is one of the states of `TaskStatus`. A job of Celery can also be `"acknowledged"` or `"retried"`, as in its
@@ -114,7 +112,7 @@ class JobInfo(Generic[T_co]):
     time: datetime | None
     error: str | None
     worker: str | None
-    message: Record[T_co] | None
+    message: Record[T] | None
     outcome: Literal["done", "cancelled"] | None = None
     result: Any = None
     progress: Any = None

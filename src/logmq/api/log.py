@@ -6,7 +6,7 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeAlias, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Unpack, overload
 
 from logmq.runtime.threads import shared_property
 
@@ -40,10 +40,8 @@ if TYPE_CHECKING:
     from logmq.api.worker.options import WorkArguments
     from logmq.wire.job_state import CountedState, RetriedState
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-Settings: TypeAlias = Mapping[str, str | int | float | None]
+type Settings = Mapping[str, str | int | float | None]
 
 
 class Log(ABC):
@@ -64,7 +62,7 @@ class Log(ABC):
     @overload
     def topic(self, name: str) -> Topic[bytes]: ...
     @overload
-    def topic(self, name: str, type: type[T]) -> Topic[T]: ...
+    def topic[T](self, name: str, type: type[T]) -> Topic[T]: ...
     @overload
     def topic(self, name: str, type: object) -> Topic[Any]: ...
     def topic(self, name: str, type: object = bytes) -> Topic[Any]:
@@ -191,7 +189,7 @@ class Log(ABC):
     @overload
     def queue(self, group: str, topic: str) -> Queue[bytes]: ...
     @overload
-    def queue(self, group: str, topic: Topic[T]) -> Queue[T]: ...
+    def queue[T](self, group: str, topic: Topic[T]) -> Queue[T]: ...
     def queue(self, group: str, topic: str | Topic[Any]) -> Queue[Any]:
         """Return a `Queue` handle for counting, listing, retrying and cancelling the jobs of `group` in `topic`.
 
@@ -208,10 +206,10 @@ class Log(ABC):
         return self._administer(lambda admin: all_queues(admin, group))
 
     @overload
-    def task(self, function: Callable[P, T], /) -> Task[P, T]: ...
+    def task[**P, T](self, function: Callable[P, T], /) -> Task[P, T]: ...
     @overload
-    def task(self, /, **options: Unpack[TaskArguments]) -> Callable[[Callable[P, T]], Task[P, T]]: ...
-    def task(self, function: Callable[P, T] | None = None, /, **options: Unpack[TaskArguments]) -> object:
+    def task[**P, T](self, /, **options: Unpack[TaskArguments]) -> Callable[[Callable[P, T]], Task[P, T]]: ...
+    def task[**P, T](self, function: Callable[P, T] | None = None, /, **options: Unpack[TaskArguments]) -> object:
         """Make a function, with or without `async`, into a `Task` that workers run. This makes no request.
 
             @mq.task(max_attempts=5)
@@ -257,7 +255,7 @@ class Log(ABC):
     @overload
     def remote_task(self, name: str) -> Task[..., Any]: ...
     @overload
-    def remote_task(self, name: str, result: type[T]) -> Task[..., T]: ...
+    def remote_task[T](self, name: str, result: type[T]) -> Task[..., T]: ...
     @overload
     def remote_task(self, name: str, result: object) -> Task[..., Any]: ...
     def remote_task(self, name: str, result: object = Any) -> Task[..., Any]:
@@ -326,7 +324,7 @@ class Log(ABC):
 
         self._tasks.middleware = checked_middleware(middleware)
 
-    def enqueue_many(self, calls: Iterable[BoundTask[TaskJob[T]]]) -> list[TaskJob[T]]:
+    def enqueue_many[T](self, calls: Iterable[BoundTask[TaskJob[T]]]) -> list[TaskJob[T]]:
         """Enqueue many calls in batches, and return their jobs in the same order once all are durable.
 
             jobs = mq.enqueue_many(read_page.bind(document_id, page) for page in range(1000))
@@ -341,7 +339,7 @@ class Log(ABC):
 
         return enqueueing.enqueue_many(self, calls)
 
-    def aenqueue_many(self, calls: Iterable[BoundTask[TaskJob[T]]]) -> Coroutine[Any, Any, list[AsyncTaskJob[T]]]:
+    def aenqueue_many[T](self, calls: Iterable[BoundTask[TaskJob[T]]]) -> Coroutine[Any, Any, list[AsyncTaskJob[T]]]:
         """Enqueue many calls from async code. Await the result for their jobs, in the same order, once all are durable.
 
         `calls` are made with `task.bind(...)`. The methods of the jobs are awaited too. As with `enqueue_many`, a wrong
@@ -352,7 +350,7 @@ class Log(ABC):
 
         return enqueueing.enqueue_many_async(self, calls)
 
-    def enqueue_many_sync(self, calls: Iterable[BoundTask[TaskJob[T]]]) -> list[TaskJob[T]]:
+    def enqueue_many_sync[T](self, calls: Iterable[BoundTask[TaskJob[T]]]) -> list[TaskJob[T]]:
         """Enqueue many calls in batches, and return their jobs in the same order once all are durable.
 
         `calls` are made with `task.bind(...)`. On this client the method equals `enqueue_many`, and exists for blocking
@@ -553,7 +551,7 @@ class Log(ABC):
     async def _catch_up_outboxes(self) -> None:
         await asyncio.to_thread(self._tasks.catch_up_outboxes, self)
 
-    def _administer(self, call: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
+    def _administer[T](self, call: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
         runner = self._runner()
         return runner.call(call(runner.session.admin))
 

@@ -7,6 +7,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 from msgspec import Struct
 
+# Type checkers would infer that a record is invariant, because `value` can be assigned.
 T_co = TypeVar("T_co", covariant=True)
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -31,7 +32,7 @@ def time_of(time_ms: int) -> datetime:
     return _EPOCH + timedelta(milliseconds=min(max(time_ms, _TIME_MIN_MS), _TIME_MAX_MS))
 
 
-class Record(Struct, Generic[T_co], eq=False):
+class Record(Struct, Generic[T_co], eq=False):  # noqa: UP046
     """A message that was read from a topic.
 
     `topic`, `partition` and `offset` say where it is stored. `value` has the topic's type, or is `None` for a

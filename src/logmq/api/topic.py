@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, suppress
 from datetime import datetime, tzinfo
 from functools import partial
 from itertools import chain, repeat, starmap
-from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, cast, overload
+from typing import TYPE_CHECKING, Any, Literal, Self, Unpack, cast, overload
 
 from logmq.api import hooks
 from logmq.api.arguments.conditions import ANY, Last, condition_of
@@ -52,11 +52,8 @@ if TYPE_CHECKING:
     from logmq.api.jobs.blocking import Job, Jobs
     from logmq.api.tables.blocking import Table
 
-T = TypeVar("T")
-R = TypeVar("R")
 
-
-class Topic(TopicHandle[T]):
+class Topic[T](TopicHandle[T]):
     """A handle for a topic whose values have the type `T`. Get one from `mq.topic(name, type)`.
 
     It is thread-safe.
@@ -548,7 +545,7 @@ class Topic(TopicHandle[T]):
         return Subscription(runner.call(opened()), self._codec, runner, self)
 
 
-class Buffer(Generic[T]):
+class Buffer[T]:
     """Sends messages in batches in the background. Get one from `Topic.buffered`.
 
     The end of its `with` block calls `flush`. After a `SendError` it accepts no more messages. It is thread-safe.
@@ -609,7 +606,7 @@ class Buffer(Generic[T]):
                 self._runner.call_soon(self._pending.abandon)
 
 
-class Subscription(FeedReader[T]):
+class Subscription[T](FeedReader[T]):
     """An iterator over messages. Get one from `Topic.read` or `Topic.subscribe`.
 
     Iterate over it from one thread at a time. It is closed when the iteration or its `with` block ends, or when it is
@@ -625,7 +622,7 @@ class Subscription(FeedReader[T]):
         next_record = partial(self._next_nowait, self.__next__)  # saves most messages the call of `__next__`
         return cast("Iterator[Record[T]]", self._looping(next_record))
 
-    def _looping(self, next_item: partial[R]) -> Iterator[R]:
+    def _looping[R](self, next_item: partial[R]) -> Iterator[R]:
         # `iter` with a sentinel would call `Record.__eq__` for each message. `chain` lets go of the loop at its end.
         return chain(starmap(self._for_loop(next_item), repeat(())))
 
@@ -689,7 +686,7 @@ class Subscription(FeedReader[T]):
         return cursor is not None
 
 
-class _Batches(Iterator[list[Record[T]]]):
+class _Batches[T](Iterator[list[Record[T]]]):
     def __init__(self, subscription: Subscription[T], filling: Filling) -> None:
         self._subscription = subscription
         self._filling = filling

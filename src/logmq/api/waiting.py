@@ -4,9 +4,6 @@ import asyncio
 import signal
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 class Changes:
@@ -47,13 +44,13 @@ def resolve(future: asyncio.Future[None]) -> None:
         future.set_result(None)
 
 
-def ignore_outcome(future: asyncio.Future[T]) -> None:
+def ignore_outcome[T](future: asyncio.Future[T]) -> None:
     """Keep asyncio from logging an error that nobody has asked for."""
     if not future.cancelled():
         future.exception()
 
 
-def abandonable(task: asyncio.Task[T]) -> asyncio.Task[T]:
+def abandonable[T](task: asyncio.Task[T]) -> asyncio.Task[T]:
     """Mark a task that may still be pending after a bare `loop.close()`, which asyncio would otherwise log."""
     with suppress(AttributeError):
         task._log_destroy_pending = False  # type: ignore[attr-defined]

@@ -40,9 +40,9 @@ _HIGH_LEVELS_FROM = {"gzip": 7, "lz4": 10, "zstd": 10}
 _FAST_LEVEL = 1
 _THREAD_COUNT_MAX = 2
 
-_Target = tuple[Append, TopicMetadata | None]
+type _Target = tuple[Append, TopicMetadata | None]
 """An append, and its topic at the time of the call."""
-_Outcome = Append | LogMQError
+type _Outcome = Append | LogMQError
 """An append with the codec of its topic, or why it is refused."""
 
 

@@ -24,7 +24,7 @@ from logmq.wire.partitioner import AUTOMATIC_HASHES, PARTITIONERS, homes_of
 
 _NO_END = 1 << 63
 
-Stage = list[Span]
+type Stage = list[Span]
 """A part of a key's history. If it has several spans, their records are merged."""
 
 

@@ -37,10 +37,10 @@ _POLL_S = 0.01
 _STEP_MAX_S = KEY_PAUSE_MAX_S / 4
 """The wait for a broker that may be dead, or for a sync."""
 
-Change = Callable[[KeyLayout, Boundary], KeyLayout]
+type Change = Callable[[KeyLayout, Boundary], KeyLayout]
 """Returns the next layout, given the present one and where the partitions end."""
 
-_Store = Callable[[ReviseLayout], Awaitable[TopicMetadata]]
+type _Store = Callable[[ReviseLayout], Awaitable[TopicMetadata]]
 """Stores a layout in one step with the change that causes it."""
 
 

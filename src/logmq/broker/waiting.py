@@ -3,15 +3,11 @@
 import asyncio
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from contextlib import contextmanager
-from typing import Generic, TypeVar
 
 from logmq.diagnostics.callbacks import call_each
 
-K = TypeVar("K", bound=Hashable)
-E = TypeVar("E")
 
-
-class KeyedWaiters(Generic[K, E]):
+class KeyedWaiters[K: Hashable, E]:
     """For each key, the functions to call with its events. Not thread-safe."""
 
     def __init__(self) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Generator, Iterable, Iterator
 from contextlib import closing, suppress
 from functools import partial
 from itertools import chain
-from typing import Any, TypeVar
+from typing import Any
 
 from celery import states
 from celery.backends.base import KeyValueStoreBackend
@@ -38,15 +38,13 @@ from logmq.diagnostics.log_relay import logger
 from logmq.results.namespace import Namespace, Url
 from logmq.results.store import ResultStore, wait_deadline
 
-T = TypeVar("T")
-
 _log = logger(__name__)
 
 _CHORD_PARTITION_COUNT = 4
 _CHORD_LIFETIME_S = 7 * 86_400
 """How long a chord may take at least; longer if results are kept longer."""
 
-Meta = dict[str, Any]
+type Meta = dict[str, Any]
 
 
 class _TopicMissing(Exception):
@@ -320,7 +318,7 @@ class Backend(KeyValueStoreBackend):
         return values
 
 
-def _by_deadline(deadline_s: float, call: Callable[[], T]) -> T:
+def _by_deadline[T](deadline_s: float, call: Callable[[], T]) -> T:
     """Make a call, but wait for a broker that is down or silent only until the deadline. Raises: TimeoutError."""
     while deadline_s < math.inf:
         try:

@@ -5,16 +5,12 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
-from typing import ParamSpec, TypeVar
 
 from kombu.exceptions import OperationalError
 
 import logmq
 from logmq.celery.celery_state import is_in_task, is_terminating
 from logmq.results.namespace import hurry
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 RETRY_PAUSE_S = 1.0
 TASK_OUTAGE_MAX_S = 3600.0
@@ -37,7 +33,7 @@ def kombu_error(error: Exception) -> OperationalError:
     return ConnectionFailed(str(error))
 
 
-def translating_errors(function: Callable[P, T]) -> Callable[P, T]:
+def translating_errors[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Make `function` raise kombu's errors. Inside a task, call it again until an outage is over."""
 
     @functools.wraps(function)
@@ -70,7 +66,7 @@ def is_hurried() -> bool:
 
 
 @contextmanager
-def setting(variable: ContextVar[T], value: T) -> Iterator[None]:
+def setting[T](variable: ContextVar[T], value: T) -> Iterator[None]:
     """Set a context variable within this block."""
     token = variable.set(value)
     try:

@@ -5,15 +5,13 @@ fails too, the task stays pending, and a worker without child processes may exit
 """
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from celery import states
 from kombu.exceptions import OperationalError
 from kombu.utils.encoding import safe_repr
 
 import logmq
-
-T = TypeVar("T")
 
 _TEXT_LENGTH_MAX = 8_000
 _OMISSION = " [... too long to store ...] "
@@ -29,7 +27,7 @@ def needs_shortening(state: str, refusal: Exception) -> bool:
     return state in states.EXCEPTION_STATES and is_too_large(refusal)
 
 
-def store_to_fit(store: Callable[[Any, str | None], T], state: str, result: Any, traceback: str | None = None) -> T:
+def store_to_fit[T](store: Callable[[Any, str | None], T], state: str, result: Any, traceback: str | None = None) -> T:
     """Call `store` with a result and its traceback, and again with less if necessary. Raises: OperationalError."""
     for shorten in (_with_short_arguments, _as_plain_exception):
         try:

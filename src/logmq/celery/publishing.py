@@ -33,7 +33,7 @@ _FLUSH_WAIT_S = 2.0
 _BUFFERED_SIZE_MAX = 64 * 1024
 """A larger transient message is sent alone, since a buffer drops all that follows a message that is refused."""
 
-_Route = tuple[logmq.Topic[bytes], str | None]
+type _Route = tuple[logmq.Topic[bytes], str | None]
 """A topic, and the key of the record. Only temporary queues need the routing key there."""
 
 _occasion: ContextVar[bytes | None] = ContextVar("logmq.celery.occasion", default=None)

@@ -8,7 +8,6 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import TypeAlias
 
 import logmq
 from logmq.api.jobs.attempt import CONCLUDED, Attempt
@@ -20,7 +19,7 @@ from logmq.wire.jobs import JobReceipt, Outcome, Run, RunOutcome, RunReport
 
 _log = logger(__name__)
 
-Report: TypeAlias = Callable[[RunOutcome, str, float], None]
+type Report = Callable[[RunOutcome, str, float], None]
 """Takes the outcome of a task that has just ended, its error, and for how many seconds it has run."""
 
 _INTERVAL_S = 0.5

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self
 
 from logmq.client.address import Address
 from logmq.client.connecting import CONNECT_TIMEOUT_S, SERVER
@@ -17,8 +17,6 @@ from logmq.wire.acl import Rule
 
 if TYPE_CHECKING:
     from logmq.client.transaction import Transaction
-
-R = TypeVar("R")
 
 
 class Client:
@@ -221,7 +219,7 @@ class Client:
         """Send a `PING`, and return when the broker has responded."""
         self._run(self._connection.ping())
 
-    def _run(self, call: Coroutine[Any, Any, R]) -> R:
+    def _run[R](self, call: Coroutine[Any, Any, R]) -> R:
         return self._runner.run(call)
 
     def _iterate(self, stream: MessageStream) -> Iterator[Message]:

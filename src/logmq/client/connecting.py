@@ -6,14 +6,11 @@ import re
 import ssl
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TypeVar
 
 from logmq.client.address import Address
 from logmq.client.errors import NoBrokerBehindRouter
 from logmq.client.probe import cannot_connect
 from logmq.client.tls import explain
-
-T = TypeVar("T")
 
 SERVER = "127.0.0.1:8080"
 CONNECT_TIMEOUT_S = 10.0
@@ -26,7 +23,7 @@ RECONNECT_PAUSE_S = 0.25
 """Between the attempts to find a broker that serves behind one address."""
 
 
-async def reached(
+async def reached[T](
     address: Address, timeout_s: float, connect: Callable[[], Awaitable[T]], *, is_only_attempt: bool = False
 ) -> T:
     """Return the result of `connect`. Raises: CannotConnect; ServerError: a tunnel is refused for good.

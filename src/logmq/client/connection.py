@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, S
 from contextlib import suppress
 from dataclasses import dataclass
 from types import TracebackType
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from logmq.client import requests
 from logmq.client.address import Address, parse_address
@@ -47,7 +47,6 @@ from logmq.wire.acl import Rule
 if TYPE_CHECKING:
     from logmq.client.transaction import Transaction
 
-R = TypeVar("R")
 
 BATCH_SIZE_MAX = 256 * 1024
 BATCH_COUNT_MAX = 8192
@@ -336,7 +335,7 @@ class Connection:
 
     # -- inside --------------------------------------------------------------------------------------------------
 
-    async def _ask(self, request: bytes, *expected: type[R]) -> R:
+    async def _ask[R](self, request: bytes, *expected: type[R]) -> R:
         exchange = self._link.send(request, Single())
         await self._link.drain()
         reply: Reply = await exchange.future
@@ -344,7 +343,7 @@ class Connection:
             raise unexpected(reply)
         return reply
 
-    async def _list(self, request: bytes, expected: type[R]) -> list[R]:
+    async def _list[R](self, request: bytes, expected: type[R]) -> list[R]:
         replies = await self._link.send(request, Listing()).future
         results: list[R] = [reply for reply in replies if isinstance(reply, expected)]
         if len(results) < len(replies):

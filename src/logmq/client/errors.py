@@ -24,12 +24,10 @@ import sys
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 from logmq import errors
 from logmq.wire.protocol import MISMATCH_CODE, PROTOCOL
-
-E = TypeVar("E", bound="ClientError")
 
 _KINDS: Mapping[str, type[errors.LogMQError]] = {
     **dict.fromkeys(["BAD_REQUEST", "INVALID_INPUT", "INVALID_RECORD"], errors.RequestError),
@@ -224,7 +222,7 @@ def refusal_of(class_names: Sequence[str], reason: str) -> ServerError:
     return ServerError(next(codes, "INTERNAL"), reason)
 
 
-def _with_kind(declared: type[E], code: str) -> type[E]:
+def _with_kind[E: ClientError](declared: type[E], code: str) -> type[E]:
     """The class for a refusal: `declared`, combined with the broker's class for the code if there is one."""
     kinds: tuple[Any, Any] = (declared, _KINDS.get(code))
     return declared if code not in _KINDS or declared is ProduceError else _combined(*kinds)
@@ -235,7 +233,7 @@ def _combined(declared: Any, kind: Any) -> Any:
     return type(kind.__name__, (declared, kind), {"__module__": __name__, "_declared": declared})
 
 
-def _declared(kind: type[E]) -> type[E]:
+def _declared[E: ClientError](kind: type[E]) -> type[E]:
     """The class as it was written, without what `_with_kind` added."""
     found: type[E] = kind.__dict__.get("_declared", kind)
     return found

@@ -8,12 +8,10 @@ answers of later ones.
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Sequence
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from logmq.client.errors import ClientError, ProtocolViolation, ServerError
 from logmq.client.replies import End, Failure, Message, Ok, Reply
-
-R = TypeVar("R")
 
 _BATCHES_MAX = 8
 """Batches waiting for their reader before a stream stops reading: about 8 socket reads."""
@@ -41,7 +39,7 @@ class Exchange(Protocol):
         ...
 
 
-class _Promised(Generic[R]):
+class _Promised[R]:
     """An exchange whose outcome is one value."""
 
     full = False

@@ -7,7 +7,7 @@ from contextlib import aclosing, suppress
 from functools import partial
 from http import HTTPStatus
 from math import inf
-from typing import Any, Protocol, Self, TypeVar, cast
+from typing import Any, Protocol, Self, cast
 
 import httptools
 import msgspec
@@ -24,8 +24,6 @@ from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.problems import NOT_SERVING_HEADER, Problem
 from logmq.wire.http.registry import ErrorAnswer, is_registry_path
 from logmq.wire.protocol import HTTP_PARAMETER, PROTOCOL, UNNUMBERED_PATHS
-
-A = TypeVar("A")
 
 _READ_SIZE = 256 * 1024
 _NOT_SERVING = NOT_SERVING_HEADER.lower().encode()
@@ -79,7 +77,7 @@ class _Repetition:
 class Caller(Protocol):
     """Something that sends HTTP requests to a broker: an `HttpLink`, or the Python API with its retries."""
 
-    async def call(self, request: HttpRequest[A]) -> A:
+    async def call[A](self, request: HttpRequest[A]) -> A:
         """Send a request, and return the decoded response."""
         ...
 
@@ -107,7 +105,7 @@ class HttpLink:
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
-    async def call(self, request: HttpRequest[A], *, idempotency_key: str = "", hold_s: float | None = None) -> A:
+    async def call[A](self, request: HttpRequest[A], *, idempotency_key: str = "", hold_s: float | None = None) -> A:
         """Send a request that was built from a call of `wire/http/`, and decode the response. Raises: as `ask`."""
         body = await self.ask(request.method, request.target, request.body, hold_s, idempotency_key=idempotency_key)
         try:

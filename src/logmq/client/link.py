@@ -4,7 +4,7 @@ import asyncio
 from collections import deque
 from functools import partial
 from math import inf
-from typing import TypeVar, cast
+from typing import cast
 
 from logmq.client.address import Address
 from logmq.client.connecting import reached
@@ -17,8 +17,6 @@ from logmq.runtime.background import shielded
 from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import Wait, Watchdog
 from logmq.wire.protocol import MISMATCH_CODE, PROTOCOL
-
-E = TypeVar("E", bound=Exchange)
 
 _OUTGOING_SIZE_MAX = 1024 * 1024
 """Bytes that may wait to be sent before `drain` blocks: enough to keep the pipe full while the loop is busy."""
@@ -46,7 +44,7 @@ class TextLink(asyncio.Protocol):
         self._wait = Wait(address, 0, inf, self._lose, hold_s=inf, is_last_chance=True)
         """Watched while there are exchanges."""
 
-    def send(self, request: bytes, exchange: E) -> E:
+    def send[E: Exchange](self, request: bytes, exchange: E) -> E:
         """Send a request; its replies go to `exchange`. Raises: the error that has ended the connection."""
         if self._lost is not None:
             raise self._lost

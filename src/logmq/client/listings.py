@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import Raw
@@ -17,8 +17,6 @@ from logmq.wire.http.groups import LIST_GROUPS, GroupLine, GroupsQuery
 from logmq.wire.http.queues import LIST_JOBS, LIST_QUEUES, JobsQuery, QueueLine, QueuesQuery
 from logmq.wire.http.schedules import LIST_SCHEDULES, ScheduleAnswer, SchedulesQuery
 from logmq.wire.http.topics import LIST_TOPICS, TopicLine, TopicsQuery
-
-T = TypeVar("T")
 
 _PAGE_SIZE = 10_000
 
@@ -68,7 +66,7 @@ async def listed_queues(caller: Caller) -> list[QueueLine]:
     return (await _listed(caller, lambda after, _: LIST_QUEUES(QueuesQuery(after=after)), "queues", list[QueueLine]))[0]
 
 
-async def listed_jobs(
+async def listed_jobs[T](
     caller: Caller, group: str, topic: str, query: JobsQuery, limit: int | None, kind: type[list[T]]
 ) -> tuple[list[T], bool]:
     """The first jobs of a query, and whether there are more. `kind` is `list[JobAnswer]`, or a list of plain JSON."""
@@ -89,7 +87,7 @@ async def listed_schedules(caller: Caller, topic: str | None, *, messages: bool 
     return (await _listed(caller, page, "schedules", list[ScheduleAnswer]))[0]
 
 
-async def _listed(
+async def _listed[T](
     caller: Caller,
     page: Callable[[str, int], HttpRequest[Any]],
     field: str,

@@ -2,17 +2,14 @@
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
-from typing import TypeVar
 
 from logmq.client.errors import ProtocolViolation
 from logmq.client.http_link import HttpLink, refusal_in
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.decoding import decode_answer
 
-A = TypeVar("A")
 
-
-async def progress_reports(link: HttpLink, request: HttpRequest[A]) -> AsyncGenerator[A]:
+async def progress_reports[A](link: HttpLink, request: HttpRequest[A]) -> AsyncGenerator[A]:
     """Send a request, and yield its progress until the broker has finished. Closing the iterator early disconnects.
 
     Durability: once the iteration ends. Raises: RequestRefused, CannotConnect, ConnectionLost.
@@ -28,7 +25,7 @@ async def progress_reports(link: HttpLink, request: HttpRequest[A]) -> AsyncGene
     raise ProtocolViolation("the broker stopped reporting progress before it had finished")
 
 
-async def last_report(link: HttpLink, request: HttpRequest[A]) -> A:
+async def last_report[A](link: HttpLink, request: HttpRequest[A]) -> A:
     """Send a request, and return its result. Each report restarts the link's timeout. Raises: as `progress_reports`."""
     async with aclosing(progress_reports(link, request)) as reports:
         async for report in reports:

@@ -196,7 +196,7 @@ class AclLine:
     rule: Rule
 
 
-Reply = (
+type Reply = (
     Message
     | AclLine
     | Ok

@@ -30,9 +30,9 @@ ACLS = b"ACLS\n"
 _SPACE_WITHIN = re.compile(r"(?<=\d) +(?=[A-Za-z])|(?<=,) +| +(?=,)")
 """Space that a value may have everywhere but in a command: `7 d`, `compact, delete`."""
 
-Offset = int | str
+type Offset = int | str
 """An offset, or `earliest` or `latest`."""
-Payload = bytes | str
+type Payload = bytes | str
 """The bytes of a message, or text, which is sent as UTF-8."""
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from logmq.client.address import Address
 from logmq.limits import KIB
@@ -16,11 +16,10 @@ from logmq.limits import KIB
 if TYPE_CHECKING:
     from logmq.client.tunnel import TunnelSocket
 
-P = TypeVar("P", bound=asyncio.Protocol)
-S = TypeVar("S")
 
-
-async def open_transport(address: Address, new_protocol: Callable[[], P]) -> tuple[asyncio.Transport, P]:
+async def open_transport[P: asyncio.Protocol](
+    address: Address, new_protocol: Callable[[], P]
+) -> tuple[asyncio.Transport, P]:
     """Connect a new protocol. Raises: OSError; ServerError: a tunnel is refused for good."""
     tls = None if address.tls is None else address.tls.context()
     if address.router is None:
@@ -56,7 +55,7 @@ def socket_by_proxy(address: Address, timeout_s: float) -> socket.socket | None:
     return None if proxy is None else proxy.blocking_socket(timeout_s)
 
 
-def socket_to_broker(address: Address, connected: S) -> S | TunnelSocket:
+def socket_to_broker[S](address: Address, connected: S) -> S | TunnelSocket:
     """What to send and receive on, given a blocking socket to `address.endpoint`. Raises: as `open_transport`."""
     if address.router is None:
         return connected

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable
 from pathlib import Path
-from typing import Generic, Literal, TypeVar
+from typing import Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -16,9 +16,6 @@ from logmq.errors import InvalidPassword
 from logmq.limits import GIB, KIB, LISTENER_COUNT_MAX, PASSWORD_SIZE_MIN
 from logmq.values.passwords import check_password
 
-T = TypeVar("T")
-N = TypeVar("N", int, float)
-
 _UNLIMITED = {"none", "unlimited", "-1"}
 INT64_MAX = (1 << 63) - 1
 _MESSAGE_SIZE_LIMIT = GIB
@@ -27,7 +24,7 @@ _SEGMENT_SIZE_MIN = KIB
 """Each segment is two files: smaller ones would flood the directory."""
 
 
-class SettingKind(Struct, Generic[T], frozen=True):
+class SettingKind[T](Struct, frozen=True):
     """How the values of a setting are parsed, formatted and described.
 
     `parse` raises ValueError for anything but what `allowed` describes; `show` writes a value so that `parse`
@@ -44,7 +41,7 @@ class SettingKind(Struct, Generic[T], frozen=True):
     switch: bool = False
 
 
-def _bounded(parse: Callable[[str], N], minimum: N, maximum: N) -> Callable[[str], N]:
+def _bounded[N: (int, float)](parse: Callable[[str], N], minimum: N, maximum: N) -> Callable[[str], N]:
     def parse_bounded(text: str) -> N:
         value = parse(text)
         if not minimum <= value <= maximum:
@@ -92,7 +89,7 @@ def size(minimum: int, maximum: int = INT64_MAX) -> SettingKind[int]:
     return SettingKind(allowed, _bounded(parse_size, minimum, maximum), show_size, "bytes")
 
 
-def limit(kind: SettingKind[T]) -> SettingKind[T | None]:
+def limit[T](kind: SettingKind[T]) -> SettingKind[T | None]:
     """A quantity of some kind, or None for no limit."""
 
     def parse(text: str) -> T | None:

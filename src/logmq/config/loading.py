@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from logmq.config.container import memory_limit
 from logmq.config.kinds import ADDRESS, PASSWORD, TOPICS, is_postgresql
@@ -11,8 +11,6 @@ from logmq.config.quantities import check_retention_unit
 from logmq.config.settings import SETTINGS, Config, Setting
 from logmq.errors import InvalidConfig
 from logmq.limits import MEMORY_AMPLE_SIZE, MEMORY_SIZE_MIN
-
-T = TypeVar("T")
 
 _CONFIG_VARIABLE = "LOGMQ_CONFIG"
 _JOB_PREFIX = "LOGMQ_JOB_"
@@ -171,7 +169,7 @@ def _text(setting: Setting[Any], value: object) -> str:
     return str(value)
 
 
-def _parse(setting: Setting[T], text: str, source: str) -> T:
+def _parse[T](setting: Setting[T], text: str, source: str) -> T:
     try:
         return setting.kind.parse(text.strip())
     except ValueError:

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Generic, Literal, TypeVar
+from typing import Any, Literal
 
 from msgspec import Struct
 
@@ -28,14 +28,11 @@ from logmq.limits import (
     TRANSACTIONAL_ID_RETENTION_MS,
 )
 
-T = TypeVar("T")
-
-
 _ROWS: list[tuple[Any, SettingKind[Any], str]] = []
 """Default, kind and meaning of each field of `Config`, in their order."""
 
 
-def _setting(default: T, kind: SettingKind[T], meaning: str) -> T:
+def _setting[T](default: T, kind: SettingKind[T], meaning: str) -> T:
     _ROWS.append((default, kind, meaning))
     return default
 
@@ -402,7 +399,7 @@ class Config(Struct, frozen=True):
         return 2 * (full_size if is_scaled else self.append_queue_size_bytes)
 
 
-class Setting(Struct, Generic[T], frozen=True):
+class Setting[T](Struct, frozen=True):
     """One row of the table: a setting's name, kind, default and meaning."""
 
     name: str

@@ -13,7 +13,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
 from math import inf
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from asgiref.sync import iscoroutinefunction
 from django.db import connections
@@ -46,8 +46,6 @@ from logmq.django.options import attempts_max_of
 from logmq.wire.job_records import task_in
 from logmq.wire.jobs import Outcome
 from logmq.wire.retries import RetryPolicy, retry_after
-
-T = TypeVar("T")
 
 _log = logger("logmq.django")
 
@@ -178,7 +176,7 @@ def _failure_of(error: BaseException) -> Failure:
     return Failure(f"{module}.{name}", "".join(traceback.format_exception(error))[-_TRACEBACK_SIZE_MAX:])
 
 
-def _despite_outages(call: Callable[[], T]) -> T:
+def _despite_outages[T](call: Callable[[], T]) -> T:
     """Repeat a call until the broker answers. Giving up would lose the result, and run the task again."""
     while True:
         with suppress(logmq.TimedOut):  # the client has logged the outage

@@ -8,14 +8,12 @@ Only `task` is required in a job, so a schedule or any other producer can send o
 
 import json
 from datetime import datetime
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 from msgspec import Struct
 
 from logmq.results.store import DEFERRED, RESULTS
-
-S = TypeVar("S", bound=Struct)
 
 _MOVED_CLASSES = {
     "logmq.api.work.interrupts.JobInterrupted": "logmq.api.worker.runner.JobInterrupted",
@@ -89,7 +87,7 @@ def encode(message: Call | Result) -> bytes:
     return json.dumps(message, default=_builtin, separators=(",", ":")).encode()
 
 
-def decode(data: bytes | None, kind: type[S]) -> S:
+def decode[S: Struct](data: bytes | None, kind: type[S]) -> S:
     """The message in some JSON. Raises: ValueError."""
     return msgspec.convert(json.loads(data or b"null"), kind)
 

@@ -7,7 +7,7 @@ the disk becomes the next commit. The thread sleeps on a lock, which costs a fra
 import threading
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import ExitStack, suppress
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.producing import contents, values
@@ -19,8 +19,6 @@ from logmq.runtime.clock import Clock
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import Append, Appending, AppendResult
 
-T = TypeVar("T")
-
 _CHECK_INTERVAL_S = 1.0
 """How often a waiting thread checks that the broker is still running."""
 
@@ -28,7 +26,7 @@ _CHECK_INTERVAL_S = 1.0
 class Thread(Protocol):
     """The broker's thread. All methods raise BrokerClosed."""
 
-    def call(self, work: Coroutine[Any, Any, T]) -> T:
+    def call[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the broker's event loop and wait for its result."""
         ...
 

@@ -32,8 +32,8 @@ if TYPE_CHECKING:
     from logmq.embedded.direct import Message
     from logmq.embedded.handles import OwnClients
 
-Offset = int | Literal["earliest", "latest"]
-Payload = bytes | str
+type Offset = int | Literal["earliest", "latest"]
+type Payload = bytes | str
 """Bytes, or text, which is stored as UTF-8."""
 
 _FOLLOW_S = 0.5

@@ -14,7 +14,7 @@ from concurrent.futures import CancelledError, Future
 from contextlib import AsyncExitStack, suppress
 from functools import cached_property, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from logmq.config import Config
 from logmq.diagnostics.log_relay import relay_broker_logging
@@ -34,7 +34,6 @@ from logmq.storage.engine import LogStore
 if TYPE_CHECKING:
     from logmq.embedded.direct import Direct
 
-T = TypeVar("T")
 
 _POLL_S = 1.0
 _INTERRUPTED_S = 2.0
@@ -188,7 +187,7 @@ class BrokerThread:
             if not self._host.started.done():
                 self._host.started.set_exception(failure)
 
-    def call(self, work: Coroutine[Any, Any, T], timeout_s: float | None = None) -> T:
+    def call[T](self, work: Coroutine[Any, Any, T], timeout_s: float | None = None) -> T:
         """Run a coroutine on the broker's loop and wait for its result. Raises: BrokerClosed, TimeoutError."""
         try:
             future = asyncio.run_coroutine_threadsafe(work, self._loop)
@@ -203,7 +202,7 @@ class BrokerThread:
             raise
 
     @staticmethod
-    def _result(future: Future[T], check: Callable[[], None] = lambda: None) -> T:
+    def _result[T](future: Future[T], check: Callable[[], None] = lambda: None) -> T:
         """Wait for a future, but call `check` now and then: a loop that has stopped completes none."""
         while True:
             try:

@@ -19,7 +19,7 @@ _PROGRESS_INTERVAL_NS = 500_000_000
 _PACE_WAIT_MIN_S = 50e-6
 """Requests due within this time go out together: at high rates a wake-up each would cost more than the requests."""
 
-OnProgress = Callable[[LoadProgress], None]
+type OnProgress = Callable[[LoadProgress], None]
 
 
 def run(

@@ -40,7 +40,7 @@ class Fingerprint(NamedTuple):
         return f"fingerprint {self.value.hex()}"
 
 
-SchemaKey = str | PayloadEncoding | Fingerprint
+type SchemaKey = str | PayloadEncoding | Fingerprint
 """The place of a schema in the registry, the encoding that names its file, or its fingerprint."""
 
 

@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
 from math import inf
-from typing import Any, Generic, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 import msgspec
 
@@ -26,14 +26,11 @@ from logmq.runtime.liveness import LOOK_S, SILENCE_S, Wait, Watchdog
 from logmq.storage.engine import Node
 from logmq.wire.failures import EncodedError, error_of
 
-Q = TypeVar("Q")
-A = TypeVar("A")
-
 _PING_PAUSE_S = 1.0
 
 
 @dataclass(frozen=True, slots=True)
-class Procedure(Generic[Q, A]):
+class Procedure[Q, A]:
     """An RPC that another broker can serve: its name, and the types of its request and its response."""
 
     name: str
@@ -42,7 +39,7 @@ class Procedure(Generic[Q, A]):
 
 
 @dataclass(frozen=True, slots=True)
-class PeerResponse(Generic[A]):
+class PeerResponse[A]:
     """A response: its decoded fields and its raw body."""
 
     fields: A
@@ -96,7 +93,7 @@ class PeerLink:
         """Whether the connection has ended, even if `_read` has not noticed it yet."""
         return self._closed or self._writer.is_closing()
 
-    async def post(self, call: Procedure[Q, A], request: Q, body: Iterable[Octets] = ()) -> Posted[A]:
+    async def post[Q, A](self, call: Procedure[Q, A], request: Q, body: Iterable[Octets] = ()) -> Posted[A]:
         """Send a request, waiting under backpressure. Raises: ConnectionError: the connection ended first."""
         id = next(self._ids)
         async with self._sending:  # keeps the order under backpressure
@@ -177,7 +174,7 @@ class PeerLink:
         self._next_ping = self._loop.call_later(_PING_PAUSE_S, self._send_ping)
 
 
-class Posted(Generic[A]):
+class Posted[A]:
     """A request that has been sent, and its future answer."""
 
     __slots__ = ("_answer", "_call", "_id", "_link", "_timer")

@@ -3,7 +3,7 @@
 import asyncio
 import ssl
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind, Problems
@@ -23,21 +23,18 @@ _log = logger(__name__)
 _FAILED_CONNECTS_TOLERATED = 10
 """A broker that has crashed is usually evicted before so many attempts."""
 
-Q = TypeVar("Q")
-A = TypeVar("A")
-
 
 class PeerClient(Protocol):
     """The interface for calls to other brokers; tests implement it with brokers in the same process."""
 
-    async def post(self, node: Node, call: Procedure[Q, A], request: Q, body: Iterable[Octets] = ()) -> Posted[A]:
+    async def post[Q, A](self, node: Node, call: Procedure[Q, A], request: Q, body: Iterable[Octets] = ()) -> Posted[A]:
         """Send a request to a broker without waiting for its answer.
 
         Ordering: a broker begins requests in the order of these calls. Raises: PeerUnreachable: nothing was sent.
         """
         ...
 
-    async def ask(
+    async def ask[Q, A](
         self,
         node: Node,
         call: Procedure[Q, A],
@@ -84,7 +81,7 @@ class Peers:
         self._watchdog = Watchdog(self._probe)
         self._closed = False
 
-    async def post(self, node: Node, call: Procedure[Q, A], request: Q, body: Iterable[Octets] = ()) -> Posted[A]:
+    async def post[Q, A](self, node: Node, call: Procedure[Q, A], request: Q, body: Iterable[Octets] = ()) -> Posted[A]:
         """Send a request. Ordering: a broker begins requests in the order of these calls.
 
         Raises: PeerUnreachable: nothing was sent.
@@ -99,7 +96,7 @@ class Peers:
         except ConnectionError as error:
             raise PeerUnreachable(node.node_id, str(error)) from error
 
-    async def ask(
+    async def ask[Q, A](
         self,
         node: Node,
         call: Procedure[Q, A],

@@ -10,7 +10,6 @@ again.
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TypeAlias
 
 from logmq.config import Config
 from logmq.errors import LogMQError, NotLeader, PartitionUnreadable, PeerUnreachable, SeveralLeaders, Throttled
@@ -25,7 +24,7 @@ from logmq.storage.calls import PendingCall
 from logmq.storage.engine import Append, AppendResult, LogStore, Node
 from logmq.wire.failures import error_of
 
-Learn: TypeAlias = Callable[[Iterable[Known]], None]
+type Learn = Callable[[Iterable[Known]], None]
 
 
 class LeaderAppends:

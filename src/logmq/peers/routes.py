@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TypeVar
 
 from logmq.errors import (
     CoordinatorLoading,
@@ -17,8 +16,6 @@ from logmq.errors import (
 from logmq.limits import ROUTE_RETRY_S, ROUTE_TIME_MAX_S
 from logmq.model import TopicPartition
 from logmq.storage.engine import LogStore, Membership, Node
-
-T = TypeVar("T")
 
 
 class Routes:
@@ -53,7 +50,7 @@ class Routes:
             async with asyncio.timeout(ROUTE_RETRY_S if timeout_s is None else timeout_s):
                 await self._change.wait()
 
-    async def ask_leader(
+    async def ask_leader[T](
         self,
         partition: TopicPartition,
         here: Callable[[], Awaitable[T]],

@@ -7,7 +7,7 @@ waits does not block the others. While too many requests or bytes are in progres
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -34,9 +34,6 @@ from logmq.wire.failures import failure_of
 
 _log = logger(__name__)
 
-Q = TypeVar("Q")
-A = TypeVar("A")
-
 
 class Reply(NamedTuple):
     """An answer: fields of the call's type, and raw bytes."""
@@ -45,8 +42,8 @@ class Reply(NamedTuple):
     pieces: Sequence[Octets] = ()
 
 
-Handler = Callable[[Any, bytes], Awaitable[Reply]]
-ServeTunnel = Callable[[TunnelClient, asyncio.StreamWriter], None]
+type Handler = Callable[[Any, bytes], Awaitable[Reply]]
+type ServeTunnel = Callable[[TunnelClient, asyncio.StreamWriter], None]
 """Takes over the connection on which another broker forwards a client. Raises: LogMQError, to refuse it."""
 
 _UNEXPECTED = LogMQError("internal error on another broker; see that broker's log")
@@ -68,7 +65,7 @@ class PeerService:
     def __len__(self) -> int:
         return len(self._connections)
 
-    def serve(self, call: Procedure[Q, A], handler: Callable[[Q, bytes], Awaitable[Reply]]) -> None:
+    def serve[Q, A](self, call: Procedure[Q, A], handler: Callable[[Q, bytes], Awaitable[Reply]]) -> None:
         """Let `handler` answer a call. Handlers begin in the order of the requests, and run up to their first wait."""
         self._handlers[call.name] = call.request, handler
 

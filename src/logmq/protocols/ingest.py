@@ -24,7 +24,7 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Protocol
 
 from msgspec import Struct
 
@@ -50,7 +50,7 @@ from logmq.wire.conditions import Condition, ConditionalAppend, EndsAt, Stored
 if TYPE_CHECKING:
     from logmq.security.security import Security
 
-NeedsKeys: TypeAlias = Callable[[TopicMetadata], bool]
+type NeedsKeys = Callable[[TopicMetadata], bool]
 """Whether the records for a plain topic have more than values. It is called only while the topic can be converted."""
 
 _WRITE, _TOPIC = Operation.WRITE, ResourceType.TOPIC
@@ -321,7 +321,7 @@ class ValuesOutcome(Struct):
     """The errors of single payloads, by position."""
 
 
-ProducedValues: TypeAlias = tuple[list[ValuesOutcome], Appending | None]
+type ProducedValues = tuple[list[ValuesOutcome], Appending | None]
 """An outcome for each partition, and the appends in progress, with a result for each outcome that has `offsets`."""
 
 

@@ -49,7 +49,7 @@ import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import datetime
 from itertools import accumulate, repeat
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from logmq.config.quantities import parse_duration
 from logmq.errors import InvalidJobHeader, shown
@@ -64,7 +64,7 @@ from logmq.limits import (
     RATE_PER_KEY_MIN,
 )
 
-Headers: TypeAlias = tuple[tuple[str, bytes | None], ...]
+Headers = tuple[tuple[str, bytes | None], ...]
 
 DUE = "logmq-job-due"
 DELAY = "logmq-job-delay"

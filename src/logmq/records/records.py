@@ -11,7 +11,6 @@ import struct
 from array import array
 from collections.abc import Iterator, Sequence
 from itertools import chain, repeat
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -37,7 +36,7 @@ KNOWN_HEADERS_MAX = 500
 """How many different sets of headers are remembered while the records of a batch are decoded."""
 _KNOWN_SIZE_MAX = 500
 
-KnownHeaders: TypeAlias = dict[bytes, tuple[tuple[str, bytes | None], ...]]
+type KnownHeaders = dict[bytes, tuple[tuple[str, bytes | None], ...]]
 """Decoded headers, by their bytes. Many records of a batch have the same, such as the jobs of one key."""
 
 

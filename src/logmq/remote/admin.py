@@ -6,7 +6,7 @@ lag or open transactions.
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 from msgspec import UNSET
@@ -42,8 +42,6 @@ from logmq.wire.http.topics import (
     TopicChange,
 )
 from logmq.wire.job_state import COUNTED_STATES
-
-T = TypeVar("T")
 
 
 def list_topics(server: Address, *, internal: bool) -> list[dict[str, Any]]:
@@ -289,7 +287,7 @@ def _jobs_json(jobs: GroupJobs) -> dict[str, int]:
     return counts | {"workers": jobs.worker_count, "problems": jobs.problem_count}
 
 
-def details_of(server: Address, describe: HttpRequest[T]) -> T | None:
+def details_of[T](server: Address, describe: HttpRequest[T]) -> T | None:
     """Describe a topic or a group over HTTP; None if the port has no HTTP. Raises: ClientError."""
     try:
         return call(server, describe)

@@ -1,7 +1,6 @@
 """Single requests, over HTTP or the text protocol. They are not retried."""
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from logmq.client.address import Address
 from logmq.client.blocking import Client
@@ -12,22 +11,21 @@ from logmq.remote.retries import connect_to_serving
 from logmq.runtime.interrupts import run
 from logmq.wire.http.call import HttpRequest
 
-A = TypeVar("A")
-Requests = HttpRequest[A] | Callable[[HttpLink], Awaitable[A]]
+type Requests[A] = HttpRequest[A] | Callable[[HttpLink], Awaitable[A]]
 
 
-async def with_link(server: Address, work: Callable[[HttpLink], Awaitable[A]]) -> A:
+async def with_link[A](server: Address, work: Callable[[HttpLink], Awaitable[A]]) -> A:
     """Await `work` with an HTTP connection to the broker. Raises: ClientError."""
     async with HttpLink(server) as link:
         return await work(link)
 
 
-def over_http(server: Address, work: Callable[[HttpLink], Awaitable[A]]) -> A:
+def over_http[A](server: Address, work: Callable[[HttpLink], Awaitable[A]]) -> A:
     """Run `work` with an HTTP connection to the broker, and block until it ends. Raises: ClientError."""
     return run(with_link(server, work))
 
 
-def call(server: Address, request: Requests[A]) -> A:
+def call[A](server: Address, request: Requests[A]) -> A:
     """Send a request, or run a function that sends several. Raises: NoListing: the port has no HTTP; ClientError."""
     with needing_http():
         return over_http(server, request if callable(request) else lambda link: link.call(request))

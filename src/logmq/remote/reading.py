@@ -39,10 +39,10 @@ from logmq.runtime.clock import monotonic
 from logmq.wire.http.records import SHOW_PARTITIONER, DecodedAnswer, RecordAnswer, bytes_of
 from logmq.wire.key_layouts import Boundaries, SharedKeys, Span, by_generation, readable_count
 
-RawRecord = Record[bytes | None]
-Messages = Sequence[Message | RawRecord]
+type RawRecord = Record[bytes | None]
+type Messages = Sequence[Message | RawRecord]
 """Messages that are all of the same type."""
-Batch = tuple[int, Messages]
+type Batch = tuple[int, Messages]
 """A partition, and messages of it that arrived together."""
 
 _BATCH_COUNT_MAX = 5_000

@@ -4,7 +4,6 @@ import asyncio
 import ssl
 import sys
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from logmq.client.address import Address
 from logmq.client.connecting import CONNECT_TIMEOUT_S, RECONNECT_PAUSE_S
@@ -13,8 +12,6 @@ from logmq.client.errors import CannotConnect, ConnectionLost, ServerError, Time
 from logmq.errors import LogMQError, RetriableError, Unavailable
 from logmq.runtime.clock import monotonic
 from logmq.runtime.pacing import Backoff
-
-T = TypeVar("T")
 
 _FIRST_PAUSE_S = 0.05
 _PAUSE_MAX_S = 1.0
@@ -55,7 +52,7 @@ class Outage:
         await asyncio.sleep(min(self._backoff.next_pause_s(), left_s))
 
 
-async def retried(action: str, timeout_s: float, attempt: Callable[[], Awaitable[T]]) -> T:
+async def retried[T](action: str, timeout_s: float, attempt: Callable[[], Awaitable[T]]) -> T:
     """Repeat an attempt until the broker answers it. Raises: as `Outage.wait`."""
     outage = Outage(action, timeout_s)
     while True:

@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from math import inf
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
@@ -36,7 +36,6 @@ from logmq.wire.http.records import KeyQuery
 if TYPE_CHECKING:
     from logmq.api.sending.numbered_batches import NumberedBatches
 
-T = TypeVar("T")
 
 _ACTION = "reach the broker"
 _OUTAGE_MAX_S = 30.0
@@ -205,7 +204,7 @@ class RecordWriter(_Writer):
         super().__init__(server, topic, partition, is_piped=is_piped)
         self._link = HttpLink(server)
 
-    def ask(self, question: Callable[[HttpLink, str], Coroutine[Any, Any, T]]) -> T:
+    def ask[T](self, question: Callable[[HttpLink, str], Coroutine[Any, Any, T]]) -> T:
         """Call a function with the connection and the topic, and wait for its result."""
         return self._runner.run(question(self._link, self._topic))
 

@@ -27,7 +27,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 from difflib import get_close_matches
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import logmq
 from logmq.api.admin.restoring import KeptTopic, Restorer
@@ -37,8 +37,6 @@ from logmq.api.session.runner import SessionThread
 from logmq.config.kinds import MESSAGE_SIZE
 from logmq.results.size_limits import SizeLimits
 from logmq.wire.outcome_topics import OUTCOME_KINDS, OUTCOMES, PURPOSE
-
-T = TypeVar("T")
 
 TIMEOUT_S = 30.0
 CHECK_INTERVAL_S = 5.0
@@ -181,7 +179,7 @@ class Namespace:
         """The client. It depends on `hurry`, so whatever a sender uses must not keep it, or one of its topics."""
         return self._clients[hurry.get()]
 
-    def shared(self, kind: Callable[[Namespace], T]) -> T:
+    def shared[T](self, kind: Callable[[Namespace], T]) -> T:
         """The only instance of `kind` for this namespace."""
         if kind not in self._parts:
             with self._lock:

@@ -9,7 +9,7 @@ larger size.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import logmq
 from logmq.config.quantities import parse_size, show_size
@@ -19,7 +19,6 @@ from logmq.limits import DEAD_LETTER_HEADROOM_SIZE, GIB
 if TYPE_CHECKING:
     from logmq.results.namespace import Namespace
 
-T = TypeVar("T")
 
 _log = logger(__name__)
 
@@ -58,7 +57,7 @@ class SizeLimits:
         self._left_alone[topic.name] = limit
         _warn(topic.name, self.size, reason)
 
-    def retrying(self, topic: str, send: Callable[[], T]) -> T:
+    def retrying[T](self, topic: str, send: Callable[[], T]) -> T:
         """Call `send`. If the topic refuses the message as too large, check the topic's limit, and try once more.
 
         The broker may have lost the limit since the last check, or may now have a higher default.

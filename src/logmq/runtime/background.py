@@ -2,12 +2,10 @@
 
 import asyncio
 from collections.abc import Coroutine, Iterator
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
-async def shielded(future: asyncio.Future[T]) -> T:
+async def shielded[T](future: asyncio.Future[T]) -> T:
     """Await a future that goes on if the caller is cancelled.
 
     `asyncio.shield` then logs the future's error, even if its owner or another caller handles that.
@@ -32,7 +30,7 @@ class Tasks:
     def __contains__(self, task: object) -> bool:
         return task in self._running
 
-    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def start[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Run `work` in the background."""
         task = asyncio.create_task(work)
         self._running.add(task)

@@ -7,18 +7,16 @@ import sys
 import threading
 from collections.abc import Coroutine
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from logmq.errors import LogMQError
 from logmq.runtime.background import shielded
-
-T = TypeVar("T")
 
 _FINISH_S = 3.0
 _CLEAN_UP_S = 10
 
 
-def run(work: Coroutine[Any, Any, T]) -> T:
+def run[T](work: Coroutine[Any, Any, T]) -> T:
     """Run `work`, as `asyncio.run` does; Ctrl-C cancels it at any time. Raises: KeyboardInterrupt.
 
     A signal that arrives just before the loop goes to sleep is too late for Python's own check, and `asyncio.run` alone
@@ -65,7 +63,7 @@ async def finish(step: Coroutine[Any, Any, None]) -> None:
         raise
 
 
-async def _woken_by_signals(work: Coroutine[Any, Any, T]) -> T:
+async def _woken_by_signals[T](work: Coroutine[Any, Any, T]) -> T:
     loop = asyncio.get_running_loop()
     woken, wakes = socket.socketpair()
     with woken, wakes:

@@ -9,13 +9,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from random import Random
 from threading import get_ident
-from typing import ParamSpec, TypeVar
 from uuid import UUID
 
 from logmq.runtime.clock import SYSTEM_CLOCK, Clock
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 RANDOM = Random()
 """For jitter and lock tokens. A simulation seeds it; a program that seeds the module `random` does not."""
@@ -58,7 +54,7 @@ def simulated(clock: Clock, random: Random) -> Iterator[None]:
         SYSTEM_CLOCK.now_ms, SYSTEM_CLOCK.monotonic, _draw_bytes = earlier
 
 
-def on_this_thread(function: Callable[P, T], *, otherwise: Callable[P, T]) -> Callable[P, T]:
+def on_this_thread[**P, T](function: Callable[P, T], *, otherwise: Callable[P, T]) -> Callable[P, T]:
     """A function that is `function` on the calling thread, and `otherwise` on all others."""
     thread = get_ident()
 

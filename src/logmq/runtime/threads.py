@@ -12,10 +12,7 @@ from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from contextlib import suppress
 from functools import partial
-from typing import Any, Generic, ParamSpec, Protocol, TypeVar, cast
-
-P = ParamSpec("P")
-T = TypeVar("T")
+from typing import Any, Protocol, cast
 
 
 def gevent_monkey() -> Any:
@@ -38,7 +35,7 @@ def unpatched(name: str) -> Any:
     return getattr(_thread, name) if monkey is None else monkey.get_original("_thread", name)
 
 
-class shared_property(Generic[T]):  # noqa: N801 - as `functools.cached_property`
+class shared_property[T]:  # noqa: N801 - as `functools.cached_property`
     """A cached property whose value is the same for all threads. If several compute it at once, the first result stays.
 
     `functools.cached_property` gives each of them its own result, and keeps the last.
@@ -84,7 +81,7 @@ class ThreadPool(Executor):
         self._unfinished_count = 0
         self._is_shut_down = False
 
-    def submit(self, function: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Future[T]:
+    def submit[**P, T](self, function: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Future[T]:
         """Run a function on a thread of the pool, and return its future. Raises: RuntimeError, after `shutdown`.
 
         If no thread can be started, the caller may do the work.
@@ -115,7 +112,7 @@ class ThreadPool(Executor):
             self._run(*item)
             del item  # it may refer to much memory, or to open files
 
-    def _run(self, future: Future[T], work: Callable[[], T]) -> None:
+    def _run[T](self, future: Future[T], work: Callable[[], T]) -> None:
         try:
             if not future.set_running_or_notify_cancel():
                 return

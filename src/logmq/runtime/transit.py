@@ -22,7 +22,7 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
 from math import inf
-from typing import Self, TypeVar
+from typing import Self
 from weakref import WeakValueDictionary
 
 from logmq.limits import (
@@ -33,8 +33,6 @@ from logmq.limits import (
     TRANSIT_UPLOAD_GRACE_S,
     TRANSIT_UPLOAD_RATE_MIN,
 )
-
-T = TypeVar("T")
 
 _COPY_COUNT = 3
 """A request that has to be decoded is in memory as it came, decoded, and as it is stored."""
@@ -211,7 +209,7 @@ class Share:
         await self.wait(max(size, _BATCH_SIZE))
         return min(size, transit.answer_size_max)  # earlier answers may have used up the account
 
-    async def load(
+    async def load[T](
         self,
         read: Callable[[int], Awaitable[T]],
         size_of: Callable[[T], float],

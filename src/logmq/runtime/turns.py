@@ -4,12 +4,10 @@ are shielded from cancellation."""
 import asyncio
 import time
 from collections.abc import AsyncIterator, Coroutine, Iterable, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 from logmq.errors import LogMQError
 from logmq.runtime.background import Tasks, shielded
-
-T = TypeVar("T")
 
 TURN_ITEM_COUNT = 50
 """Items that are processed in one turn, in some 2 ms: refusing one takes 20 us, describing one up to 50."""
@@ -21,12 +19,12 @@ _THREAD_TURN_S = 0.02
 _uninterrupted = Tasks()
 
 
-def in_turns(items: Iterable[T], count: int = TURN_ITEM_COUNT) -> AsyncIterator[T]:
+def in_turns[T](items: Iterable[T], count: int = TURN_ITEM_COUNT) -> AsyncIterator[T]:
     """Yield the items, and let the event loop serve other clients after every `count` of them."""
     return Turns(count).over(items)
 
 
-async def in_thread(steps: Iterator[T]) -> list[T]:
+async def in_thread[T](steps: Iterator[T]) -> list[T]:
     """Run an iterator on a thread for some milliseconds, and return its results; empty once it is exhausted.
 
     A thread cannot be cancelled, so short portions let the work end soon after its caller was cancelled.
@@ -44,7 +42,7 @@ async def in_thread(steps: Iterator[T]) -> list[T]:
     return await asyncio.to_thread(some)
 
 
-def run_now(work: Coroutine[Any, Any, T]) -> T:
+def run_now[T](work: Coroutine[Any, Any, T]) -> T:
     """The result of a coroutine that is known not to suspend. It needs no task, and no event loop."""
     try:
         work.send(None)
@@ -63,7 +61,7 @@ async def release(*lists: list[Any]) -> None:
             await asyncio.sleep(0)
 
 
-async def uninterrupted(work: Coroutine[Any, Any, T]) -> T:
+async def uninterrupted[T](work: Coroutine[Any, Any, T]) -> T:
     """Await `work`, which runs to its end even if the caller is cancelled.
 
     For a change that is stored and then applied in memory: a client that disconnects must not separate the two.
@@ -99,7 +97,7 @@ class Turns:
             await asyncio.sleep(0)
         self._left -= 1
 
-    async def over(self, items: Iterable[T]) -> AsyncIterator[T]:
+    async def over[T](self, items: Iterable[T]) -> AsyncIterator[T]:
         """Yield the items, calling `next` before each."""
         for item in items:
             await self.next()

@@ -5,7 +5,7 @@
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 from logmq.errors import (
     ClusterNotAuthorized,
@@ -23,7 +23,6 @@ from logmq.wire.principals import ANONYMOUS, Principal
 
 __all__ = ["ALL", "CLUSTER_NAME", "NOTHING", "Access", "Operation", "ResourceType", "RuledAccess"]
 
-T = TypeVar("T")
 
 _ERRORS: Mapping[ResourceType, type[NotAuthorized]] = {
     ResourceType.TOPIC: TopicNotAuthorized,
@@ -94,12 +93,12 @@ class Access:
         """The topics that this session may know about."""
         return self.visible_of(topics, lambda name: name)
 
-    def visible_of(self, items: Iterable[T], topic_of: Callable[[T], str]) -> list[T]:
+    def visible_of[T](self, items: Iterable[T], topic_of: Callable[[T], str]) -> list[T]:
         """The items whose topics this session may know about."""
         may = self.may
         return [item for item in items if may(Operation.DESCRIBE, ResourceType.TOPIC, topic_of(item))]
 
-    def visible_groups(self, items: Iterable[T], group_of: Callable[[T], str]) -> list[T]:
+    def visible_groups[T](self, items: Iterable[T], group_of: Callable[[T], str]) -> list[T]:
         """The items whose groups this session may know about: all of them if it may describe the cluster."""
         if self.may(Operation.DESCRIBE, ResourceType.CLUSTER):
             return list(items)

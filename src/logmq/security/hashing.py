@@ -5,13 +5,10 @@ import hmac
 import secrets
 from collections import OrderedDict
 from collections.abc import Callable
-from typing import TypeVar
 
 from logmq.limits import KNOWN_PASSWORDS_MAX
 from logmq.runtime.threads import ThreadPool
 from logmq.security.credentials import Credential
-
-T = TypeVar("T")
 
 
 class Hashing:
@@ -20,7 +17,7 @@ class Hashing:
     def __init__(self) -> None:
         self._thread = ThreadPool(1, "logmq-login")
 
-    def run(self, function: Callable[[], T]) -> asyncio.Future[T]:
+    def run[T](self, function: Callable[[], T]) -> asyncio.Future[T]:
         """Run the work there, after what is already queued."""
         return asyncio.get_running_loop().run_in_executor(self._thread, function)
 

@@ -40,7 +40,7 @@ class Quota(Struct, frozen=True):
 
 
 _NOTHING = Quota()
-Change = Mapping[str, int | None]
+type Change = Mapping[str, int | None]
 """New values of a quota's rates by name; None removes one."""
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AsyncExitStack
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from logmq.config import Config
 from logmq.diagnostics.log_relay import logger
@@ -35,9 +35,8 @@ EXIT_SYNC_FAILED = 74
 EXIT_TAKEN_OVER = 75
 """EX_TEMPFAIL: this broker was declared dead and others lead its lanes. `logmq serve` then rejoins by itself."""
 
-T = TypeVar("T")
 
-Fail = Callable[[BaseException, int], None]
+type Fail = Callable[[BaseException, int], None]
 """Called on the event loop when nothing can be acknowledged any more, with the exit code."""
 
 
@@ -188,7 +187,7 @@ async def check_cluster_services(config: Config, memory: Memory) -> None:
     await cluster.check_services(config, memory.last_seen)
 
 
-async def unless_stopped(opening: Coroutine[Any, Any, T], stopping: asyncio.Event) -> T | None:
+async def unless_stopped[T](opening: Coroutine[Any, Any, T], stopping: asyncio.Event) -> T | None:
     """The result of `opening`; None if `stopping` is set first, which cancels it: nothing was promised yet."""
     task = asyncio.create_task(opening)
     stopped = asyncio.create_task(stopping.wait())

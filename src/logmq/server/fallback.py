@@ -47,7 +47,7 @@ _WAITING_FOR_DATABASE = (
 )
 """A database may well be reached, and yet lack its standby or the schema."""
 
-Admit = Callable[[WireProtocol | None, str], asyncio.Protocol]
+type Admit = Callable[[WireProtocol | None, str], asyncio.Protocol]
 """Creates the protocol for a new connection, as `Connections.new` does."""
 
 

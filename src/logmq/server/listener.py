@@ -18,9 +18,9 @@ _log = logger(__name__)
 _ACCEPTS_PER_ITERATION = 128
 _PAUSE_S = 1.0
 _OUT_OF_DESCRIPTORS = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
-Connect = Callable[[socket.socket, asyncio.Protocol], Awaitable[None]]
+type Connect = Callable[[socket.socket, asyncio.Protocol], Awaitable[None]]
 """Gives a protocol its transport. Raises: OSError."""
-Refuse = Callable[[str], RefusingProtocol | None]
+type Refuse = Callable[[str], RefusingProtocol | None]
 """Returns the protocol that refuses a client from this address, or None to admit it. Called once for each client."""
 
 

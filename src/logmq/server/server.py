@@ -55,7 +55,7 @@ _log = logger("logmq.server")
 EXIT_OK = 0
 _EVICTED_DRAIN_TIMEOUT_S = 0.25
 
-_Running = tuple[list[socket.socket], Engine, BrokerCore, Clients]
+type _Running = tuple[list[socket.socket], Engine, BrokerCore, Clients]
 
 
 class Server:

@@ -10,7 +10,7 @@ import sqlalchemy as sa
 from sqlalchemy import orm
 from sqlalchemy.ext.horizontal_shard import ShardedSession
 
-_Binds = Mapping[Any, sa.Engine | sa.Connection]
+type _Binds = Mapping[Any, sa.Engine | sa.Connection]
 
 
 def route_row(row: Any, table: sa.Table, engine: sa.Engine) -> None:

@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum, auto
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import sqlalchemy as sa
 
@@ -23,8 +23,6 @@ from logmq.api.outbox.databases import (
 )
 from logmq.api.outbox.relay import OUTBOX_CLAIM_MS
 from logmq.runtime.clock import monotonic
-
-T = TypeVar("T")
 
 _MYSQL = ("mysql", "mariadb")
 _POSTGRESQL_SCOPE = "SELECT current_setting('search_path'), current_user"
@@ -131,7 +129,7 @@ class _OwnConnection:
             connection.exec_driver_sql(postgresql_limit_locks(OUTBOX_CLAIM_MS)).close()
         return connection.execute(statement).rowcount
 
-    def _run(self, step: Callable[[sa.Connection], T]) -> T:
+    def _run[T](self, step: Callable[[sa.Connection], T]) -> T:
         recycle_s = self._engine.pool._recycle  # the pool itself applies `pool_recycle` only at a checkout
         if self._connection is not None and 0 <= recycle_s < monotonic() - self._connected_s:
             self.close()
@@ -147,7 +145,7 @@ class _OwnConnection:
         self._trusts_session = False
         return self._run_once(step)
 
-    def _run_once(self, step: Callable[[sa.Connection], T]) -> T:
+    def _run_once[T](self, step: Callable[[sa.Connection], T]) -> T:
         connection = self._connection or self._connect()
         if self._mode is _Mode.AUTOCOMMIT:
             return step(connection)
@@ -308,7 +306,7 @@ class _OnOwnLoop:
     def driver_connection(self) -> object:
         return self._connection.driver_connection()
 
-    def _run(self, function: Callable[[], T]) -> T:
+    def _run[T](self, function: Callable[[], T]) -> T:
         from sqlalchemy.ext.asyncio import AsyncSession  # noqa: PLC0415 - it needs greenlet, which is optional
 
         # This is the public way to call blocking code that uses an async driver. The session itself is not needed.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Coroutine, Iterable
 from pathlib import PurePath
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeAlias, TypeVar, Unpack, cast, overload
+from typing import TYPE_CHECKING, Any, Unpack, cast, overload
 from weakref import WeakSet
 
 import sqlalchemy as sa
@@ -40,12 +40,9 @@ if TYPE_CHECKING:  # SQLAlchemy's asyncio needs greenlet, which is optional
     from logmq.api.task_queue.clients import WorkerClient
     from logmq.api.task_queue.definition import TaskRegistry
 
-    AnySession = orm.Session | orm.scoped_session[Any] | AsyncSession | async_scoped_session[Any]
-    _Target: TypeAlias = AnySession | sa.Connection | AsyncConnection
+    type AnySession = orm.Session | orm.scoped_session[Any] | AsyncSession | async_scoped_session[Any]
+    type _Target = AnySession | sa.Connection | AsyncConnection
 
-P = ParamSpec("P")
-R = TypeVar("R")
-J = TypeVar("J")
 
 _log = logger("logmq.outbox")
 
@@ -120,21 +117,23 @@ class Outbox:
         _outboxes.add(self)
 
     @overload
-    def enqueue(
+    def enqueue[**P, R](
         self, session: _Target, task: Task[P, Coroutine[Any, Any, R]], /, *args: P.args, **kwargs: P.kwargs
     ) -> TaskJob[R]: ...
     @overload
-    def enqueue(self, session: _Target, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs) -> TaskJob[R]: ...
+    def enqueue[**P, R](
+        self, session: _Target, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs
+    ) -> TaskJob[R]: ...
     @overload
-    def enqueue(
+    def enqueue[**P, R](
         self, session: _Target, task: AsyncTask[P, Coroutine[Any, Any, R]], /, *args: P.args, **kwargs: P.kwargs
     ) -> AsyncTaskJob[R]: ...
     @overload
-    def enqueue(
+    def enqueue[**P, R](
         self, session: _Target, task: AsyncTask[P, R], /, *args: P.args, **kwargs: P.kwargs
     ) -> AsyncTaskJob[R]: ...
     @overload
-    def enqueue(
+    def enqueue[**P](
         self, session: _Target, task: DefinedTask[P, Any], /, *args: P.args, **kwargs: P.kwargs
     ) -> TaskJob[Any] | AsyncTaskJob[Any]: ...
     def enqueue(
@@ -159,7 +158,7 @@ class Outbox:
             raise ValueError(f"task {task.name!r} belongs to another client than this outbox")
         return self._add(session, [pending_call(definition, args, kwargs)])[0]
 
-    def enqueue_many(self, session: _Target, calls: Iterable[BoundTask[J]]) -> list[J]:
+    def enqueue_many[J](self, session: _Target, calls: Iterable[BoundTask[J]]) -> list[J]:
         """Add many calls to the session's transaction, and return their jobs in the same order.
 
             jobs = outbox.enqueue_many(session, (read_page.bind(document.id, page) for page in range(1000)))
@@ -169,7 +168,7 @@ class Outbox:
         _check_target(session)
         return cast(list[J], self._add(session, checked_calls(self._client, calls)))
 
-    def send(
+    def send[R](
         self, session: _Target, topic: TopicHandle[R], value: R | None, /, **options: Unpack[SendArguments]
     ) -> None:
         """Add a message for `topic` to the session's transaction. A worker stores it there after the commit.

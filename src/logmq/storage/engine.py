@@ -153,7 +153,7 @@ class Appended(NamedTuple):
     timestamp_ms: int
 
 
-AppendResult = Appended | LogMQError
+type AppendResult = Appended | LogMQError
 """The outcome of one append. The errors are DiskFull, NotLeader and Throttled (nothing was stored), UnknownPartition
 (dropped in the meantime), OutOfOrderSequence, ProducerFenced, InvalidTransactionState (its transaction has ended),
 Overtaken or the refusal of its guard, and Unavailable (the outcome is unknown)."""
@@ -263,11 +263,11 @@ class ActiveProducer(NamedTuple):
     """The first offset of its undecided transaction; -1 if it has none."""
 
 
-Led = Callable[[set[TopicPartition], set[TopicPartition]], None]
+type Led = Callable[[set[TopicPartition], set[TopicPartition]], None]
 """Called with the partitions that this broker begins to lead and those that it ceases to lead."""
 
 
-HeldFrom = Callable[[TopicPartition], int | None]
+type HeldFrom = Callable[[TopicPartition], int | None]
 """The offset from which someone still needs a partition's records; None if nobody does. Any thread may call it."""
 
 
@@ -277,7 +277,7 @@ def unheld_end(held_from: HeldFrom, partition: TopicPartition, stable_end: int) 
     return stable_end if held is None else min(held, stable_end)
 
 
-Switched = Callable[[Sequence[int], bool], Awaitable[None]]
+type Switched = Callable[[Sequence[int], bool], Awaitable[None]]
 """Calls `Meta.finish_conversion` with the indexes of partitions, and whether any of them has records."""
 
 
@@ -599,9 +599,9 @@ ENTRY_KINDS = (RULE_KIND, "codec", "group", "outbox", "queue", "quota", "registr
 """The kinds of entries in `Meta` that are copied with a store as they are. The only other one is in epochs.py."""
 
 
-EntryCheck = Callable[[str | None], Awaitable[None]]
+type EntryCheck = Callable[[str | None], Awaitable[None]]
 """Gets the new value of an entry, may read other entries, and raises to prevent the change."""
-ReviseLayout = Callable[[TopicMetadata], KeyLayout]
+type ReviseLayout = Callable[[TopicMetadata], KeyLayout]
 """Returns the next key layout of a topic. It may be called several times. If it raises, nothing is changed."""
 
 

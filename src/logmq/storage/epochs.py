@@ -59,7 +59,7 @@ class EpochEnd(NamedTuple):
     offset: int
 
 
-TopicEnds = Sequence[Sequence[EpochEnd]]
+type TopicEnds = Sequence[Sequence[EpochEnd]]
 """For each partition of a topic, the ends of the epochs in which it grew, in ascending order."""
 
 

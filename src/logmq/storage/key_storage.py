@@ -15,7 +15,7 @@ SUFFIX = ".keys"
 POSITION_MASK = 0xFFFFFFFF
 """Positions count a log's bytes from anywhere, and wrap around. Only distances within an extent have a meaning."""
 
-PositionOf = Callable[[int], int | None]
+type PositionOf = Callable[[int], int | None]
 """The position of the extent that begins at an offset, if it is known."""
 
 

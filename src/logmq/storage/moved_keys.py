@@ -45,7 +45,7 @@ class MovedKeys(Struct):
 
 NONE_MOVED = MovedKeys()
 
-FindMovedKeys = Callable[[TopicPartition, Callable[[], None]], Awaitable[MovedKeys]]
+type FindMovedKeys = Callable[[TopicPartition, Callable[[], None]], Awaitable[MovedKeys]]
 """Takes a partition, and the pause that its work on threads has to call. It raises only what that pause raises."""
 
 

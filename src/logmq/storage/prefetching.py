@@ -5,17 +5,13 @@ Records in memory are read fastest one after another. So these helpers do nothin
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Generic, TypeVar
 
 from logmq.limits import COLD_READ_S, COLD_READS_AT_ONCE, PREFETCH_PARTITIONS_MAX, PREFETCH_SIZE_MAX
 from logmq.runtime.turns import Turns
 from logmq.storage.engine import PlannedRead, RecordStore
 
-T = TypeVar("T")
-R = TypeVar("R")
 
-
-class Prefetcher(Generic[T]):
+class Prefetcher[T]:
     """Accompanies a loop that reads one partition for each of `items`, in order."""
 
     def __init__(self, records: RecordStore, items: Sequence[T], plan: Callable[[T], PlannedRead | None]) -> None:
@@ -42,7 +38,7 @@ class Prefetcher(Generic[T]):
         self._prefetched_count = [*reads, end][count]
 
 
-async def look_up_all(records: RecordStore, items: Sequence[T], look_up: Callable[[T], Awaitable[R]]) -> list[R]:
+async def look_up_all[T, R](records: RecordStore, items: Sequence[T], look_up: Callable[[T], Awaitable[R]]) -> list[R]:
     """The result for each item, in order. After a slow lookup, the others run concurrently. Raises: the first error."""
     time = asyncio.get_running_loop().time
     results: list[R] = []

@@ -8,7 +8,7 @@ from logmq.diagnostics.callbacks import call_each
 from logmq.errors import LogMQError
 from logmq.model import TopicPartition
 
-Watcher = Callable[[TopicPartition], None]
+type Watcher = Callable[[TopicPartition], None]
 
 
 class Waiters:

@@ -31,7 +31,7 @@ from logmq.wire.http.tasks import DEFAULT_GROUP
 from logmq.wire.job_records import new_uuid
 from logmq.wire.jobs import Ack, Outcome
 
-_Decision = Literal["done", "retry", "reject", "snooze", "release"]
+type _Decision = Literal["done", "retry", "reject", "snooze", "release"]
 _DECISIONS: dict[Outcome, _Decision] = {Outcome.DONE: "done", Outcome.RETRY: "retry", Outcome.REJECT: "reject"}
 
 

@@ -6,9 +6,9 @@ use what a check returns.
 
 from collections.abc import Mapping
 from datetime import timedelta
-from typing import Any, TypeAlias
+from typing import Any
 
-Duration: TypeAlias = float | timedelta
+type Duration = float | timedelta
 """Seconds, or a `timedelta`."""
 
 

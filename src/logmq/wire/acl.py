@@ -10,7 +10,6 @@ Numbers and meaning are Kafka's: KIP-11, KIP-290 (prefixed names).
 from collections.abc import Mapping
 from enum import IntEnum
 from ipaddress import ip_address
-from typing import TypeVar
 from urllib.parse import quote, unquote
 
 from msgspec import Struct
@@ -21,8 +20,6 @@ from logmq.limits import ACL_NAME_SIZE_MAX
 from logmq.model import check_topic_name
 from logmq.wire.addresses import plain_address
 from logmq.wire.principals import Principal
-
-M = TypeVar("M", bound=IntEnum)
 
 WILDCARD = "*"
 """Matches every name, host or user."""
@@ -208,7 +205,7 @@ def check_kind(principal: str) -> None:
         raise InvalidRule(f"{shown(principal)} is not a user: principals are written User:NAME")
 
 
-def _member(kind: type[M], word: str, mistake: str) -> M:
+def _member[M: IntEnum](kind: type[M], word: str, mistake: str) -> M:
     """The member that a word names, in any spelling: `describe_configs`, `DescribeConfigs`, `describe-configs`."""
     normalized = word.lower().replace("_", "").replace("-", "")
     for member in kind:

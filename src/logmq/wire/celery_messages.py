@@ -11,13 +11,12 @@ a task, it sends a new message with the same id.
 import re
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice
-from typing import Any, Generic, TypeAlias, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import Raw, Struct
 
-T = TypeVar("T")
-_Headers: TypeAlias = Iterable[tuple[str, bytes | None]]
+type _Headers = Iterable[tuple[str, bytes | None]]
 
 CELERY_HEADER = "celery"
 HIDES_ARGUMENTS = "hides_arguments"
@@ -44,7 +43,7 @@ class _Arguments(Struct, gc=False):
     kwargsrepr: str
 
 
-class _Envelope(Struct, Generic[T], gc=False):
+class _Envelope[T](Struct, gc=False):
     headers: T
     hides_arguments: Any = None
 
@@ -151,7 +150,7 @@ def _texts_in(value: object, depth: int) -> Iterator[str]:
             yield from _texts_in(part, depth - 1)
 
 
-def _envelope_in(headers: _Headers, decoder: msgspec.json.Decoder[_Envelope[T]]) -> _Envelope[T] | None:
+def _envelope_in[T](headers: _Headers, decoder: msgspec.json.Decoder[_Envelope[T]]) -> _Envelope[T] | None:
     for name, value in headers:
         if name == CELERY_HEADER and value:
             try:

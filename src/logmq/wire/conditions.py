@@ -44,8 +44,8 @@ class EndsAt(Struct, frozen=True, array_like=True, tag=2):
     offset: _Number
 
 
-KeyCondition = LastIs | HasValue
-Condition = LastIs | HasValue | EndsAt
+type KeyCondition = LastIs | HasValue
+type Condition = LastIs | HasValue | EndsAt
 
 
 class ConditionalAppend(Struct, frozen=True, array_like=True):

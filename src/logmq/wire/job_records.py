@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 import msgspec
 from msgspec import UNSET, Struct
@@ -20,8 +20,8 @@ from logmq.wire.celery_messages import call_in
 if TYPE_CHECKING:  # the command line does not load the code for batches
     from logmq.records.records import BatchRecord
 
-RecordOutcome: TypeAlias = Literal["done", "retried", "failed", "cancelled", "expired", "duplicate", "acknowledged"]
-_Headers: TypeAlias = Iterable[tuple[str, bytes | None]]
+RecordOutcome = Literal["done", "retried", "failed", "cancelled", "expired", "duplicate", "acknowledged"]
+type _Headers = Iterable[tuple[str, bytes | None]]
 
 TASK_NAME_LENGTH_MAX = 250
 _VARIANTS = {f"{number:x}": "89ab"[number % 4] for number in range(16)}

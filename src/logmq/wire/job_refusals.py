@@ -8,12 +8,10 @@ Both pass unchanged between a worker and its child processes.
 import hashlib
 import json
 from collections.abc import Iterable
-from typing import Annotated, Any, Generic, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 from msgspec import Meta, Struct
-
-T = TypeVar("T")
 
 WAITED = "logmq-waited-ms"
 _SHAPE_LENGTH = 32
@@ -31,7 +29,7 @@ class Refusal(Struct, frozen=True):
     """Whether it cannot run any call of that shape. Otherwise the values of the arguments are what does not fit."""
 
 
-class _Call(Struct, Generic[T]):
+class _Call[T](Struct):
     task: str
     args: list[T] = []
     kwargs: dict[str, T] = {}

@@ -2,25 +2,25 @@
 
 from collections.abc import Collection
 from enum import StrEnum
-from typing import Literal, Protocol, TypeAlias, cast, get_args
+from typing import Literal, Protocol, cast, get_args
 
 from msgspec import Struct
 
-TaskState: TypeAlias = Literal[
+TaskState = Literal[
     "ready", "delayed", "waiting", "running", "done", "failed", "cancelled", "expired", "duplicate", "finished"
 ]
 """The state of a job, as in `job.status().state`. A job is `finished` if it has ended, and no record says how."""
 
-FoundState: TypeAlias = Literal[TaskState, "acknowledged", "retried"]
+FoundState = Literal[TaskState, "acknowledged", "retried"]
 """The state of any job. A job of Celery is `acknowledged` until its worker reports how the task has run, and `retried`
 if the task goes on as a new job."""
 
-CountedState: TypeAlias = Literal["ready", "delayed", "waiting", "running", "failed"]
+CountedState = Literal["ready", "delayed", "waiting", "running", "failed"]
 """The states by which a queue counts and lists its jobs."""
 COUNTED_STATES: tuple[CountedState, ...] = get_args(CountedState)
 
-RetriedState: TypeAlias = Literal["failed", "delayed", "waiting"]
-DroppedState: TypeAlias = Literal["ready", "delayed", "waiting", "failed"]
+RetriedState = Literal["failed", "delayed", "waiting"]
+DroppedState = Literal["ready", "delayed", "waiting", "failed"]
 """The states in which all jobs of a queue can be retried, and cancelled."""
 RETRIED_BY_DEFAULT = ("failed",)
 CANCELLED_BY_DEFAULT = ("ready", "delayed", "waiting")

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable, Sequence
 from enum import IntEnum
 from operator import attrgetter
-from typing import Annotated, Literal, NamedTuple, TypeAlias, get_args
+from typing import Annotated, Literal, NamedTuple, get_args
 
 from msgspec import Meta, Struct
 
@@ -81,8 +81,8 @@ class JobReceipt(NamedTuple):
 # -- workers -----------------------------------------------------------------------------------------------------------
 
 
-_Name: TypeAlias = Annotated[str, Meta(min_length=1, max_length=TASK_NAME_LENGTH_MAX)]
-WorkerProblem: TypeAlias = Annotated[str, Meta(max_length=WORKER_NAME_SIZE_MAX, pattern=r"\A[ -~]*\Z")]
+_Name = Annotated[str, Meta(min_length=1, max_length=TASK_NAME_LENGTH_MAX)]
+WorkerProblem = Annotated[str, Meta(max_length=WORKER_NAME_SIZE_MAX, pattern=r"\A[ -~]*\Z")]
 
 
 class WorkerProfile(Struct, frozen=True, array_like=True):
@@ -117,7 +117,7 @@ def job_kind(topic: str, task: str | None) -> str:
     return task or topic
 
 
-_Count: TypeAlias = Annotated[int, Meta(ge=1, le=JOBS_TAKEN_MAX)]
+_Count = Annotated[int, Meta(ge=1, le=JOBS_TAKEN_MAX)]
 
 
 class Prefetch(Struct, frozen=True, array_like=True):
@@ -431,8 +431,8 @@ class Ack(Struct, frozen=True, array_like=True):
         return self.splits_batch and self.duration_ms == 0
 
 
-RunOutcome: TypeAlias = Literal["done", "retried", "failed"]
-_Natural: TypeAlias = Annotated[int, Meta(ge=0, le=1 << 53)]
+RunOutcome = Literal["done", "retried", "failed"]
+_Natural = Annotated[int, Meta(ge=0, le=1 << 53)]
 
 
 class Run(Struct, frozen=True, array_like=True, gc=False):

@@ -28,7 +28,7 @@ class KeysMoved(Throttled):
         super().__init__(f"the keys of topic {topic} have moved to other partitions")
 
 
-Boundaries = Sequence[Sequence[int]]
+type Boundaries = Sequence[Sequence[int]]
 """Where the partitions of a topic ended each time that its keys moved."""
 
 

@@ -9,7 +9,7 @@ A call of Celery has secrets if its `argsrepr` or `kwargsrepr` leaves something 
 
 from collections.abc import Collection, Mapping
 from contextlib import suppress
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 from msgspec import Raw, Struct
@@ -24,10 +24,10 @@ MASK = "**********"
 _KEYS = frozenset(name for name, rule in RULES.items() if rule.is_key)
 """These headers are hashes of the arguments, against which a guessed password could be checked."""
 
-JsonPath: TypeAlias = tuple[str | int, ...]
+type JsonPath = tuple[str | int, ...]
 """The keys and indexes that lead to a part of some JSON."""
 
-SecretParameters: TypeAlias = Mapping[str, Collection[str]]
+type SecretParameters = Mapping[str, Collection[str]]
 """By task, the keywords and the positions of its parameters with secrets. `*` and `**` stand for all of either kind.
 
 One more item lists the task's other parameters: `{"1", "password", "except 0 user"}`.

@@ -1,14 +1,14 @@
 """What clients and brokers say about a *tree*: a root job, and all the jobs that it has started, directly or not."""
 
 from collections.abc import Iterable
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from msgspec import Struct
 
 from logmq.errors import InvalidJobHeader
 from logmq.records.job_headers import TREE, TreeMember, parse_member
 
-TreeOutcome: TypeAlias = Literal["done", "failed", "cancelled"]
+TreeOutcome = Literal["done", "failed", "cancelled"]
 
 ALL_OUTBOXES = "*"
 """Stands for every outbox of a group, if it is unknown to which of them a run has written. No outbox has this name."""

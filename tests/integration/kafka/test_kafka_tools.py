@@ -5,7 +5,6 @@ import json
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeAlias
 
 import pytest
 from tests.integration.broker import BrokerProcess
@@ -13,7 +12,7 @@ from tests.integration.kafka.clients import JARS
 
 pytestmark = [pytest.mark.long, pytest.mark.needs("java-jars")]
 
-Tool: TypeAlias = Callable[..., str]
+type Tool = Callable[..., str]
 
 TOPICS = "org.apache.kafka.tools.TopicCommand"
 PRODUCER = "org.apache.kafka.tools.ConsoleProducer"

@@ -2,16 +2,13 @@
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TypeVar
 
 from tests.support.waiting import attempts
 
 import logmq
 
-T = TypeVar("T")
 
-
-def patiently(call: Callable[[], T]) -> T:
+def patiently[T](call: Callable[[], T]) -> T:
     """Repeat a call until it ends in time. A message whose send has timed out may be stored too."""
     for _ in attempts(failure="the call has timed out again and again"):
         with suppress(logmq.TimedOut):

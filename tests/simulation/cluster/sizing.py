@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from random import Random
-from typing import TypeVar
 
 from tests.contract.stores import Bench, lead_all
 from tests.simulation.cluster.world import World
@@ -25,8 +24,6 @@ from logmq.storage.cluster.metadata.view import announcement
 from logmq.storage.cluster.services.services import StoredValue
 from logmq.storage.cluster.store import ClusterStore
 from logmq.storage.engine import Append, Appended, LogSpec, Node
-
-T = TypeVar("T")
 
 
 @dataclass
@@ -50,7 +47,7 @@ class Services:
     revision: int = 0
     problems: Problems = field(default_factory=Problems)
 
-    async def _call(self, kind: str, seconds: float, act: Callable[[], T]) -> T:
+    async def _call[T](self, kind: str, seconds: float, act: Callable[[], T]) -> T:
         self.calls[kind] += 1
         await asyncio.sleep(seconds)
         return act()

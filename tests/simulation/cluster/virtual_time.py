@@ -4,9 +4,7 @@ import asyncio
 import selectors
 from collections.abc import Coroutine
 from itertools import count
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 _LAST_TURNS = 10
 """Turns of the loop for cancelled tasks to end; nested task groups need several."""
@@ -79,7 +77,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         self._virtual.now += seconds
 
 
-def run(main: Coroutine[Any, Any, T]) -> T:
+def run[T](main: Coroutine[Any, Any, T]) -> T:
     """Run to the end in virtual time."""
     loop = VirtualLoop()
     try:

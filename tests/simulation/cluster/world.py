@@ -7,15 +7,13 @@ import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from logmq.diagnostics.problems import ProblemKind, Problems
 from logmq.model import Octets
 from logmq.storage.cluster.formats import WAL
 from logmq.storage.cluster.services.lease import RENEWALS
 from logmq.storage.cluster.services.services import TRANSACTION_SIZE_MAX, ObjectMissing, ServiceTimeout, StoredValue
-
-T = TypeVar("T")
 
 _TIMEOUT_S = 5.0
 
@@ -147,13 +145,13 @@ class Link:
     def thaw(self) -> None:
         self._open.set()
 
-    async def call_store(self, act: Callable[[], T], late_s: float = 0.0, *, may_repeat: bool = False) -> T:
+    async def call_store[T](self, act: Callable[[], T], late_s: float = 0.0, *, may_repeat: bool = False) -> T:
         if self.is_store_cut_off:
             await asyncio.sleep(_TIMEOUT_S)
             raise ServiceTimeout("the store cannot be reached")
         return await self._call(act, self.faults.store_delay_s + late_s, may_repeat=may_repeat)
 
-    async def _call(self, act: Callable[[], T], late_s: float = 0.0, *, may_repeat: bool = False) -> T:
+    async def _call[T](self, act: Callable[[], T], late_s: float = 0.0, *, may_repeat: bool = False) -> T:
         await self._open.wait()
         task = asyncio.ensure_future(self._travel(act, late_s, may_repeat=may_repeat))
         self._tasks.add(task)
@@ -169,7 +167,7 @@ class Link:
             raise ServiceTimeout("the answer was lost")
         return answer
 
-    async def _travel(self, act: Callable[[], T], late_s: float, *, may_repeat: bool) -> T:
+    async def _travel[T](self, act: Callable[[], T], late_s: float, *, may_repeat: bool) -> T:
         if self.random.random() < self.faults.lost_request:
             raise ServiceTimeout("the request was lost")
         await asyncio.sleep(self._delay() + late_s)

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import count
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from greenlet import getcurrent, greenlet
 
@@ -28,7 +28,6 @@ from logmq.api.worker.slots.coroutines import CoroutineSlots
 from logmq.api.worker.slots.process.parent import ProcessSlots
 from logmq.wire.jobs import Outcome
 
-T = TypeVar("T")
 Handler = Callable[[Any], Any]
 
 _KILL_S = 3
@@ -57,7 +56,7 @@ current_slot: ContextVar[Thread | Child | None] = ContextVar("slot", default=Non
 """None in a coroutine of the worker's own process."""
 
 
-def block_on(awaitable: Awaitable[T]) -> T:
+def block_on[T](awaitable: Awaitable[T]) -> T:
     """Hold up the calling thread or child until this has ended."""
     return getcurrent().parent.switch(awaitable)
 

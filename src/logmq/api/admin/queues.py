@@ -6,7 +6,7 @@ from contextlib import contextmanager, suppress
 from datetime import datetime, timedelta
 from functools import partial
 from math import inf
-from typing import Any, NamedTuple, TypeAlias, TypeVar, get_args
+from typing import Any, NamedTuple, get_args
 from uuid import UUID
 
 import msgspec
@@ -66,12 +66,10 @@ from logmq.wire.http.tasks import short_name_problem
 from logmq.wire.job_state import CountedState, DroppedState, RetriedState
 from logmq.wire.jobs import JobId, JobReport
 
-A = TypeVar("A")
-
 _log = logger("logmq.jobs")
 
-JobReference: TypeAlias = str | UUID | Receipt | JobInfo[Any] | Record[Any]
-_BlockingWatch: TypeAlias = Callable[[str, str, JobId, float | None], JobReport | None]
+type JobReference = str | UUID | Receipt | JobInfo[Any] | Record[Any]
+type _BlockingWatch = Callable[[str, str, JobId, float | None], JobReport | None]
 
 SETTINGS: Mapping[str, tuple[str, type]] = {
     "max_attempts": ("share.delivery.count.limit", int),
@@ -433,7 +431,7 @@ class QueueAdmin:
         answer = await self._admin.call(f"configure {self._group}", request)
         await self._admin.restorer.note_settings(changes, answer)
 
-    async def _call(self, action: str, request: HttpRequest[A]) -> A:
+    async def _call[A](self, action: str, request: HttpRequest[A]) -> A:
         with self._unknown_as_queue():
             return await self._admin.call(action, request)
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from math import inf
 from secrets import token_hex
-from typing import Any, TypeVar
+from typing import Any
 
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.retry import ATTEMPT_MIN_S, Retry, is_in_doubt
@@ -13,8 +13,6 @@ from logmq.errors import LogMQError, UnknownGroup, UnknownQueue, UnknownTopic
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.queues import QueueAnswer
 from logmq.wire.http.topics import TopicAnswer
-
-A = TypeVar("A")
 
 _MISSING = -1
 _HIDDEN = -2
@@ -35,7 +33,7 @@ class RetryingCaller:
         """Whether an attempt without a response may have made a change."""
         return self._retry.in_doubt
 
-    async def call(self, request: HttpRequest[A], hold_s: float = 0.0) -> A:
+    async def call[A](self, request: HttpRequest[A], hold_s: float = 0.0) -> A:
         """Send a request that is safe to repeat, and return its response.
 
         All attempts have the same `Idempotency-Key`, by which a queue recognizes a repeated request.
@@ -46,7 +44,7 @@ class RetryingCaller:
         self._retry.began_s -= self._spent_s
         return await self._retry.run(lambda timeout_s: self._attempt(request, timeout_s, key, hold_s))
 
-    async def poll(self, request_for: Callable[[float], HttpRequest[A]], hold_s: float) -> A:
+    async def poll[A](self, request_for: Callable[[float], HttpRequest[A]], hold_s: float) -> A:
         """Send a long poll, which `request_for` makes for a time to wait.
 
         After a failure, the request is repeated without a wait. The waits would otherwise use up the timeout.
@@ -59,12 +57,12 @@ class RetryingCaller:
         self._retry.restart()
         return await self._retry.run(attempt)
 
-    async def try_once(self, request: HttpRequest[A]) -> A:
+    async def try_once[A](self, request: HttpRequest[A]) -> A:
         """Make one attempt at a request that changes nothing. Raises: TimedOut for a transient failure."""
         retry = Retry(self._action, self._cluster.timeout_s, lambda _: 0)
         return await retry.run(lambda timeout_s: self._attempt(request, timeout_s))
 
-    async def call_at_most_once(self, request: HttpRequest[A], *, has_progress: bool = False) -> A:
+    async def call_at_most_once[A](self, request: HttpRequest[A], *, has_progress: bool = False) -> A:
         """Send a request that a broker would carry out twice. Raises: OutcomeUnknown if the response is lost.
 
         If the call `has_progress`, the timeout applies to each of its reports instead of the whole call.
@@ -110,7 +108,7 @@ class RetryingCaller:
 
         await retry.run(attempt)
 
-    async def _attempt(
+    async def _attempt[A](
         self,
         request: HttpRequest[A],
         timeout_s: float,

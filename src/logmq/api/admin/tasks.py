@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import partial
-from typing import Any, TypedDict, TypeVar
+from typing import Any, TypedDict
 from uuid import UUID
 
 from msgspec.structs import replace
@@ -28,9 +28,6 @@ from logmq.wire.http.queues import CLEAR_OVERRIDE, LIST_OVERRIDES, OVERRIDE_LIMI
 from logmq.wire.job_records import as_uuid
 from logmq.wire.job_state import CountedState, RetriedState
 from logmq.wire.jobs import JobId
-
-A = TypeVar("A")
-C = TypeVar("C", calls.TaskList, calls.TaskHistory, calls.FailureList)
 
 _STATES = {"retry": RetriedState, "cancel": CountedState}
 _UNSTARTED_STATES = frozenset({"ready", "delayed", "waiting"})
@@ -87,7 +84,9 @@ async def found_jobs(
         query = replace(query, after=page.next)
 
 
-async def fully_counted(call: Callable[[HttpRequest[C]], Awaitable[C]], request: HttpRequest[C]) -> C:
+async def fully_counted[C: (calls.TaskList, calls.TaskHistory, calls.FailureList)](
+    call: Callable[[HttpRequest[C]], Awaitable[C]], request: HttpRequest[C]
+) -> C:
     """Repeat a request until the broker has counted the records of an earlier release. Each time it counts more."""
     while (answer := await call(request)).is_counting:
         pass
@@ -239,7 +238,7 @@ class TaskAdmin:
         assert isinstance(parsed, positions.Time)
         return parsed.ms
 
-    async def _call(self, action: str, request: HttpRequest[A]) -> A:
+    async def _call[A](self, action: str, request: HttpRequest[A]) -> A:
         return await self._admin.call(action, request)
 
 

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import Any, TypeVar
+from typing import Any
 
 from logmq.api.admin.restoring import Restorer
 from logmq.api.admin.retrying import RetryingCaller
@@ -37,8 +37,6 @@ from logmq.wire.http.topics import (
     TopicChange,
 )
 
-A = TypeVar("A")
-
 _LAST_LOOKS_MAX = 4
 
 _log = logger(__name__)
@@ -69,7 +67,7 @@ class Admin:
         """Return a caller for the requests of one operation. `action` completes the sentence "cannot ..."."""
         return RetryingCaller(self._cluster, action)
 
-    async def call(self, action: str, request: HttpRequest[A]) -> A:
+    async def call[A](self, action: str, request: HttpRequest[A]) -> A:
         """Send one request that is safe to repeat, and return its response."""
         return await self.caller(action).call(request)
 

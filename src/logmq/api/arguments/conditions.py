@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from enum import Enum
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -25,7 +25,7 @@ class Unconditional(Enum):
 
 ANY: Final = Unconditional.ANY
 
-Last: TypeAlias = Record[Any] | Receipt | Unconditional | None
+type Last = Record[Any] | Receipt | Unconditional | None
 
 
 class DatedReceipt(Receipt):

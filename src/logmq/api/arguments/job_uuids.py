@@ -1,6 +1,6 @@
 """Arguments that name a job by itself or by its uuid, such as a parent or the root of a tree."""
 
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol
 from uuid import UUID
 
 from logmq.wire.job_records import as_uuid
@@ -13,7 +13,7 @@ class _HasUuid(Protocol):
     def uuid(self) -> str: ...
 
 
-JobOrUuid: TypeAlias = _HasUuid | str | UUID
+type JobOrUuid = _HasUuid | str | UUID
 
 
 def uuid_of(job: Any, rule: str) -> str:

@@ -30,7 +30,7 @@ _ALWAYS_WHOLE = _WHOLE_AS_TEXT | {str, int, bool, NoneType}
 _short = reprlib.Repr()
 _short.maxstring = _short.maxother = 80
 
-_Pairs = list[tuple[Any, Any, Any]]
+type _Pairs = list[tuple[Any, Any, Any]]
 """For each part of a value: its key, index or name, what was sent, and what was read back."""
 
 

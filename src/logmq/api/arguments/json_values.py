@@ -19,8 +19,8 @@ from logmq.api.arguments.json_losses import Loss, fields_of, find_loss, is_plain
 from logmq.api.arguments.plans import PlanCache, generic_origin
 from logmq.values.arguments import checked, native
 
-Encoder = Callable[[Any], bytes]
-Decoder = Callable[[bytes], Any]
+type Encoder = Callable[[Any], bytes]
+type Decoder = Callable[[bytes], Any]
 
 _INVALID = (ValueError, msgspec.DecodeError)
 """What decoders raise for a value that does not fit their type. pydantic raises a kind of ValueError."""

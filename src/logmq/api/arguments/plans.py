@@ -6,12 +6,10 @@ from datetime import date, time, timedelta
 from decimal import Decimal
 from operator import attrgetter
 from types import NoneType
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from uuid import UUID
 
 import msgspec
-
-T = TypeVar("T")
 
 SCALARS = frozenset({NoneType, bool, int, float, str, bytes, Decimal, UUID, date, time, timedelta})
 """The classes without parts whose equal values are interchangeable. Equal datetimes may have different zones."""
@@ -53,7 +51,7 @@ def _new_plan(kind: Any) -> ClassPlan | None:
     return None
 
 
-class PlanCache(dict[type, T]):
+class PlanCache[T](dict[type, T]):
     """Caches plans, except for a model with unresolved annotations, whose fields pydantic will replace."""
 
     def __init__(self, new_plan: Callable[[type], T]) -> None:

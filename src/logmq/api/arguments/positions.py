@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 from functools import partial
-from typing import Any, Literal, NamedTuple, TypeAlias
+from typing import Any, Literal, NamedTuple
 
 from logmq.api.arguments.values import milliseconds
 from logmq.api.kafka.cluster import ClusterClient, Layout
@@ -25,9 +25,9 @@ class Time(NamedTuple):
     ms: int
 
 
-Offset: TypeAlias = int | Literal["earliest", "latest"]
-Position: TypeAlias = Offset | datetime | timedelta | Mapping[int, Offset]
-Parsed: TypeAlias = Offset | Time | Mapping[int, Offset]
+type Offset = int | Literal["earliest", "latest"]
+type Position = Offset | datetime | timedelta | Mapping[int, Offset]
+type Parsed = Offset | Time | Mapping[int, Offset]
 
 
 def parse(position: object, name: str, now_ms: int) -> Parsed:

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Generic, Self, TypeVar, Unpack
+from typing import Any, Self, Unpack
 
 from logmq.api import hooks
 from logmq.api.admin.queues import JobReference, QueueAdmin
@@ -16,6 +16,7 @@ from logmq.api.jobs.direct import DirectTaskWorker
 from logmq.api.jobs.handles import HeldJob, WorkerHandle, codec_of, codecs_of, job_count, loop_plan
 from logmq.api.jobs.worker_state import WorkPlan
 from logmq.api.jobs.workers import workers_of
+from logmq.api.record import T_co
 from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.api.session.session import ClientSession
 from logmq.client.errors import ClientClosed
@@ -23,9 +24,6 @@ from logmq.errors import LogMQError
 from logmq.runtime.loops import running_loop
 from logmq.wire.job_state import CANCELLED_BY_DEFAULT, RETRIED_BY_DEFAULT, CountedState, DroppedState, RetriedState
 from logmq.wire.jobs import Outcome
-
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
 
 
 class TaskHandle(WorkerHandle):
@@ -152,7 +150,7 @@ class AsyncJob(HeldJob[T_co], eq=False):
         await self._handle.confirm(self._attempt)
 
 
-class AsyncJobs(Generic[T]):
+class AsyncJobs[T]:
     """An async iterator over jobs. Get one from `AsyncTopic.jobs`.
 
     Iterate over it from one task at a time. It is closed when the iteration or its `async with` block ends, or when
@@ -257,7 +255,7 @@ class AsyncWorker:
         await self._handle.worker.close(is_hurried=kind in (asyncio.CancelledError, KeyboardInterrupt))
 
 
-class AsyncQueue(Generic[T]):
+class AsyncQueue[T]:
     """A handle for inspecting and managing one group's jobs in one topic. Get one from `mq.queue(group, topic)`.
 
     Its methods raise `UnknownTopic` if the topic does not exist, and `UnknownQueue` if the group has never worked on

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import suppress
-from typing import Any, Generic, Self, TypeVar, Unpack
+from typing import Any, Self, Unpack
 
 from logmq.api import hooks
 from logmq.api.admin.queues import JobReference, QueueAdmin
@@ -15,6 +15,7 @@ from logmq.api.jobs.handles import HeldJob, WorkerHandle, codec_of, codecs_of, j
 from logmq.api.jobs.worker import JobWorker
 from logmq.api.jobs.worker_state import WorkPlan
 from logmq.api.jobs.workers import workers_of
+from logmq.api.record import T_co
 from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.api.session.runner import SessionThread
 from logmq.client.errors import ClientClosed
@@ -23,10 +24,6 @@ from logmq.runtime.clock import monotonic
 from logmq.runtime.turns import run_now
 from logmq.wire.job_state import CANCELLED_BY_DEFAULT, RETRIED_BY_DEFAULT, CountedState, DroppedState, RetriedState
 from logmq.wire.jobs import Ack, Outcome
-
-T = TypeVar("T")
-R = TypeVar("R")
-T_co = TypeVar("T_co", covariant=True)
 
 
 class ThreadHandle(WorkerHandle):
@@ -141,7 +138,7 @@ class Job(HeldJob[T_co], eq=False):
             self._handle.runner.call(self._handle.worker.confirm(self._attempt))
 
 
-class Jobs(Generic[T]):
+class Jobs[T]:
     """An iterator over jobs. Get one from `Topic.jobs`.
 
     Iterate over it from one thread at a time. It is closed when the iteration or its `with` block ends, or when
@@ -249,7 +246,7 @@ class Worker:
             self._handle.runner.call(self._handle.worker.close(is_hurried=kind is KeyboardInterrupt))
 
 
-class Queue(Generic[T]):
+class Queue[T]:
     """A handle for inspecting and managing one group's jobs in one topic. Get one from `mq.queue(group, topic)`.
 
     It is thread-safe. Its methods raise `UnknownTopic` if the topic does not exist, and `UnknownQueue` if the group has
@@ -384,6 +381,6 @@ class Queue(Generic[T]):
         """
         self._call(lambda admin: admin.delete())
 
-    def _call(self, call: Callable[[QueueAdmin], Coroutine[Any, Any, R]]) -> R:
+    def _call[R](self, call: Callable[[QueueAdmin], Coroutine[Any, Any, R]]) -> R:
         runner = self._runner()
         return runner.call(call(QueueAdmin(runner.session.admin, self.group, self.topic)))

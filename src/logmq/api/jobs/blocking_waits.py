@@ -9,14 +9,14 @@ from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol
 
 from logmq.api.job_reports import JobInfo
 from logmq.api.jobs.attempt import Attempt
 
 _CHECK_S = 0.2
 
-Wait: TypeAlias = Coroutine[Any, Any, JobInfo[bytes]]
+type Wait = Coroutine[Any, Any, JobInfo[bytes]]
 
 
 class JobLoop(Protocol):

@@ -19,7 +19,7 @@ from logmq.errors import LogMQError
 from logmq.runtime.turns import run_now
 from logmq.wire.job_messages import JobsRequest, JobsResponse
 
-_Ask = Callable[[JobsRequest], Awaitable[JobsResponse]]
+type _Ask = Callable[[JobsRequest], Awaitable[JobsResponse]]
 
 _TAKES_AFTER_NOTHING = 16
 """Takes that go straight to the worker after one has found no job, since they will probably have to wait too."""

@@ -7,7 +7,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache, lru_cache, partial
-from typing import Any, NoReturn, TypeVar, overload
+from typing import Any, NoReturn, overload
 
 import msgspec
 
@@ -27,7 +27,7 @@ from logmq.api.jobs.reasons import printable, reason_text
 from logmq.api.jobs.worker import JobWorker
 from logmq.api.jobs.worker_state import UNSTORABLE, WorkPlan, keep_ms
 from logmq.api.kafka.link import process_name
-from logmq.api.record import Record, UndecodableMessage
+from logmq.api.record import Record, T_co, UndecodableMessage
 from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.client.errors import ClientClosed, DecodeError, ServerError, TimedOut
 from logmq.diagnostics.log_relay import logger
@@ -50,10 +50,6 @@ from logmq.wire.jobs import Ack, Outcome, WorkerProfile, check_release, check_wo
 from logmq.wire.masking import masked_repr
 from logmq.wire.retries import RESUMABLE_HINT
 from logmq.wire.trees import member_in
-
-T_co = TypeVar("T_co", covariant=True)
-B = TypeVar("B")
-J = TypeVar("J", bound="HeldJob[Any]")
 
 _log = logger("logmq.jobs")
 _save_numbers = itertools.count(1)
@@ -198,7 +194,7 @@ class JobHandle(ABC):
         """Store a bookmark for an asynchronous job. This may block if the job has its event loop to itself."""
         self.save(attempt, ack)
 
-    def job(self, kind: type[J], attempt: Attempt, codec: ValueCodec) -> J | None:
+    def job[J: HeldJob[Any]](self, kind: type[J], attempt: Attempt, codec: ValueCodec) -> J | None:
         """Build the job object that the program gets for an attempt, with its value decoded by the topic's codec.
 
         If the value does not have the topic's type, the job is rejected, and this returns None.
@@ -275,7 +271,7 @@ class WorkerHandle(JobHandle):
         else:
             await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(saving, loop))
 
-    def next_in_buffer(self, kind: type[J], codec: ValueCodec) -> J | None:
+    def next_in_buffer[J: HeldJob[Any]](self, kind: type[J], codec: ValueCodec) -> J | None:
         """The next job that the worker has already taken, if there is one."""
         while (attempt := self.worker.state.next_in_buffer()) is not None:
             try:
@@ -287,7 +283,7 @@ class WorkerHandle(JobHandle):
                 return job
         return None
 
-    def jobs(self, kind: type[J], attempts: list[Attempt], codecs: dict[str, ValueCodec]) -> list[J]:
+    def jobs[J: HeldJob[Any]](self, kind: type[J], attempts: list[Attempt], codecs: dict[str, ValueCodec]) -> list[J]:
         """Build the job objects for these attempts. Those whose values do not decode are rejected and left out."""
         return [job for attempt in attempts if (job := self.job(kind, attempt, codecs[attempt.topic])) is not None]
 
@@ -356,10 +352,10 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         self._handle.set_progress(self._attempt, _json_of(value, "progress", JOB_PROGRESS_SIZE_MAX))
 
     @overload
-    def bookmark(self, type: type[B]) -> B | None: ...
+    def bookmark[B](self, type: type[B]) -> B | None: ...
 
     @overload
-    def bookmark(self, type: type[B], default: B) -> B: ...
+    def bookmark[B](self, type: type[B], default: B) -> B: ...
 
     @overload
     def bookmark(self, type: Any, default: Any = None) -> Any: ...

@@ -4,15 +4,12 @@ A topic that somebody has deleted is not created again. A worker with other queu
 """
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
 
 from logmq.api.kafka.cluster import ClusterClient
 from logmq.api.kafka.job_links import JobLinks
 from logmq.client.errors import TimedOut
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import Unavailable, UnknownQueue, UnknownTopic
-
-T = TypeVar("T")
 
 _log = logger("logmq.jobs")
 
@@ -54,7 +51,7 @@ class WorkerTopics:
             return False
         return True
 
-    async def create_and_ask(
+    async def create_and_ask[T](
         self, topics: Sequence[str], timeout_s: float, ask: Callable[[], Awaitable[T]]
     ) -> T | None:
         """Create the missing topics, and ask for jobs. None if the caller has to try again. Raises: LogMQError."""

@@ -22,7 +22,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from logmq.api.kafka.fields import response_reader
 from logmq.api.kafka.link import (
@@ -51,7 +51,6 @@ from logmq.wire.kafka_reader import MalformedMessage
 if TYPE_CHECKING:
     from logmq.client.tunnel import TunnelSocket
 
-T = TypeVar("T")
 
 REST_S = 5.0
 """For how long calls are left to the event loop after a failure."""
@@ -264,7 +263,7 @@ class DirectLinks:
         for link in list(self._links.values()):
             link.used_s = -inf
 
-    def attempt(
+    def attempt[T](
         self, twin: KafkaLink | None, call: Callable[[DirectLink], T], *, keeps_locks: bool = False
     ) -> T | None:
         """Run `call` on this thread, with a link to the broker that the event loop has reached on `twin`.

@@ -33,7 +33,7 @@ from logmq.wire.job_messages import ACKNOWLEDGE_JOBS, TAKE_JOBS, JobsRequest, Jo
 from logmq.wire.jobs import Outcome
 from logmq.wire.protocol import PROTOCOL
 
-UseLink = Callable[[KafkaLink], Awaitable[JobsResponse]]
+type UseLink = Callable[[KafkaLink], Awaitable[JobsResponse]]
 
 encoded = msgspec.msgpack.Encoder().encode
 RESPONSE_DECODER = msgspec.msgpack.Decoder(JobsResponse)

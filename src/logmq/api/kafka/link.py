@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import partial
 from math import inf
 from pathlib import Path
-from typing import Any, Protocol, TypeVar, cast
+from typing import Any, Protocol, cast
 from weakref import WeakKeyDictionary
 
 from msgspec import DecodeError
@@ -32,8 +32,6 @@ from logmq.runtime.liveness import TIMER_MIN_S, Wait
 from logmq.wire.job_messages import DELIVERY
 from logmq.wire.kafka_reader import KafkaReader, MalformedMessage
 from logmq.wire.protocol import KAFKA_CLIENT_ID, METADATA_TAG, MISMATCH_CODE, PROTOCOL, mismatch_of
-
-T = TypeVar("T")
 
 CLIENT_ID = KAFKA_CLIENT_ID
 _HEAD = struct.Struct(">ihhih")
@@ -68,7 +66,7 @@ def login_request(login: Login) -> dict[str, Any]:
     return {"message": f"\0{login.user}\0{login.password}".encode()}
 
 
-def decoded(decoder: Decoder[T], response: bytes, address: Address) -> T:
+def decoded[T](decoder: Decoder[T], response: bytes, address: Address) -> T:
     """Decode the response to one of LogMQ's own requests. Raises: ProtocolViolation."""
     try:
         return decoder.decode(response)

@@ -4,7 +4,6 @@ import asyncio
 import ssl
 from collections.abc import Awaitable, Callable
 from math import inf
-from typing import TypeVar
 
 from logmq.client.errors import CannotConnect, ConnectionLost, OutcomeUnknown, TimedOut, Unreachable, start_hint
 from logmq.client.http_link import NotServing
@@ -15,8 +14,6 @@ from logmq.errors import LogMQError, RetriableError, Unavailable
 from logmq.runtime.liveness import DEAD
 from logmq.runtime.pacing import Backoff
 from logmq.runtime.sources import random_below
-
-T = TypeVar("T")
 
 _log = logger("logmq.client")
 
@@ -56,7 +53,7 @@ def full_attempt_s(timeout_s: float) -> float:
     return max(ATTEMPT_MIN_S, min(timeout_s, max(_ATTEMPT_S, timeout_s / 3)))
 
 
-async def in_time(action: str, left_s: float, lookup: Awaitable[T]) -> T:
+async def in_time[T](action: str, left_s: float, lookup: Awaitable[T]) -> T:
     """Make a lookup for a wait that has `left_s` to go, rather than the client's timeout. Raises: TimedOut."""
     limit_s = max(left_s, OVERTIME_S)
     try:
@@ -166,7 +163,7 @@ class Retry:
         error.__cause__ = self.error
         return error
 
-    async def run(self, attempt: Callable[[float], Awaitable[T]]) -> T:
+    async def run[T](self, attempt: Callable[[float], Awaitable[T]]) -> T:
         """Repeat `attempt`, which takes its timeout in seconds, until it succeeds. Raises: TimedOut, final errors."""
         while True:
             try:

@@ -24,7 +24,7 @@ from functools import partial
 from itertools import count
 from math import inf
 from time import sleep
-from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 
@@ -51,8 +51,6 @@ from logmq.wire.job_records import task_in
 if TYPE_CHECKING:
     from logmq.api.session.runner import SessionThread
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
 _log = logger("logmq.outbox")
 
@@ -149,7 +147,7 @@ class _Claim:
         self._until_ms = until_ms
         self._check(held_count)
 
-    def during(self, step: Callable[[], T]) -> T:
+    def during[T](self, step: Callable[[], T]) -> T:
         """Run a step that waits for the broker, and keep the claim meanwhile, for longer with each try.
 
         Relays that are all slower than a claim would otherwise fence each other off for ever. Raises: _ClaimLostError.
@@ -203,7 +201,7 @@ def _end_of_claim(now_ms: int) -> int:
     return now_ms + OUTBOX_CLAIM_MS - random_below(_CLAIM_SPREAD_MS)
 
 
-def _run_step(step: Callable[[], T], outcome: Future[T]) -> None:
+def _run_step[T](step: Callable[[], T], outcome: Future[T]) -> None:
     try:
         outcome.set_result(step())
     except BaseException as error:
@@ -373,7 +371,7 @@ class Relay(ABC):
         asyncio.get_running_loop().call_later(statement.began_s + _BLOCKED_S - monotonic(), report)
         await watch.follow(statement, is_running)
 
-    def _execute(self, statement: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    def _execute[**P, T](self, statement: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         is_read = statement in (self._table.oldest, self._table.rows, self._table.survey, self._table.trees_among)
         self._statement = Statement(monotonic(), 0 if is_read else _ROW_LOCK_S)
         try:

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.msgpack import Decoder, Encoder
 
@@ -17,8 +17,6 @@ from logmq.errors import LogMQError
 from logmq.records.records import BatchRecord
 from logmq.wire.key_messages import LOOK_UP_KEY, KeyRequest, KeyResponse
 from logmq.wire.protocol import PROTOCOL
-
-T = TypeVar("T")
 
 _ENCODER = Encoder()
 KEY_DECODER = Decoder(KeyResponse)
@@ -38,11 +36,11 @@ class DirectReader:
         self._links = links
         self._timeout_s = full_attempt_s(cluster.timeout_s)
 
-    def _attempt(self, call: Callable[[DirectLink], T]) -> T | None:
+    def _attempt[T](self, call: Callable[[DirectLink], T]) -> T | None:
         """Run `call` on this thread. None if the event loop has to make the call."""
         return self._links.attempt(self._cluster.links.any_open(), call)
 
-    def _ask(self, api: int, request: object, decoder: Decoder[T], link: DirectLink, limit_s: float = inf) -> T:
+    def _ask[T](self, api: int, request: object, decoder: Decoder[T], link: DirectLink, limit_s: float = inf) -> T:
         """Send a request and decode its response. After `limit_s`, only the direct link is given up."""
         body = _ENCODER.encode(request)
         response = link.exchange(api, PROTOCOL, body, self._timeout_s, fall_back_after_s=limit_s)

@@ -5,7 +5,7 @@ A wait that takes longer, and whatever follows a failure, is left to the event l
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -14,8 +14,6 @@ from logmq.api.reading.direct import KEY_DECODER, DirectReader, message_of
 from logmq.api.record import Record
 from logmq.wire.jobs import JobId, JobReport
 from logmq.wire.key_messages import LOOK_UP_KEY, WATCH_KEYS, KeyRequest, NewJobWatch, WatchRequest, WatchResponse
-
-T = TypeVar("T")
 
 _WATCH_DECODER = msgspec.msgpack.Decoder(WatchResponse)
 _WATCH_ID = 0
@@ -43,7 +41,7 @@ class DirectWatch(DirectReader):
         """The message of a key in a compacted topic, if it has a value or gets one within a moment; otherwise None."""
         return self._wait_briefly(partial(self._look_up, KeyRequest(topic, key, _WAIT_MS)), wait_s)
 
-    def _wait_briefly(self, wait: Callable[[DirectLink], T | None], wait_s: float | None) -> T | None:
+    def _wait_briefly[T](self, wait: Callable[[DirectLink], T | None], wait_s: float | None) -> T | None:
         """Run `wait` on this thread.
 
         Returns None if the caller's timeout is too short, or direct waits are being skipped.

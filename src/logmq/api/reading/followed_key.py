@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Awaitable
 from contextlib import closing
 from itertools import count, groupby
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -29,8 +29,6 @@ from logmq.wire.conditions import LastIs
 from logmq.wire.http.records import KeyRecordsQuery, position_after, seen_by, tag_of
 from logmq.wire.key_layouts import broken_history
 from logmq.wire.key_messages import KeyRun
-
-T = TypeVar("T")
 
 _log = logger("logmq.client")
 
@@ -167,7 +165,7 @@ class FollowedKeyFeed(RecordFeed):
                 return
         await asyncio.sleep(next_read_s - now_s())
 
-    async def _idle(self, wait: Awaitable[T]) -> T:
+    async def _idle[T](self, wait: Awaitable[T]) -> T:
         """Let the reader's timeout end the feed during a wait."""
         self._is_idle = True
         if self.plan.idle_s is not None:

@@ -13,7 +13,7 @@ from logmq.wire.key_layouts import Boundaries, SharedKeys, Span, by_generation, 
 
 _log = logger(__name__)
 
-ReadBoundaries = Callable[[], Awaitable[Boundaries]]
+type ReadBoundaries = Callable[[], Awaitable[Boundaries]]
 
 
 class GenerationFeed(RecordFeed):

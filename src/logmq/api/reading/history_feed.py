@@ -3,7 +3,7 @@
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from itertools import takewhile
-from typing import Any, TypeAlias
+from typing import Any
 
 from logmq.api.arguments.positions import Parsed, ReadRange, extent_of, resolve
 from logmq.api.kafka.cluster import ClusterClient
@@ -15,7 +15,7 @@ from logmq.runtime.background import Tasks
 from logmq.wire.conditions import LastIs
 from logmq.wire.http.records import cursor_at
 
-ReadPage: TypeAlias = Callable[[int | None, str | LastIs | None, int], Awaitable[tuple[list[Record[Any]], str | None]]]
+type ReadPage = Callable[[int | None, str | LastIs | None, int], Awaitable[tuple[list[Record[Any]], str | None]]]
 """Reads so many messages of one partition or all, from a cursor on or after a message. Also returns the next cursor."""
 
 

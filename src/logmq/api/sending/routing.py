@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from operator import attrgetter
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from logmq.api.arguments.values import Outgoing
 from logmq.api.kafka.cluster import ClusterClient, Layout, LayoutWatch
@@ -22,8 +22,6 @@ from logmq.wire.http.records import PLACE_KEYS, SHOW_PARTITIONER, KeysToPlace
 from logmq.wire.http.topics import DESCRIBE_TOPIC
 from logmq.wire.key_layouts import KeysMoved
 from logmq.wire.partitioner import PARTITIONERS, crc32_partition_of
-
-A = TypeVar("A")
 
 _log = logger("logmq.client")
 
@@ -202,7 +200,7 @@ class Route:
         self._known_size = 0
         self._left_behind = {}
 
-    async def _ask(self, request: HttpRequest[A], timeout_s: float) -> A | None:
+    async def _ask[A](self, request: HttpRequest[A], timeout_s: float) -> A | None:
         """The answer to a request; None if it is refused, as on a port without HTTP."""
         try:
             async with self._cluster.http(timeout_s) as link:

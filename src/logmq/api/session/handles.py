@@ -11,13 +11,10 @@ from operator import call
 from typing import (
     TYPE_CHECKING,
     Any,
-    Generic,
     NamedTuple,
     Protocol,
-    TypeAlias,
     TypedDict,
     TypeGuard,
-    TypeVar,
     runtime_checkable,
 )
 
@@ -42,12 +39,9 @@ if TYPE_CHECKING:
     from logmq.api.reading.job_output import Sighting
     from logmq.wire.job_state import TaskState
 
-T = TypeVar("T")
-R = TypeVar("R")
-F = TypeVar("F", bound=Callable[..., object])
 
-Key: TypeAlias = str | bytes
-Headers: TypeAlias = Mapping[str, str | bytes | None] | Sequence[tuple[str, str | bytes | None]]
+type Key = str | bytes
+type Headers = Mapping[str, str | bytes | None] | Sequence[tuple[str, str | bytes | None]]
 
 GRACE_PERIOD_S = 25
 """The default of `work`. It leaves time to release jobs before Kubernetes kills the process, after 30 seconds."""
@@ -78,7 +72,7 @@ class JobOptions(NamedTuple):
     raise_errors: bool
 
 
-class SendManyOptions(TypedDict, Generic[T], total=False):
+class SendManyOptions[T](TypedDict, total=False):
     """The keyword arguments that both forms of `send_many` have."""
 
     key: Key | Callable[[T], Key | None] | None
@@ -97,7 +91,7 @@ def check_with_receipt(with_receipt: bool, if_last: Last, if_end: int | None) ->
         raise ValueError("with_receipt needs if_last or if_end, since other messages may go to several partitions")
 
 
-class TopicHandle(Generic[T]):
+class TopicHandle[T]:
     """A topic's name and type."""
 
     _is_internal = False
@@ -114,7 +108,7 @@ class TopicHandle(Generic[T]):
         """The topic's name."""
         return self._codec.topic
 
-    def handler(
+    def handler[F: Callable[..., object]](
         self,
         group: str,
         *,
@@ -271,7 +265,7 @@ def filling_of(size: int, wait: Duration) -> Filling:
     return Filling(check_count(size, "size", 1), check_seconds(wait, "wait"))
 
 
-class FeedReader(ABC, Generic[T]):
+class FeedReader[T](ABC):
     """Hands out the records of a feed, and notes how far the program has come."""
 
     def __init__(self, feed: RecordFeed, codec: ValueCodec, session: ClientSession, topic: TopicHandle[T]) -> None:
@@ -296,7 +290,7 @@ class FeedReader(ABC, Generic[T]):
         """Return an opaque id with which `subscribe(job=..., after=id)` continues after this message."""
         return event_id_of(checked(message, Record, "message"))
 
-    def _for_loop(self, iterator: R) -> R:
+    def _for_loop[R](self, iterator: R) -> R:
         """Count a loop as running for as long as `iterator` exists, to which only that loop refers."""
         if (observer := hooks.for_messages) is not None and self._is_observed:
             iterator = hooks.observed_loop(observer, iterator, self._group)
@@ -381,7 +375,7 @@ class TransactionBlock:
 
     _draft: Draft | None = None
 
-    def send(
+    def send[T](
         self,
         topic: TopicHandle[T],
         value: T | None,

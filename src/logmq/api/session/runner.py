@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine
 from contextlib import nullcontext, suppress
 from functools import partial
 from importlib import import_module
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from logmq.api.arguments.values import Outgoing
 from logmq.api.reading.direct import NeedsHttp
@@ -26,8 +26,6 @@ from logmq.diagnostics.log_relay import relayed_logging
 from logmq.runtime.clock import monotonic
 from logmq.runtime.loops import new_loop
 from logmq.runtime.threads import gevent_monkey, is_gevent_hub, refuse_eventlet, unpatched
-
-T = TypeVar("T")
 
 _POLL_S = 0.2
 """How often a waiting thread checks that the loop still runs. On Windows it notices Ctrl-C only then."""
@@ -103,7 +101,7 @@ class SessionThread:
             unpatched("start_new_thread")(self._run, (new_session, started))
         self._wait(started)
 
-    def call(self, work: Coroutine[Any, Any, T]) -> T:
+    def call[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the loop and wait for its result; an interruption cancels it. Raises: ClientClosed."""
         if self._thread_id() == self._own_thread and os.getpid() == self._process:
             work.close()

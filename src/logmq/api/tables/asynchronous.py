@@ -2,7 +2,7 @@
 
 from collections import deque
 from collections.abc import AsyncIterator, Callable
-from typing import Self, TypeVar
+from typing import Self
 
 from logmq.api.arguments.values import Duration, wait_seconds
 from logmq.api.record import Receipt
@@ -12,10 +12,8 @@ from logmq.api.tables.mapping import TableMapping, text_of
 from logmq.api.tables.replica import Replica
 from logmq.values.arguments import checked
 
-T = TypeVar("T")
 
-
-class AsyncTable(TableMapping[T]):
+class AsyncTable[T](TableMapping[T]):
     """A read-only mapping of a compacted topic's keys to their newest values. Get one from `AsyncTopic.table`.
 
     Its `async with` block begins once it is complete, and it follows changes until the block ends. Beginning raises

@@ -4,7 +4,7 @@ import os
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import Self, TypeVar
+from typing import Self
 
 from logmq.api.arguments.values import Duration, wait_seconds
 from logmq.api.record import Receipt
@@ -15,10 +15,8 @@ from logmq.api.tables.replica import ChangedKeys, Replica
 from logmq.client.errors import ClientClosed
 from logmq.values.arguments import checked
 
-T = TypeVar("T")
 
-
-class Table(TableMapping[T]):
+class Table[T](TableMapping[T]):
     """A read-only mapping of a compacted topic's keys to their newest values. Get one from `Topic.table`.
 
     Its `with` block begins once it is complete, and it follows changes until the block ends. Beginning raises

@@ -5,14 +5,12 @@ Within a partition the last record is the newest. Between partitions, the one wi
 
 from collections.abc import AsyncIterator, Iterable
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any
 
 from logmq.api.record import Record
 from logmq.api.tables.source import TURN_RECORD_COUNT
 from logmq.runtime.turns import in_turns
 from logmq.wire.partitioner import recency
-
-T = TypeVar("T")
 
 
 class Contents:
@@ -74,7 +72,7 @@ def _replaces(key: bytes, record: Record[Any], known: Record[Any], partition_cou
     return new > recency(key, known.partition, partition_count, known.timestamp_ms)
 
 
-def portions(items: Iterable[T]) -> AsyncIterator[list[T]]:
+def portions[T](items: Iterable[T]) -> AsyncIterator[list[T]]:
     """The items in lists, between which other tasks run."""
     remaining = iter(items)
     return in_turns(iter(lambda: list(islice(remaining, TURN_RECORD_COUNT)), []), 1)

@@ -3,15 +3,13 @@
 from abc import abstractmethod
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 from copy import copy
-from typing import Any, TypeVar
+from typing import Any
 
 from logmq.api.arguments.values import ValueCodec, bytes_of
 from logmq.api.record import Record
 from logmq.api.session.handles import Key, TopicHandle
 from logmq.api.tables.replica import Replica
 from logmq.runtime.clock import monotonic
-
-T = TypeVar("T")
 
 _STALE_S = 5.0
 """A table that is well hears from its brokers at least every two seconds."""
@@ -22,7 +20,7 @@ def text_of(key: bytes) -> str:
     return key.decode("utf-8", "surrogateescape")
 
 
-class _Decoded(Mapping[str, T]):
+class _Decoded[T](Mapping[str, T]):
     """Shows records as keys and typed values."""
 
     def __init__(self, codec: ValueCodec) -> None:
@@ -52,7 +50,7 @@ class _Decoded(Mapping[str, T]):
         return len(self._records())
 
 
-class _Snapshot(_Decoded[T]):
+class _Snapshot[T](_Decoded[T]):
     """The contents of a table at one moment."""
 
     def __init__(self, codec: ValueCodec, records: dict[bytes, Record[Any]]) -> None:
@@ -63,7 +61,7 @@ class _Snapshot(_Decoded[T]):
         return self._copy
 
 
-class TableMapping(_Decoded[T]):
+class TableMapping[T](_Decoded[T]):
     """What `Table` and `AsyncTable` have in common."""
 
     def __init__(self, topic: TopicHandle[T]) -> None:

@@ -2,10 +2,6 @@
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import wraps
-from typing import ParamSpec, TypeVar
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 TASK_METHODS = {
     "delay": "task.enqueue(...)",
@@ -40,7 +36,7 @@ def advice_on_options(keywords: Iterable[str]) -> str:
     return "".join([f"; instead of Celery's `{name}`, use {_OPTIONS[name]}" for name in keywords if name in _OPTIONS])
 
 
-def explaining_options(method: Callable[P, R]) -> Callable[P, R]:
+def explaining_options[**P, R](method: Callable[P, R]) -> Callable[P, R]:
     """Let a method that has none of Celery's options name the equivalent when it is given one."""
 
     @wraps(method)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias, cast
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, cast
 
 from logmq.api.arguments.job_uuids import JobOrUuid, uuid_of
 from logmq.api.arguments.limits import checked_places, checked_rate
@@ -29,12 +29,12 @@ _TRACE_HEADERS = frozenset({"traceparent", "tracestate", "baggage"})
 _NO_SHORT_LIMIT = "cannot have a max_per_key above 1, since equal calls would run at once; use limit=logmq.Limit(...)"
 
 
-KeyRule: TypeAlias = "bool | str | Callable[[TaskCall], object]"
+type KeyRule = bool | str | Callable[[TaskCall], object]
 """True for all arguments, a constant key, or a function that returns the key of a call."""
-LimitRule: TypeAlias = Limit | Literal[False]
-Parent: TypeAlias = JobOrUuid
+type LimitRule = Limit | Literal[False]
+type Parent = JobOrUuid
 
-_Headers: TypeAlias = list[tuple[str, bytes | None]]
+type _Headers = list[tuple[str, bytes | None]]
 
 
 class ConditionOptions(NamedTuple):

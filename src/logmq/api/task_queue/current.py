@@ -8,16 +8,15 @@ from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from functools import update_wrapper
 from types import FunctionType, MethodType
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 if TYPE_CHECKING:
     from logmq.api.admin.queues import FoundParent
     from logmq.api.jobs.asynchronous import AsyncJob
     from logmq.api.jobs.blocking import Job
 
-F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 
-AnyJob: TypeAlias = "Job[bytes] | AsyncJob[bytes]"
+type AnyJob = Job[bytes] | AsyncJob[bytes]
 
 
 class TaskContext:
@@ -60,7 +59,7 @@ def current_context() -> TaskContext:
     return context
 
 
-def must_be_awaited(describe: Callable[[Any], str]) -> Callable[[F], F]:
+def must_be_awaited[F: Callable[..., Coroutine[Any, Any, Any]]](describe: Callable[[Any], str]) -> Callable[[F], F]:
     """Decorate an async method, so that a call that is dropped without being awaited fails the running task.
 
     `describe` gets the method's object, and says what was not done. Outside a task, only Python warns of such a call.

@@ -18,11 +18,12 @@ from logmq.api.task_queue.messages import checked_headers
 from logmq.api.task_queue.options import TaskArguments
 from logmq.api.task_queue.task_client import PublicClient, TaskClient
 
+# Type checkers would infer that a task is invariant, because the overloads of its methods annotate `self`.
 P = ParamSpec("P")
 R_co = TypeVar("R_co", covariant=True)
 
 
-class DefinedTask(Generic[P, R_co]):
+class DefinedTask(Generic[P, R_co]):  # noqa: UP046
     """A task of a blocking or an asynchronous client. All its state is in its `TaskDefinition`."""
 
     def __init__(

@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from functools import cached_property
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -23,7 +23,7 @@ from logmq.api.task_queue.task_client import TaskClient
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.wire.job_records import new_uuids
 
-TaskRegistry: TypeAlias = Registry["TaskDefinition"]
+type TaskRegistry = Registry["TaskDefinition"]
 
 
 class Sending(NamedTuple):

@@ -10,7 +10,7 @@ from functools import partial
 from itertools import groupby
 from operator import attrgetter
 from operator import call as call_now
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from logmq.api import hooks
 from logmq.api.arguments.values import Outgoing, header_bytes
@@ -30,8 +30,6 @@ if TYPE_CHECKING:
     from logmq.api.task_queue.defined_task import DefinedTask
     from logmq.api.task_queue.definition import TaskDefinition
 
-J_co = TypeVar("J_co", covariant=True)
-J = TypeVar("J", TaskJob[Any], AsyncTaskJob[Any])
 
 _TASK = attrgetter("task")
 _ENCODED = attrgetter("encoded")
@@ -52,7 +50,7 @@ def pending_call(task: TaskDefinition, args: Sequence[object], kwargs: Mapping[s
     return PendingCall(task, args, kwargs, task.encode(args, kwargs))
 
 
-class BoundTask(Generic[J_co]):
+class BoundTask[J]:
     """A task with the arguments of one call, for `enqueue_many` or `schedule`. Get one from `Task.bind`.
 
     Each time that it is enqueued makes a new job. Its type parameter is the type of that job.
@@ -222,7 +220,9 @@ async def enqueue_many_async(public: PublicClient, given: Iterable[BoundTask[Any
     return bulk.jobs(AsyncTaskJob, calls)
 
 
-def _unrelayed(kind: type[J], calls: list[PendingCall], messages: list[TaskMessage]) -> list[J]:
+def _unrelayed[J: (TaskJob[Any], AsyncTaskJob[Any])](
+    kind: type[J], calls: list[PendingCall], messages: list[TaskMessage]
+) -> list[J]:
     """Return the jobs for calls that were added to an outbox. Such jobs have a uuid, but no place in a queue yet."""
     return [kind(call.task.task, message.uuid) for call, message in zip(calls, messages, strict=True)]
 
@@ -264,7 +264,7 @@ class _Bulk:
             raise SendError(first, cause, frozenset(self._ids), unknown) from cause
         return len(indexes)
 
-    def jobs(self, kind: type[J], calls: list[PendingCall]) -> list[J]:
+    def jobs[J: (TaskJob[Any], AsyncTaskJob[Any])](self, kind: type[J], calls: list[PendingCall]) -> list[J]:
         """The jobs in the order of their calls, once all are stored."""
         return [
             kind(call.task.task, self._ids[index] or message.uuid, message.uuid)

@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, fields, replace
 from functools import cache, partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Generic, NoReturn, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NoReturn, Self, cast
 from uuid import UUID
 
 from msgspec import Raw
@@ -45,8 +45,6 @@ if TYPE_CHECKING:
     from logmq.api.task_queue.defined_task import DefinedTask
     from logmq.api.task_queue.definition import TaskDefinition
 
-T = TypeVar("T")
-R_co = TypeVar("R_co", covariant=True)
 
 _log = logger("logmq.jobs")
 
@@ -77,7 +75,7 @@ class _RecordSlot:
 
 
 @dataclass(frozen=True, slots=True, init=False)
-class TaskStatus(_RecordSlot, Generic[R_co]):
+class TaskStatus[R](_RecordSlot):
     """What is known about a job of a task.
 
     `state` is `"ready"`, `"delayed"`, `"waiting"` or `"running"`, and in the end `"done"`, `"failed"`, `"cancelled"`,
@@ -96,7 +94,7 @@ class TaskStatus(_RecordSlot, Generic[R_co]):
     state: TaskState
     attempts: int
     progress: Any
-    result: R_co | None
+    result: R | None
     error: str | None
     problem: str | None = None
     uuid: str | None = None
@@ -109,7 +107,7 @@ class TaskStatus(_RecordSlot, Generic[R_co]):
         state: TaskState,
         attempts: int,
         progress: Any,
-        result: R_co | None,
+        result: R | None,
         error: str | None,
         problem: str | None = None,
         uuid: str | None = None,
@@ -208,7 +206,7 @@ class TaskFailed(LogMQError):
         self.status = status
 
 
-class _JobOfTask(Generic[R_co]):
+class _JobOfTask[R]:
     """What `TaskJob` and `AsyncTaskJob` share: finds a job of a task, waits for it, and converts what is found."""
 
     def __init__(self, task: DefinedTask[..., Any], id: str | UUID, uuid: str | None = None) -> None:
@@ -297,9 +295,9 @@ class _JobOfTask(Generic[R_co]):
         is_unique = bool(self._definition.conditions.unique) if job.message is None else UNIQUE in job.message.headers
         return await merged_into(job, self._uuid or job.uuid, find, is_unique=is_unique or also_by_dedup_id)
 
-    def _handle_of(self, original: Original[JobInfo[bytes]]) -> _JobOfTask[R_co]:
+    def _handle_of(self, original: Original[JobInfo[bytes]]) -> _JobOfTask[R]:
         """A handle for the original job that does the work of this duplicate. Raises: UnknownJob."""
-        handle = _JobOfTask[R_co](self._task, original.job.id, original.job.uuid)
+        handle = _JobOfTask[R](self._task, original.job.id, original.job.uuid)
         handle._place = original.topic, original.job.id
         handle._check(original.job)
         return handle
@@ -600,7 +598,7 @@ class _JobOfTask(Generic[R_co]):
         if task != self._task.name[:TASK_NAME_LENGTH_MAX] or self._uuid not in {None, uuid}:
             raise self._unknown()
 
-    def _status_of(self, job: JobInfo[bytes]) -> TaskStatus[R_co]:
+    def _status_of(self, job: JobInfo[bytes]) -> TaskStatus[R]:
         """Convert the broker's description of a job into a `TaskStatus`, with the result decoded if the job is done."""
         state = _state_of(job)
         attempts = job.attempts
@@ -618,7 +616,7 @@ class _JobOfTask(Generic[R_co]):
                 result = self._definition.signature.decode_result(job.result)
             except TypeError as misfit:
                 problem = str(misfit)
-        status: TaskStatus[R_co] = TaskStatus(
+        status: TaskStatus[R] = TaskStatus(
             state,
             attempts,
             job.progress,
@@ -633,14 +631,14 @@ class _JobOfTask(Generic[R_co]):
         status._in_tree(job.tree, job.enqueued_by)
         return status._with_runs(job.bookmark, job.runs, (job.ended or job).snoozes)
 
-    def _decoded(self, result: Raw) -> R_co:
+    def _decoded(self, result: Raw) -> R:
         """Convert the JSON of the job's result to the task's return type. Raises: TypeError."""
         try:
-            return cast(R_co, self._definition.signature.decode_result(result))
+            return cast(R, self._definition.signature.decode_result(result))
         except TypeError as misfit:
             raise TypeError(f"job {self.id} is done, but {misfit}") from None
 
-    def _result_of(self, job: JobInfo[bytes]) -> R_co:
+    def _result_of(self, job: JobInfo[bytes]) -> R:
         """The return value of a job that has ended. Raises: TaskFailed, if the job has no result; TypeError."""
         if job.outcome == "done":
             return self._decoded(job.result)
@@ -681,13 +679,13 @@ def _is_in_task() -> bool:
     return task_context.get(None) is not None
 
 
-class TaskJob(_JobOfTask[R_co]):
+class TaskJob[R](_JobOfTask[R]):
     """One call of a task. Get one from `Task.enqueue`, `Task.job` or an outbox.
 
     Its methods are thread-safe, and raise `UnknownJob` if the task has no job with this id.
     """
 
-    def status(self) -> TaskStatus[R_co]:
+    def status(self) -> TaskStatus[R]:
         """Return the job's state, with its progress, its return value or its error."""
         if self._ended is not None:
             return self._status_of(self._ended)
@@ -695,7 +693,7 @@ class TaskJob(_JobOfTask[R_co]):
         report = self._definition.client.runner().session.job_lookups.find(lookup)
         return self._status_of(self._looked_up(lookup, report) or self._run(self._find_original))
 
-    def result(self, timeout: Duration | None = None) -> R_co:
+    def result(self, timeout: Duration | None = None) -> R:
         """Wait until the job has ended, through all its retries, and return what the function has returned.
 
         Raises `TaskFailed` if it has ended in any other way or has no result, and `TimedOut` after `timeout` seconds.
@@ -756,19 +754,19 @@ class TaskJob(_JobOfTask[R_co]):
         """
         return self._run(partial(self._retry, fresh=fresh))
 
-    def _run(self, call: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
+    def _run[T](self, call: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
         """Run a request about the job on the client's event loop, and block until it has its result."""
         runner = self._definition.client.runner()
         return runner.call(call(runner.session.admin))
 
 
-class AsyncTaskJob(_JobOfTask[R_co]):
+class AsyncTaskJob[R](_JobOfTask[R]):
     """One call of a task. Get one from `AsyncTask.enqueue`, `AsyncTask.job` or an outbox.
 
     Its methods raise `UnknownJob` if the task has no job with this id.
     """
 
-    async def status(self) -> TaskStatus[R_co]:
+    async def status(self) -> TaskStatus[R]:
         """Return the job's state, with its progress, its return value or its error."""
         if self._ended is not None:
             return self._status_of(self._ended)
@@ -776,7 +774,7 @@ class AsyncTaskJob(_JobOfTask[R_co]):
         report = await self._definition.client.session().job_lookups.find_async(lookup)
         return self._status_of(self._looked_up(lookup, report) or await self._find_original(self._admin()))
 
-    async def result(self, timeout: Duration | None = None) -> R_co:  # noqa: ASYNC109 - the broker does the waiting
+    async def result(self, timeout: Duration | None = None) -> R:  # noqa: ASYNC109 - the broker does the waiting
         """Wait until the job has ended, through all its retries, and return what the function has returned.
 
         Raises `TaskFailed` if it has ended in any other way or has no result, and `TimedOut` after `timeout` seconds.

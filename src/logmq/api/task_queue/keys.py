@@ -17,7 +17,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from inspect import Parameter
 from math import isfinite
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -41,7 +41,7 @@ _EXACT_TYPES = frozenset({type(None), bool, int, str})
 _REMARKS_ON_SPELLING = frozenset({"\0given", "\0set", "\0unset"})
 _START_OF_REMARKS = b'{"\\u0000'
 
-_Forms: TypeAlias = dict[int, tuple[object, Any]]
+type _Forms = dict[int, tuple[object, Any]]
 """By their ids, the parts of a value that have been compared with their defaults, each with its canonical form."""
 
 

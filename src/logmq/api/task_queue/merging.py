@@ -3,23 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
     from logmq.api.job_reports import JobInfo
     from logmq.wire.http.queues import JobAnswer
 
-J = TypeVar("J", bound="JobInfo[Any] | JobAnswer")
 
-
-class Original(NamedTuple, Generic[J]):
+class Original[J: JobInfo[Any] | JobAnswer](NamedTuple):
     """The job that does the work of a duplicate, and the topic of its queue."""
 
     topic: str
     job: J
 
 
-async def merged_into(
+async def merged_into[J: JobInfo[Any] | JobAnswer](
     job: J, uuid: str | None, find: Callable[[str], Awaitable[Original[J]]], *, is_unique: bool
 ) -> Original[J] | None:
     """The job whose status and result stand for those of `job`, which has this `uuid`. None if it has its own.

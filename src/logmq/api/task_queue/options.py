@@ -26,7 +26,7 @@ _OWN_OPTIONS = {
 }  # fmt: skip
 """These say what a task is, so they cannot be defaults."""
 
-ExceptionTypes = type[Exception] | tuple[type[Exception], ...]
+type ExceptionTypes = type[Exception] | tuple[type[Exception], ...]
 
 
 _NOT_PROVIDED = "the task has used an argument that no middleware or decorator has provided (logmq.PROVIDED)"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from logmq.api.admin.queues import FoundParent, QueueAdmin
 from logmq.api.task_queue.applications import group_of
@@ -15,8 +15,6 @@ from logmq.wire.job_records import TASK_NAME_LENGTH_MAX
 if TYPE_CHECKING:
     from logmq.api.admin.topics import Admin
     from logmq.api.task_queue.definition import TaskDefinition
-
-J = TypeVar("J", TaskJob[Any], AsyncTaskJob[Any])
 
 
 def parents_of(task: TaskDefinition) -> list[TaskJob[Any]]:
@@ -45,7 +43,9 @@ async def _fetch(context: TaskContext, admin: Admin) -> None:
     context.parents = await QueueAdmin(admin, group_of(topic), topic).parents(context.job.id)
 
 
-def _jobs_of(kind: type[J], task: TaskDefinition, parents: list[FoundParent]) -> list[J]:
+def _jobs_of[J: (TaskJob[Any], AsyncTaskJob[Any])](
+    kind: type[J], task: TaskDefinition, parents: list[FoundParent]
+) -> list[J]:
     """The handles of those parents that are jobs of this task.
 
     Raises: UnknownJob, rather than leave out a parent that may be of this task.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 from weakref import WeakKeyDictionary
 
 from logmq.api.admin.queues import QueueAdmin
@@ -52,10 +52,7 @@ class DefaultOutbox(Protocol):
         """Store jobs in the application's current transaction, from async code."""
 
 
-T = TypeVar("T", bound=RegisteredTask)
-
-
-class Registry(Generic[T]):
+class Registry[T: RegisteredTask]:
     """Belongs to a `Log` or an `AsyncLog`, and is the `Application` of its workers. Thread-safe."""
 
     middleware: tuple[Middleware, ...] = ()

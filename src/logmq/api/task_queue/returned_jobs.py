@@ -6,7 +6,7 @@ A task that ends with `return outbox.enqueue(...)` has committed its work, so it
 from collections.abc import Callable
 from contextlib import suppress
 from copy import copy
-from typing import Any, TypeVar
+from typing import Any
 from uuid import UUID
 
 from msgspec import Raw, Struct
@@ -16,12 +16,10 @@ from logmq.api.arguments.json_losses import fields_of
 from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
 from logmq.wire.changed_results import problem_of_result
 
-T = TypeVar("T")
-
 _COLLECTIONS = (list, tuple, set, frozenset)
 
 
-def encode_returned(encode: Callable[[object], T], value: object, refusal: type[Exception] = TypeError) -> T:
+def encode_returned[T](encode: Callable[[object], T], value: object, refusal: type[Exception] = TypeError) -> T:
     """Encode a return value. It is searched for jobs only if `encode` raises `refusal`. Raises: `refusal`."""
     try:
         return encode(value)
@@ -32,7 +30,7 @@ def encode_returned(encode: Callable[[object], T], value: object, refusal: type[
         raise
 
 
-def _encode_with_jobs(encode: Callable[[object], T], value: object, refusal: type[Exception]) -> T:
+def _encode_with_jobs[T](encode: Callable[[object], T], value: object, refusal: type[Exception]) -> T:
     """Encode a value with the first replacement for its jobs that fits the return type."""
     try:
         stored = encode(_without_jobs(value, lambda job: job.__json__()))

@@ -3,7 +3,7 @@
 import inspect
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property, lru_cache, partial
-from typing import Any, NoReturn, Protocol, TypeVar
+from typing import Any, NoReturn, Protocol
 
 from msgspec import Raw
 
@@ -26,8 +26,6 @@ from logmq.api.task_queue.messages import Call
 from logmq.diagnostics.log_relay import logger
 from logmq.wire.changed_results import changed_result, problem_of_result
 from logmq.wire.masking import JsonPath, announcement
-
-T = TypeVar("T")
 
 _log = logger("logmq.jobs")
 
@@ -239,7 +237,7 @@ class TaskSignature:
             raise TypeError(problem)
         return self._decode(_RETURN, stored)
 
-    def _convert(
+    def _convert[T](
         self, convert: Callable[[str, Any], T], args: Sequence[object], kwargs: Mapping[str, object]
     ) -> tuple[list[T], dict[str, T]]:
         """Apply `convert` to each argument of a call, together with the name of the parameter that takes it."""

@@ -1,11 +1,11 @@
 """`Task` and `AsyncTask`: what the decorator makes of a function."""
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from typing import Any, ParamSpec, TypeVar, overload
+from typing import Any, overload
 from uuid import UUID
 
 from logmq.api.task_queue.current import must_be_awaited
-from logmq.api.task_queue.defined_task import DefinedTask
+from logmq.api.task_queue.defined_task import DefinedTask, P, R_co
 from logmq.api.task_queue.enqueueing import BoundTask, enqueueing, pending_call
 from logmq.api.task_queue.jobs import ANY_TASK, AsyncTaskJob, TaskJob
 from logmq.api.task_queue.parents import parents_of, parents_of_async
@@ -14,11 +14,6 @@ from logmq.client.errors import ServerError
 from logmq.values.arguments import checked
 from logmq.wire.job_records import as_uuid
 from logmq.wire.jobs import JobId
-
-P = ParamSpec("P")
-R = TypeVar("R")
-J = TypeVar("J", TaskJob[Any], AsyncTaskJob[Any])
-R_co = TypeVar("R_co", covariant=True)
 
 
 def stand_in(name: str, result: object) -> Callable[..., Any]:
@@ -38,7 +33,7 @@ class _TaskOfAnyClient(DefinedTask[P, R_co]):
     """The methods that `Task` and `AsyncTask` have in common."""
 
     @overload
-    def parents(self: _TaskOfAnyClient[P, Coroutine[Any, Any, R]]) -> list[TaskJob[R]]: ...
+    def parents[T](self: _TaskOfAnyClient[P, Coroutine[Any, Any, T]]) -> list[TaskJob[T]]: ...
     @overload
     def parents(self) -> list[TaskJob[R_co]]: ...
     def parents(self) -> list[TaskJob[Any]]:
@@ -52,7 +47,7 @@ class _TaskOfAnyClient(DefinedTask[P, R_co]):
         return parents_of(self._definition)
 
     @overload
-    async def aparents(self: _TaskOfAnyClient[P, Coroutine[Any, Any, R]]) -> list[AsyncTaskJob[R]]: ...
+    async def aparents[T](self: _TaskOfAnyClient[P, Coroutine[Any, Any, T]]) -> list[AsyncTaskJob[T]]: ...
     @overload
     async def aparents(self) -> list[AsyncTaskJob[R_co]]: ...
     async def aparents(self) -> list[AsyncTaskJob[Any]]:
@@ -96,7 +91,7 @@ class _TaskOfAnyClient(DefinedTask[P, R_co]):
         return AsyncTaskJob(self, str(JobId(receipt.partition, receipt.offset)), message.uuid)
 
     @overload
-    def ajob(self: _TaskOfAnyClient[P, Coroutine[Any, Any, R]], id: str | UUID) -> AsyncTaskJob[R]: ...
+    def ajob[T](self: _TaskOfAnyClient[P, Coroutine[Any, Any, T]], id: str | UUID) -> AsyncTaskJob[T]: ...
     @overload
     def ajob(self, id: str | UUID) -> AsyncTaskJob[R_co]: ...
     def ajob(self, id: str | UUID) -> AsyncTaskJob[Any]:
@@ -114,9 +109,9 @@ class _TaskOfAnyClient(DefinedTask[P, R_co]):
         return f"task {self.name} was not enqueued, since the call was never awaited; without `await`, use {blocking}"
 
     @overload
-    async def aenqueue(
-        self: _TaskOfAnyClient[P, Coroutine[Any, Any, R]], /, *args: P.args, **kwargs: P.kwargs
-    ) -> AsyncTaskJob[R]: ...
+    async def aenqueue[T](
+        self: _TaskOfAnyClient[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> AsyncTaskJob[T]: ...
     @overload
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncTaskJob[R_co]: ...
     @must_be_awaited(_not_enqueued)
@@ -137,7 +132,7 @@ class Task(_TaskOfAnyClient[P, R_co]):
     """
 
     @overload
-    def enqueue(self: Task[P, Coroutine[Any, Any, R]], /, *args: P.args, **kwargs: P.kwargs) -> TaskJob[R]: ...
+    def enqueue[T](self: Task[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs) -> TaskJob[T]: ...
     @overload
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskJob[R_co]: ...
     def enqueue(self, /, *args: Any, **kwargs: Any) -> TaskJob[Any]:
@@ -149,7 +144,9 @@ class Task(_TaskOfAnyClient[P, R_co]):
         return self._enqueue(args, kwargs)
 
     @overload
-    def bind(self: Task[P, Coroutine[Any, Any, R]], /, *args: P.args, **kwargs: P.kwargs) -> BoundTask[TaskJob[R]]: ...
+    def bind[T](
+        self: Task[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> BoundTask[TaskJob[T]]: ...
     @overload
     def bind(self, /, *args: P.args, **kwargs: P.kwargs) -> BoundTask[TaskJob[R_co]]: ...
     def bind(self, /, *args: Any, **kwargs: Any) -> BoundTask[TaskJob[Any]]:
@@ -157,7 +154,7 @@ class Task(_TaskOfAnyClient[P, R_co]):
         return BoundTask(self, args, kwargs)
 
     @overload
-    def job(self: Task[P, Coroutine[Any, Any, R]], id: str | UUID) -> TaskJob[R]: ...
+    def job[T](self: Task[P, Coroutine[Any, Any, T]], id: str | UUID) -> TaskJob[T]: ...
     @overload
     def job(self, id: str | UUID) -> TaskJob[R_co]: ...
     def job(self, id: str | UUID) -> TaskJob[Any]:
@@ -172,9 +169,9 @@ class AsyncTask(_TaskOfAnyClient[P, R_co]):
     """
 
     @overload
-    async def enqueue(
-        self: AsyncTask[P, Coroutine[Any, Any, R]], /, *args: P.args, **kwargs: P.kwargs
-    ) -> AsyncTaskJob[R]: ...
+    async def enqueue[T](
+        self: AsyncTask[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> AsyncTaskJob[T]: ...
     @overload
     async def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncTaskJob[R_co]: ...
     @must_be_awaited(_TaskOfAnyClient._not_enqueued)
@@ -187,9 +184,9 @@ class AsyncTask(_TaskOfAnyClient[P, R_co]):
         return await self._enqueue_async(args, kwargs)
 
     @overload
-    def enqueue_sync(
-        self: AsyncTask[P, Coroutine[Any, Any, R]], /, *args: P.args, **kwargs: P.kwargs
-    ) -> TaskJob[R]: ...
+    def enqueue_sync[T](
+        self: AsyncTask[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> TaskJob[T]: ...
     @overload
     def enqueue_sync(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskJob[R_co]: ...
     def enqueue_sync(self, /, *args: Any, **kwargs: Any) -> TaskJob[Any]:
@@ -200,9 +197,9 @@ class AsyncTask(_TaskOfAnyClient[P, R_co]):
         return self._enqueue(args, kwargs)
 
     @overload
-    def bind(
-        self: AsyncTask[P, Coroutine[Any, Any, R]], /, *args: P.args, **kwargs: P.kwargs
-    ) -> BoundTask[AsyncTaskJob[R]]: ...
+    def bind[T](
+        self: AsyncTask[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> BoundTask[AsyncTaskJob[T]]: ...
     @overload
     def bind(self, /, *args: P.args, **kwargs: P.kwargs) -> BoundTask[AsyncTaskJob[R_co]]: ...
     def bind(self, /, *args: Any, **kwargs: Any) -> BoundTask[AsyncTaskJob[Any]]:
@@ -210,7 +207,7 @@ class AsyncTask(_TaskOfAnyClient[P, R_co]):
         return BoundTask(self, args, kwargs)
 
     @overload
-    def job(self: AsyncTask[P, Coroutine[Any, Any, R]], id: str | UUID) -> AsyncTaskJob[R]: ...
+    def job[T](self: AsyncTask[P, Coroutine[Any, Any, T]], id: str | UUID) -> AsyncTaskJob[T]: ...
     @overload
     def job(self, id: str | UUID) -> AsyncTaskJob[R_co]: ...
     def job(self, id: str | UUID) -> AsyncTaskJob[Any]:
@@ -218,7 +215,7 @@ class AsyncTask(_TaskOfAnyClient[P, R_co]):
         return AsyncTaskJob(self, id)
 
 
-def job_of_any_task(kind: type[J], client: PublicClient, uuid: str | UUID) -> J:
+def job_of_any_task[J: (TaskJob[Any], AsyncTaskJob[Any])](kind: type[J], client: PublicClient, uuid: str | UUID) -> J:
     """Return a handle for the job with this uuid, without knowing the job's task.
 
     The handle learns the task when it first finds the job. Raises: UnknownJob, if the text is not a uuid.

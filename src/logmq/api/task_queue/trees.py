@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from logmq.api.admin.queues import time_or_none
 from logmq.api.arguments.job_uuids import ROOT_RULE, JobOrUuid, uuid_of
@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from logmq.api.admin.topics import Admin
     from logmq.api.outbox.messages import Unrelayed
 
-T = TypeVar("T")
 
 _POLL_MAX_S = 10.0
 _POLL_SHARE = 0.25
@@ -94,7 +93,7 @@ class _TreeOfClient:
     def _path(self) -> dict[str, str]:
         return {"group": self._client.registry.group, "root": self.root}
 
-    async def _unless_in_outbox(self, admin: Admin, request: Callable[[], Awaitable[T]]) -> T | Unrelayed:
+    async def _unless_in_outbox[T](self, admin: Admin, request: Callable[[], Awaitable[T]]) -> T | Unrelayed:
         """The answer to a request, or the root's row if that is still in an outbox. Raises: UnknownJob."""
         try:
             return await self._known(request)
@@ -111,7 +110,7 @@ class _TreeOfClient:
                 return await self._known(request)
         raise unknown
 
-    async def _known(self, request: Callable[[], Awaitable[T]]) -> T:
+    async def _known[T](self, request: Callable[[], Awaitable[T]]) -> T:
         """The answer to a request. Raises: UnknownJob, also for an application that the broker does not know."""
         try:
             return await request()
@@ -229,7 +228,7 @@ class Tree(_TreeOfClient):
         """
         return self._run(self._retry)
 
-    def _run(self, call: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
+    def _run[T](self, call: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
         runner = self._client.runner()
         return runner.call(call(runner.session.admin))
 

@@ -55,7 +55,7 @@ if TYPE_CHECKING:
 
 _log = logger("logmq.worker")
 
-Handlers = Mapping[Any, Callable[[Any], object]]
+type Handlers = Mapping[Any, Callable[[Any], object]]
 
 
 class Application(Protocol):

@@ -1,6 +1,6 @@
 """What the machine tells its driver to do."""
 
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from msgspec import Struct
 
@@ -98,7 +98,5 @@ class Fail(Struct, frozen=True):
     error: Exception
 
 
-Report: TypeAlias = ReportWaiting | ReportReleasing | ReportStuck
-Command: TypeAlias = (
-    Start | SendTimeLimits | Finish | Release | Interrupt | Abandon | TakeOnce | StopTaking | Report | Fail
-)
+type Report = ReportWaiting | ReportReleasing | ReportStuck
+type Command = Start | SendTimeLimits | Finish | Release | Interrupt | Abandon | TakeOnce | StopTaking | Report | Fail

@@ -6,12 +6,10 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, contextmanager
 from contextvars import Context, ContextVar, copy_context
 from enum import Enum
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
-
-Lifespan = Callable[[], AbstractContextManager[object] | AbstractAsyncContextManager[object]]
-Variables = dict[ContextVar[Any], Any]
+type Lifespan = Callable[[], AbstractContextManager[object] | AbstractAsyncContextManager[object]]
+type Variables = dict[ContextVar[Any], Any]
 
 
 class Kept(Enum):
@@ -33,7 +31,7 @@ class JobContexts:
         for variable, value in variables.items():
             self._base.run(variable.set, value)
 
-    def run(self, job: Callable[[], T]) -> T:
+    def run[T](self, job: Callable[[], T]) -> T:
         """Call a job in its context."""
         if self._kept is Kept.EVERYTHING:
             return self._base.run(job)

@@ -4,14 +4,11 @@ from collections.abc import Hashable
 from heapq import heapify, heappop, heappush
 from itertools import count
 from math import inf
-from typing import Generic, TypeVar
-
-K = TypeVar("K", bound=Hashable)
 
 _COMPACTION_MIN = 64
 
 
-class Deadlines(Generic[K]):
+class Deadlines[K: Hashable]:
     """At most one deadline for each key. A key whose deadline is cancelled is forgotten at once."""
 
     def __init__(self) -> None:

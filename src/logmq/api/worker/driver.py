@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 from contextvars import copy_context
 from functools import partial
 from math import inf
-from typing import Generic, TypeVar, assert_never
+from typing import assert_never
 
 from logmq.api.jobs.attempt import INTERRUPTED_ONLY_ATTEMPT, Attempt
 from logmq.api.jobs.handles import log_failure
@@ -26,8 +26,6 @@ from logmq.diagnostics.log_relay import logger
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.wire.jobs import Outcome, Prefetch
 
-S = TypeVar("S", bound=Slots)
-
 _log = logger("logmq.jobs")
 
 _STOP_CHECK_S = 0.1
@@ -37,7 +35,7 @@ _TIMER_RESOLUTION_S = 0.002
 _STOPPED = Phase.STOPPED
 
 
-class Driver(Generic[S]):
+class Driver[S: Slots]:
     """Connects the machine of one call of `work` to its sources and slots.
 
     `SlotOwner` and `SourceListener` say which thread may call which method.

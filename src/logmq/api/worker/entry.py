@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import Future
 from contextlib import closing, suppress
 from functools import partial
-from typing import Any, Generic, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from logmq.api.jobs.asynchronous import TaskHandle
 from logmq.api.jobs.blocking import ThreadHandle
@@ -28,9 +28,8 @@ from logmq.client.errors import ClientClosed
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
 
-S = TypeVar("S", bound=SupervisedSlots)
-Handler = Callable[[Any], Any]
-ClientThread = Callable[[], SessionThread]
+type Handler = Callable[[Any], Any]
+type ClientThread = Callable[[], SessionThread]
 
 _log = logger("logmq.jobs")
 
@@ -151,7 +150,7 @@ def _raise_logged(error: BaseException, options: WorkOptions) -> NoReturn:
     raise error
 
 
-class _SupervisedWorker(Generic[S]):
+class _SupervisedWorker[S: SupervisedSlots]:
     """A driver on the client's event loop, and a thread that receives the signals and looks after the slots."""
 
     def __init__(self, options: WorkOptions, client: ClientThread, new_slots: Callable[[SlotOwner], S]) -> None:

@@ -6,9 +6,7 @@ import traceback
 from collections.abc import Coroutine
 from contextvars import ContextVar
 from functools import partial
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 def is_from_signal_handler(error: BaseException) -> bool:
@@ -21,7 +19,7 @@ def is_from_signal_handler(error: BaseException) -> bool:
     return any(frame.f_code in codes for frame, _ in traceback.walk_tb(error.__traceback__))
 
 
-def run_despite_exits(main: Coroutine[Any, Any, T], calling_job: ContextVar[object]) -> T:
+def run_despite_exits[T](main: Coroutine[Any, Any, T], calling_job: ContextVar[object]) -> T:
     """Run a coroutine on a new event loop, which survives SystemExit in any asyncio task that a job has started.
 
     `asyncio.run` would end then. Here only that task fails.

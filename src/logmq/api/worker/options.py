@@ -22,7 +22,7 @@ from logmq.limits import JOB_ATTEMPTS_MAX, JOB_BATCH_WAIT_MAX_MS, JOBS_BATCHED_M
 from logmq.values.arguments import check_count, check_seconds, checked
 from logmq.wire.jobs import Batching
 
-Label = Callable[[str], str]
+type Label = Callable[[str], str]
 """Gives the name by which an error message refers to an argument. A command passes one that gives its flags."""
 
 

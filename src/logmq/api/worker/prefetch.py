@@ -7,7 +7,6 @@ from collections import Counter, OrderedDict
 from collections.abc import Callable, Sequence
 from itertools import takewhile
 from math import ceil, inf
-from typing import TypeAlias
 
 from msgspec.structs import replace
 
@@ -19,7 +18,7 @@ from logmq.limits import JOBS_PREFETCHED_SIZE, JOBS_TAKEN_MAX
 from logmq.wire.job_records import task_in
 from logmq.wire.jobs import Prefetch, job_kind
 
-_JobKey: TypeAlias = tuple[str, str, int, int]
+type _JobKey = tuple[str, str, int, int]
 """A group, a topic, a partition and an offset."""
 
 _REFILL_SHARE = 0.25

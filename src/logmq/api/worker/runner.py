@@ -9,7 +9,7 @@ import os
 import traceback
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
-from typing import Any, NamedTuple, Protocol, TypeVar, cast
+from typing import Any, NamedTuple, Protocol, cast
 
 from logmq.api.arguments.values import ValueCodec
 from logmq.api.jobs import observing
@@ -28,8 +28,6 @@ from logmq.api.worker.steps import end_steps, starting_run
 from logmq.diagnostics.log_relay import logger
 from logmq.wire.follow_ups import is_in_job
 from logmq.wire.jobs import Outcome
-
-J = TypeVar("J", bound=HeldJob[Any])
 
 _log = logger("logmq.jobs")
 
@@ -118,7 +116,7 @@ class Runner:
 
         return cls(host, options.codecs, ends_worker, raise_errors=options.raise_errors)
 
-    def run(
+    def run[J: HeldJob[Any]](
         self, attempt: Attempt, handle: JobHandle, kind: type[J], call: Callable[[J], None]
     ) -> BaseException | None:
         """Run a job with a blocking call, and give it an outcome. Returns the failure that was reported, if any."""
@@ -261,13 +259,13 @@ def reporting() -> Iterator[None]:
 # -- the call itself ---------------------------------------------------------------------------------------------------
 
 
-def call_handler(handler: Callable[[J], object], threads: databases.JobThreads, job: J) -> None:
+def call_handler[J: HeldJob[Any]](handler: Callable[[J], object], threads: databases.JobThreads, job: J) -> None:
     """Run a job with a blocking handler. Raises: what it raises; WrongHandler."""
     with observing.running(job), databases.blocking_job(job._attempt, threads):
         result_of(handler, job)
 
 
-async def await_handler(handler: Callable[[J], Awaitable[object]], job: J) -> None:
+async def await_handler[J: HeldJob[Any]](handler: Callable[[J], Awaitable[object]], job: J) -> None:
     """Run a job with an asynchronous handler. Raises: what it raises; WrongHandler."""
     attempt = job._attempt
     with observing.running(job):
@@ -284,7 +282,7 @@ async def await_handler(handler: Callable[[J], Awaitable[object]], job: J) -> No
                     await end_steps(attempt)
 
 
-def result_of(handler: Callable[[J], object], job: J) -> object:
+def result_of[J: HeldJob[Any]](handler: Callable[[J], object], job: J) -> object:
     """Call a blocking handler and return its result. If its exception asks for a snooze, snooze the job.
 
     Raises: any other exception of the handler; WrongHandler, if the handler has returned a coroutine.
@@ -301,7 +299,7 @@ def result_of(handler: Callable[[J], object], job: J) -> object:
     return result
 
 
-def awaitable_of(handler: Callable[[J], object], job: J) -> Awaitable[object]:
+def awaitable_of[J: HeldJob[Any]](handler: Callable[[J], object], job: J) -> Awaitable[object]:
     """Call an async handler and return its awaitable.
 
     Raises: what the handler raises; WrongHandler, if its result cannot be awaited.

@@ -16,7 +16,7 @@ class Place(NamedTuple):
     line: int
 
 
-Stack = list[Place]
+type Stack = list[Place]
 """The outermost call comes first."""
 
 

@@ -54,7 +54,7 @@ class Run(Struct):
     """The memory that the records take, if the run is for followers."""
 
 
-Waiter = Callable[[Run | None], None]
+type Waiter = Callable[[Run | None], None]
 """Gets the new records of its key. None means that the feed has ended, so records may be missed from now on."""
 
 

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from math import inf
-from typing import Any, TypeVar
+from typing import Any
 
 from logmq.broker.consuming.index.entries import Hit
 from logmq.broker.consuming.index.fetching import Fetched, fetch
@@ -26,8 +26,6 @@ from logmq.runtime.background import Tasks
 from logmq.runtime.clock import Clock
 from logmq.runtime.turns import in_turns
 from logmq.storage.key_storage import KeyStorageFailed
-
-T = TypeVar("T")
 
 _UPKEEP_INTERVAL_S = 1.0
 
@@ -100,7 +98,9 @@ class KeyIndex:
         else:
             yield READ_SIZE
 
-    async def _at_leader(self, method: Callable[..., Awaitable[T]], partition: TopicPartition, *rest: Any) -> T | None:
+    async def _at_leader[T](
+        self, method: Callable[..., Awaitable[T]], partition: TopicPartition, *rest: Any
+    ) -> T | None:
         """None if the leader has not heard of the partition yet. If it is really gone, reading the log shows that."""
         router = self._logs.cluster.router
         if router is None:

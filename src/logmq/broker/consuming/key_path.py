@@ -19,7 +19,7 @@ from logmq.runtime.turns import in_turns
 from logmq.wire.conditions import LastIs, SeenOffsets
 from logmq.wire.key_layouts import Span, broken_history, lost_message, unseen_write
 
-_Records = AsyncGenerator[tuple[int, BatchRecord]]
+type _Records = AsyncGenerator[tuple[int, BatchRecord]]
 """Each with its partition."""
 
 

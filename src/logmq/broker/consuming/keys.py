@@ -15,7 +15,7 @@ from logmq.records.finding import by_signature, offsets_of
 from logmq.records.records import BatchRecord, decode, record_at
 from logmq.runtime.turns import Turns, in_thread
 
-Keys = list[tuple[int, bytes]]
+type Keys = list[tuple[int, bytes]]
 """Offsets and keys, in the order of the log. Records without a key are left out."""
 
 _KEY_COUNT = 1_000

@@ -24,7 +24,7 @@ _FIRST_STEP = 1_000
 _GROWTH = 4
 """Each step back is so much longer than the one before. Within a step, records can only be read forwards."""
 
-Newest = tuple[TopicPartition, BatchRecord]
+type Newest = tuple[TopicPartition, BatchRecord]
 
 
 async def check_keyed(logs: TopicLogs, topic: TopicMetadata) -> None:

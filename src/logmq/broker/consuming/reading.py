@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
-from typing import TypeVar
 
 from logmq.broker.consuming.chunks import read
 from logmq.broker.consuming.records import RecordPage, records_in, size_of
@@ -21,10 +20,8 @@ _FEW = 500
 _SMALL_SIZE = 16 * 1024
 """Bytes that are decompressed in less time than it takes to hand them to a thread and back."""
 
-_Result = TypeVar("_Result")
 
-
-async def from_earliest(start_offset: int, read_from: Callable[[int], Awaitable[_Result]]) -> _Result:
+async def from_earliest[Result](start_offset: int, read_from: Callable[[int], Awaitable[Result]]) -> Result:
     """Read from the first offset of a partition, which was `start_offset`, even if retention moves it meanwhile."""
     while True:
         try:

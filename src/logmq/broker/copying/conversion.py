@@ -23,7 +23,7 @@ from logmq.records.batches import NO_PRODUCER, TRANSACTIONAL, BatchHeader, Compr
 from logmq.records.records import BatchRecord, decode, encode, has_key_everywhere, uncompressed
 from logmq.storage.engine import Append, Chunk
 
-Choose = Callable[[bytes | None, int], int]
+type Choose = Callable[[bytes | None, int], int]
 """The partition for a record, from its key and the partition in which it is."""
 
 

@@ -20,7 +20,7 @@ from logmq.broker.groups.consumer.groups import ConsumerGroups
 from logmq.broker.groups.entries import StoredOffset
 from logmq.broker.groups.expected import ExpectedMembers
 from logmq.broker.groups.group_queues import GroupQueues
-from logmq.broker.groups.group_type import GroupType, Type
+from logmq.broker.groups.group_type import GroupType
 from logmq.broker.groups.offsets import CommittedOffsets, check_group_name
 from logmq.broker.groups.refusal import GroupRefusal
 from logmq.broker.groups.reports import CLASSIC, SHARE, GroupOverview, GroupReport, OffsetList
@@ -117,7 +117,7 @@ class GroupCoordinator:
 
     # -- the types ---------------------------------------------------------------------------------------------------
 
-    def groups_of(self, kind: type[Type]) -> Type:
+    def groups_of[Type: GroupType[Any]](self, kind: type[Type]) -> Type:
         """The groups of one type, which answer the requests of their members."""
         found = self._types[kind.name]
         assert isinstance(found, kind)

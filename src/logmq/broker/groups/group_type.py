@@ -7,7 +7,7 @@ members. Committed offsets, listing, deletion and expiry are the same for all ty
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Mapping
-from typing import Any, ClassVar, Generic, Protocol, TypeVar
+from typing import Any, ClassVar, Protocol
 
 from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.expected import ExpectedMembers
@@ -41,10 +41,6 @@ class GroupMachine(Protocol):
     def is_subscribed(self, topic: str) -> bool:
         """Whether a member reads the topic."""
         ...
-
-
-G = TypeVar("G", bound=GroupMachine)
-Type = TypeVar("Type", bound="GroupType[Any]")
 
 
 class Coordinator(Protocol):
@@ -87,14 +83,14 @@ class Coordinator(Protocol):
     def check_not_share(self, name: str) -> None:
         """Check that a group may read logs. Raises: GroupInUse."""
 
-    def groups_of(self, kind: type[Type]) -> Type:
+    def groups_of[Type: GroupType[Any]](self, kind: type[Type]) -> Type:
         """The groups of one type, which answer the requests of their members."""
 
     def claim(self, name: str, claimant: GroupType[Any]) -> None:
         """Make a group one of this type; the other types forget it."""
 
 
-class GroupType(ABC, Generic[G]):
+class GroupType[G: GroupMachine](ABC):
     """The groups of one type that have members, or had some recently. Belongs to the event loop's thread."""
 
     name: ClassVar[str]
@@ -116,7 +112,7 @@ class GroupType(ABC, Generic[G]):
 
     # -- what a type supplies ----------------------------------------------------------------------------------------
 
-    def restore(self, name: str, stored: Mapping[str, Any]) -> None:
+    def restore(self, name: str, stored: Mapping[str, Any]) -> None:  # noqa: B027
         """Restore a group from its stored membership, if the type stores any. Its members' sessions begin again."""
 
     @abstractmethod

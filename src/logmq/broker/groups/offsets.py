@@ -67,7 +67,7 @@ class Decision(NamedTuple):
     number: int
 
 
-OffsetsRow = OffsetEntry | StoredMembers | Decision | Uptime
+type OffsetsRow = OffsetEntry | StoredMembers | Decision | Uptime
 
 
 class CommittedOffsets(Table[OffsetsRow]):

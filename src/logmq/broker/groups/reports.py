@@ -15,8 +15,8 @@ CLASSIC = "classic"
 SHARE = "share"
 """The type of a group that has queues, whichever protocol its workers use."""
 
-Offsets = Mapping[TopicPartition, StoredOffset]
-OffsetList = list[tuple[TopicPartition, StoredOffset]]
+type Offsets = Mapping[TopicPartition, StoredOffset]
+type OffsetList = list[tuple[TopicPartition, StoredOffset]]
 """Offsets as they are sent to another broker."""
 
 

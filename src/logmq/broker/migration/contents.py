@@ -91,7 +91,7 @@ def _without_epochs(chunk: Chunk) -> Octets:
     return codec.place(chunk.data, codec.walk(chunk.data, READ_SIZE).starts, chunk.first_offset)
 
 
-_Batch = tuple[ProducerBatch, int]
+type _Batch = tuple[ProducerBatch, int]
 """A batch of a producer, and its first offset."""
 
 

@@ -25,7 +25,7 @@ _ENTRIES_AT_ONCE = 100
 _KEEPING: Mapping[str, SettingValue] = {"retention.ms": None, "retention.bytes": None, "cleanup.policy": ""}
 """The settings of a topic that loses nothing."""
 
-Advance = Callable[[int], None]
+type Advance = Callable[[int], None]
 
 
 @dataclass(frozen=True, slots=True)

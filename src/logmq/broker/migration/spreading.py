@@ -18,7 +18,7 @@ from logmq.model import OFFSETS_TOPIC, QUEUES_TOPIC, TRANSACTIONS_TOPIC, Format,
 from logmq.records import frames
 from logmq.storage.engine import Append, Chunk, LogStore
 
-KeyOf = Callable[[bytes], str | None]
+type KeyOf = Callable[[bytes], str | None]
 """Returns the key of a row, or None if the row concerns all keys. It is called for the rows of one log, in order."""
 
 

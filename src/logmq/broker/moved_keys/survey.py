@@ -29,7 +29,7 @@ from logmq.wire.partitioner import PARTITIONERS
 _SAMPLE_COUNT = 100
 """Added partitions move at least half of the keys, so a grown topic cannot hide behind so many that have stayed."""
 
-_Visit = Callable[[bytes, LastRecord], None]
+type _Visit = Callable[[bytes, LastRecord], None]
 
 
 class _Piece(NamedTuple):

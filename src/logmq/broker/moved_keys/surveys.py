@@ -23,7 +23,7 @@ _REST = 10
 """A survey is followed by a pause that is at least so many times as long."""
 _RETRY_S = 60.0
 
-_Version = tuple[tuple[int, ...], int]
+type _Version = tuple[tuple[int, ...], int]
 
 
 class _Findings(Struct, frozen=True):

@@ -7,7 +7,6 @@ There, a batch is refused if it cannot be decompressed or its records are cut of
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import islice
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -25,7 +24,7 @@ from logmq.records.job_headers import accept_headers
 from logmq.records.records import BatchRecord, MalformedRecord, check_count, decode, has_key_everywhere, latest_time
 from logmq.storage.engine import Append, ProducerBatch
 
-_Found: TypeAlias = list[tuple[int, BatchHeader]]
+type _Found = list[tuple[int, BatchHeader]]
 """The positions and headers of batches."""
 
 NO_APPEND_TIME = -1
@@ -200,7 +199,7 @@ def _latest_time(header: BatchHeader, batch: Octets, now_ms: int, allowance: All
 
 # -- which records of a refused batch are invalid, so that clients can resend the others (KIP-467) ---------------------
 
-_Rule: TypeAlias = Callable[[TopicMetadata, BatchRecord, int], object]
+type _Rule = Callable[[TopicMetadata, BatchRecord, int], object]
 
 _RULES: Mapping[type[LogMQError], _Rule] = {
     KeyMissing: lambda topic, record, _: check_keyed(topic, record.key is not None),

@@ -14,7 +14,6 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from copy import copy
 from functools import partial
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -53,13 +52,10 @@ from logmq.storage.guards import Overtaken, refusing
 from logmq.wire.conditions import Condition, ConditionalAppend, EndsAt, HasValue, KeyCondition, LastIs, Stored
 from logmq.wire.key_layouts import unseen_write
 
-K = TypeVar("K")
-V = TypeVar("V")
-
 _RECHECK_S = 0.05
 """How long to wait for a write that has overtaken a guard. It never shows if its commit has failed."""
 
-Lasts = dict[int, BatchRecord]
+type Lasts = dict[int, BatchRecord]
 """The last record of a key in each partition that has it."""
 
 
@@ -121,7 +117,7 @@ class ConditionalAppends:
                 return stored
             raise
 
-    async def _at_leader(
+    async def _at_leader[V](
         self, method: Callable[..., Awaitable[V]], request: ConditionalAppend, index: int, *more: int
     ) -> V:
         if (router := self._logs.cluster.router) is None:
@@ -417,7 +413,7 @@ class ConditionalAppends:
         return Stored(partition.index, offsets, None if last is None else last.timestamp_ms)
 
 
-def _keep(latest: OrderedDict[K, V], key: K, value: V) -> None:
+def _keep[K, V](latest: OrderedDict[K, V], key: K, value: V) -> None:
     latest[key] = value
     if len(latest) > CONDITION_OUTCOMES_MAX:
         latest.popitem(last=False)

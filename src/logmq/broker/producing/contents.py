@@ -5,7 +5,6 @@ They are one batch, or several if it would be too large; on plain topics, frames
 
 from collections.abc import Sequence
 from itertools import accumulate
-from typing import TypeAlias
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -28,7 +27,7 @@ from logmq.records.job_headers import accept_headers, counts_from_arrival, with_
 from logmq.records.records import batch_of, encode_fields
 from logmq.storage.engine import Append
 
-Headers: TypeAlias = tuple[tuple[str, bytes | None], ...]
+type Headers = tuple[tuple[str, bytes | None], ...]
 
 _OVERHEAD_SIZE = 32
 """The most that a record without headers adds to its fields in a batch."""

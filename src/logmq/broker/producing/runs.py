@@ -1,12 +1,9 @@
 """Splits a sequence of records that would be too large for one batch."""
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TypeVar
-
-Item = TypeVar("Item")
 
 
-def runs(items: Sequence[Item], sizes: Iterable[int], size_max: int) -> Iterator[Sequence[Item]]:
+def runs[Item](items: Sequence[Item], sizes: Iterable[int], size_max: int) -> Iterator[Sequence[Item]]:
     """Runs of `size_max` bytes at most, or of one item that is larger. `sizes` are those of the items."""
     first = run_size = 0
     for number, size in enumerate(sizes):

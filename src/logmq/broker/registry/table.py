@@ -11,7 +11,7 @@ NextId      says where the count of ids continues, if not right after the last s
 from bisect import bisect_left, insort
 from collections import defaultdict
 from collections.abc import Hashable, Iterator
-from typing import Literal, TypeVar
+from typing import Literal
 
 import msgspec
 from msgspec import Struct
@@ -26,15 +26,13 @@ from logmq.storage.engine import LogStore
 
 _log = logger(__name__)
 
-K = TypeVar("K", bound=Hashable)
-V = TypeVar("V")
 
 GLOBAL = ""
 """In place of a subject: the whole registry."""
 WRITING = "writing"
 """The key of all rows. Subjects share ids and refer to each other, so changes are stored one at a time."""
 
-SettingKind = Literal["config", "mode"]
+type SettingKind = Literal["config", "mode"]
 
 
 class Schema(Struct, frozen=True, gc=False, tag="schema"):
@@ -289,13 +287,13 @@ class RegistryTable(Table[Row]):
         return self.end if self.has_invalid_rows else self.size
 
 
-def _unlist(index: dict[K, tuple[int, ...]], key: K, schema_id: int) -> None:
+def _unlist[K: Hashable](index: dict[K, tuple[int, ...]], key: K, schema_id: int) -> None:
     index[key] = tuple([one for one in index[key] if one != schema_id])
     if not index[key]:
         del index[key]
 
 
-def _discard(index: dict[K, dict[V, None]], key: K, member: V) -> None:
+def _discard[K: Hashable, V](index: dict[K, dict[V, None]], key: K, member: V) -> None:
     del index[key][member]
     if not index[key]:
         del index[key]

@@ -34,7 +34,7 @@ class Snapshot(NamedTuple):
         return self.bounds.last_stable_offset < self.bounds.high_watermark
 
 
-Snapshots = Mapping[TopicPartition, Snapshot]
+type Snapshots = Mapping[TopicPartition, Snapshot]
 
 
 async def take_snapshots(logs: TopicLogs, partitions: Collection[TopicPartition]) -> Snapshots:

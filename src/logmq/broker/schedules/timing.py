@@ -63,7 +63,7 @@ class Cron(Struct, frozen=True, tag="cron"):
         return tick_ms
 
 
-Timing = Interval | Cron
+type Timing = Interval | Cron
 
 
 def timing_of(cron: str | None, timezone: str | None, every_ms: int | None) -> Timing:

@@ -14,7 +14,7 @@ from logmq.errors import UnknownTopic
 from logmq.limits import STREAM_COUNT_MAX
 from logmq.model import Format, TopicMetadata, TopicPartition
 
-CheckConversion = Callable[[bool], None]
+type CheckConversion = Callable[[bool], None]
 """Checks that the client may turn an existing topic into a stream, given whether this one expires, which would delete
 the topic. It raises an error if not."""
 

@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TypeVar
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -22,8 +21,6 @@ from logmq.runtime.clock import Clock
 from logmq.storage.engine import LogStore, Node
 
 _log = logger(__name__)
-
-T = TypeVar("T")
 
 
 class Streams:
@@ -67,7 +64,7 @@ class Streams:
             raise NotLeader(f"{TABLE}/0")
         return table
 
-    async def forward(self, there: Callable[[Node], Awaitable[T]], *, once: bool) -> T | None:
+    async def forward[T](self, there: Callable[[Node], Awaitable[T]], *, once: bool) -> T | None:
         """Call `there` with the broker that leads the table; returns None without calling it if that is this one.
 
         Waits while nobody leads it. With `once`, never resends what may have been carried out.

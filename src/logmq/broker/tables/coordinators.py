@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import lru_cache
 from math import inf
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 from logmq.broker.tables.gaps import is_accepted, wait_for_rows
 from logmq.broker.tables.table import Table
@@ -59,10 +59,7 @@ class RowLog(Protocol):
         ...
 
 
-C = TypeVar("C", bound=Coordinator)
-
-
-class Coordinators(Generic[C]):
+class Coordinators[C: Coordinator]:
     """The coordinators of one topic on this broker. Not thread-safe."""
 
     def __init__(

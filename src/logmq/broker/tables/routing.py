@@ -17,7 +17,7 @@ import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import cached_property, wraps
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar, cast, get_type_hints
+from typing import TYPE_CHECKING, Any, Concatenate, Protocol, cast, get_type_hints
 
 import msgspec
 
@@ -42,16 +42,11 @@ class Feature(Protocol):
         ...
 
 
-F = TypeVar("F", bound=Feature)
-M = TypeVar("M", bound=Callable[..., Any])
-P = ParamSpec("P")
-T = TypeVar("T")
-
 _RPC = "_rpc"
 """The attribute in which a decorated method keeps its `_Rpc`."""
 
 
-def served(name: str) -> Callable[[M], M]:
+def served[M: Callable[..., Any]](name: str) -> Callable[[M], M]:
     """Let other brokers call this coroutine method under `name`, once its object is passed to `Router.serve`."""
 
     def decorate(method: M) -> M:
@@ -61,7 +56,7 @@ def served(name: str) -> Callable[[M], M]:
     return decorate
 
 
-def routed(
+def routed[F: Feature, **P, T](
     name: str, *, once: bool = False, key: Callable[[Any], str | int] = lambda first: first
 ) -> Callable[
     [Callable[Concatenate[F, P], Coroutine[Any, Any, T]]], Callable[Concatenate[F, P], Coroutine[Any, Any, T]]
@@ -168,14 +163,14 @@ class Router:
         """The result of a method on another broker. Raises: PeerUnreachable, Unavailable, and what it raises."""
         return rpc.result_of((await self._peering.peer_client.ask(node, rpc.procedure, request)).fields)
 
-    async def call(self, node: Node, method: Callable[..., Awaitable[T]], *arguments: Any) -> T:
+    async def call[T](self, node: Node, method: Callable[..., Awaitable[T]], *arguments: Any) -> T:
         """Call a served method on one broker, which may be this one. Raises: as `send`."""
         if node == self.membership.node:
             return await method(*arguments)
         rpc: _Rpc = getattr(method, _RPC)
         return cast(T, await self.send(node, rpc, rpc.procedure.request(*arguments)))
 
-    async def call_others(
+    async def call_others[T](
         self, method: Callable[..., Awaitable[T]], *arguments: Any, timeout_s: float = PEER_CALL_TIME_MAX_S
     ) -> list[T]:
         """Call a served method on all other brokers. Returns the results of those that answered without an error."""

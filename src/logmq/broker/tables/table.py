@@ -13,7 +13,7 @@ from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import Damaged, LogMQError, NotCoordinator, TableIncomplete
@@ -27,8 +27,6 @@ from logmq.storage.read_checks import check_next_frames
 
 _log = logger(__name__)
 
-Row = TypeVar("Row")
-T = TypeVar("T")
 
 NO_ROWS = b"{}"
 """The snapshot of an empty table, which gives the log an offset to be trimmed up to."""
@@ -57,7 +55,7 @@ async def read_rows(store: LogStore, partition: TopicPartition) -> AsyncIterator
         offset = chunk.next_offset
 
 
-class Table(ABC, Generic[Row]):
+class Table[Row](ABC):
     """The base class of all tables. Belongs to the event loop's thread."""
 
     def __init__(self, store: LogStore, partition: TopicPartition) -> None:
@@ -113,7 +111,7 @@ class Table(ABC, Generic[Row]):
         """Whether a row may replace or delete the data of earlier ones."""
         return True
 
-    def rows_lost(self) -> None:
+    def rows_lost(self) -> None:  # noqa: B027
         """Called while the log is read, in place of rows that are damaged."""
 
     # -- loading -----------------------------------------------------------------------------------------------------
@@ -172,7 +170,7 @@ class Table(ABC, Generic[Row]):
         """Whether rows with this key are being stored."""
         return key in self._writing
 
-    async def in_order(self, key: Hashable, change: Callable[[], Awaitable[T]]) -> T:
+    async def in_order[T](self, key: Hashable, change: Callable[[], Awaitable[T]]) -> T:
         """Run `change` after all earlier ones with the same key, and to its end even if the caller is cancelled.
 
         Use it wherever a write depends on what was read: no other change of the key can come between the two.
@@ -262,7 +260,7 @@ class Table(ABC, Generic[Row]):
         await self.store.trim(self.partition, appended.first_offset)
 
 
-Change = tuple[Table[Any], Sequence[Any]]
+type Change = tuple[Table[Any], Sequence[Any]]
 """A table, and at least one row for it."""
 
 

@@ -34,7 +34,7 @@ from logmq.storage.engine import Append, Appended, LogStore, ProducerBatch, Reco
 _TIMEOUT_MS = 60_000
 _ID = re.compile(r"logmq-broker-(\d{1,10})-[0-9a-f]{32}")
 
-Offsets = Mapping[str, Mapping[TopicPartition, StoredOffset]]
+type Offsets = Mapping[str, Mapping[TopicPartition, StoredOffset]]
 """The offsets that groups reach, by their names."""
 
 

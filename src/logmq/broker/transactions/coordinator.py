@@ -8,7 +8,6 @@ decision, so that their partition can refuse them if the transaction has ended i
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from contextlib import suppress
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -50,7 +49,6 @@ from logmq.runtime.turns import in_turns
 
 _log = logger(__name__)
 
-T = TypeVar("T")
 
 _UNUSED_INTERVAL_S = 3600.0
 """Time between two scans of all transactional ids, of which there may be 100,000."""
@@ -125,7 +123,7 @@ class TransactionCoordinator:
             self.table.check_certain(id)
         return self.table.get(id)
 
-    async def _change(self, id: str, change: Callable[[TransactionState | None], Awaitable[T]]) -> T:
+    async def _change[T](self, id: str, change: Callable[[TransactionState | None], Awaitable[T]]) -> T:
         """Call `change` with the state of an id, after all earlier changes and once a decided transaction has ended."""
 
         async def run() -> T:

@@ -32,7 +32,7 @@ from logmq.storage.local.journal import HEADER_SIZE, decode_header, find_record
 from logmq.storage.local.names import CHECKPOINT, DATE, SegmentName, parse_journal, parse_segment
 from logmq.storage.transactions import LogTransactions
 
-Row = dict[str, Any]
+type Row = dict[str, Any]
 
 _KINDS_OF_FILES = {"log": "segment", "index": "index", "torn": "set-aside bytes"}
 _PREVIEW_SIZE = 60

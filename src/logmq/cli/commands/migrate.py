@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 from click.core import ParameterSource
@@ -38,8 +38,6 @@ if TYPE_CHECKING:
     from logmq.records.batches import Compression
     from logmq.storage.engine import Engine, LogStore
 
-
-T = TypeVar("T")
 
 _ADDRESS = ("logmq-migrate", 0)
 """The address announced to the cluster, at which this process cannot be reached."""
@@ -262,7 +260,7 @@ class _Services:
         return engine
 
 
-_Location = _Directory | _Services
+type _Location = _Directory | _Services
 
 
 def _migrate(source: _Location, target: _Location, *, dry_run: bool) -> None:
@@ -278,7 +276,7 @@ def _migrate(source: _Location, target: _Location, *, dry_run: bool) -> None:
         raise SystemExit(ExitCode.REFUSED)
 
 
-def _run_resumable(work: Coroutine[Any, Any, T]) -> T:
+def _run_resumable[T](work: Coroutine[Any, Any, T]) -> T:
     try:
         return asyncio.run(work)
     except KeyboardInterrupt:

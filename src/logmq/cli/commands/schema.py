@@ -1,7 +1,6 @@
 """`logmq schema list|show|import|skip-ids`."""
 
 from pathlib import Path
-from typing import TypeVar
 from urllib.parse import quote, unquote, urlsplit
 
 import click
@@ -22,8 +21,6 @@ from logmq.payloads.registry.site import Site
 from logmq.remote.calls import over_http, with_link
 from logmq.runtime.interrupts import run, run_until_terminated
 from logmq.wire.http.registry import ErrorCode, SchemaAnswer, SkippedIds
-
-T = TypeVar("T")
 
 
 @click.group(cls=CommandGroup)
@@ -64,7 +61,7 @@ async def _versions(link: HttpLink, subject: str) -> list[SchemaAnswer]:
     return [await _get(link, f"{path}/{number}", SchemaAnswer) for number in await _get(link, path, list[int])]
 
 
-async def _get(link: HttpLink, path: str, kind: type[T]) -> T:
+async def _get[T](link: HttpLink, path: str, kind: type[T]) -> T:
     return msgspec.json.decode(await link.ask("GET", path), type=kind)
 
 

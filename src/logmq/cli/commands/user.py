@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import click
 
@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     from logmq.config import Config
     from logmq.security.users import User, Users
 
-T = TypeVar("T")
 
 _name = argument("name", metavar="USER", help="The user's name.")
 _password_file = click.option(
@@ -144,7 +143,7 @@ def _storage_of(data_dir: Path | None, cluster: str | None) -> Config | None:
     return Config(cluster=cluster) if data_dir is None else Config(data_dir=data_dir)
 
 
-def _with_users(storage: Config, action: Callable[[Users], Awaitable[T]]) -> T:
+def _with_users[T](storage: Config, action: Callable[[Users], Awaitable[T]]) -> T:
     """Call `action` with the users there. Raises: StartupError: a broker uses the directory, or etcd is unreachable."""
 
     async def run() -> T:

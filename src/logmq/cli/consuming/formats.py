@@ -21,7 +21,7 @@ from logmq.cli.output.terminal import visible
 from logmq.client.replies import Message
 from logmq.remote.reading import Messages, RawRecord, keys
 
-Render = Callable[[int, Messages], bytes]
+type Render = Callable[[int, Messages], bytes]
 """The bytes to print for messages of a partition."""
 
 
@@ -139,7 +139,7 @@ def _time(ms: int) -> str:
 
 # -- patterns such as '%k %v\n', with the tokens of kcat and rpk -------------------------------------------------------
 
-Clean = Callable[[bytes], bytes]
+type Clean = Callable[[bytes], bytes]
 
 
 class MessageBatch(NamedTuple):

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 import msgspec
@@ -16,9 +16,7 @@ from logmq.payloads.budget import UndecodablePayload
 from logmq.payloads.registry.site import NotThere, RegistryUnreachable, Site
 from logmq.wire.http.registry import LATEST, NewSchema, SchemaAnswer, SkippedIds
 
-T = TypeVar("T")
-
-Place = tuple[str, int]
+type Place = tuple[str, int]
 """A subject and a version."""
 
 _PAGE_SIZE = 50
@@ -139,7 +137,7 @@ def _optional(what: str, contents: Contents) -> Iterator[None]:
         contents.warnings.append(f"could not read {what}: {error}")
 
 
-async def _get(source: Site, path: str, kind: type[T]) -> T:
+async def _get[T](source: Site, path: str, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(await source.get(path), type=kind)
     except msgspec.DecodeError:

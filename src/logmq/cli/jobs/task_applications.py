@@ -1,6 +1,6 @@
 """Points `logmq task` to the right application, when the one that it has asked about lacks what was wanted."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import wraps
 from typing import Any, cast
@@ -8,7 +8,6 @@ from typing import Any, cast
 import click
 from click.core import ParameterSource
 
-from logmq.cli.options.parameters import F
 from logmq.cli.options.typed_names import NameOf, suggest_names
 from logmq.client.address import Address
 from logmq.client.errors import ServerError
@@ -26,7 +25,7 @@ _NAMED_MAX = 20
 _ADVICE = "pass --application with its name"
 
 
-def application_option(command: F) -> F:
+def application_option[F: Callable[..., Any]](command: F) -> F:
     """Adds `--application`, and names the others in an error about an unknown job, queue or application."""
 
     @wraps(command)

@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import aclosing
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import click
 from msgspec.structs import replace
@@ -23,7 +23,7 @@ from logmq.cli.jobs.task_selection import (
     single_option,
 )
 from logmq.cli.options.broker import server_option
-from logmq.cli.options.parameters import F, Position, argument, ask_to_delete, confirm_or_exit, stacked, yes_option
+from logmq.cli.options.parameters import Position, argument, ask_to_delete, confirm_or_exit, stacked, yes_option
 from logmq.cli.options.typed_names import NameOf
 from logmq.cli.output.details import local_time
 from logmq.cli.output.terminal import ProgressLine
@@ -37,7 +37,7 @@ from logmq.wire.http.queues import CANCEL_JOBS, RETRY_JOBS, JobsToCancel, JobsTo
 from logmq.wire.job_records import as_uuid
 from logmq.wire.job_state import CANCELLED_BY_DEFAULT, RETRIED_BY_DEFAULT, CountedState, RetriedState
 
-_Change: TypeAlias = calls.TaskToRetry | calls.TaskToCancel
+type _Change = calls.TaskToRetry | calls.TaskToCancel
 
 
 class _Changed(NamedTuple):
@@ -66,7 +66,7 @@ def _listed(states: Sequence[str]) -> str:
     return f"{', '.join(others)} and {last}" if others else last
 
 
-def _states_option(accepted: object, default: Sequence[str]) -> Callable[[F], F]:
+def _states_option[F: Callable[..., Any]](accepted: object, default: Sequence[str]) -> Callable[[F], F]:
     help = f"The state of the task's jobs; {_listed(default)} by default."
     return click.option("states", "--state", type=state_choice(accepted), multiple=True, help=f"{help} Repeatable.")
 

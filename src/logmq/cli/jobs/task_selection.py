@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -18,8 +18,6 @@ from logmq.remote.calls import call
 from logmq.wire.http import tasks as calls
 from logmq.wire.http.queues import FIND_JOB, LIST_QUEUES_OF_GROUP
 from logmq.wire.jobs import JobId
-
-A = TypeVar("A")
 
 TASK_HELP = "Only the jobs of the task with this full name."
 SINCE_HELP = "Only from this time on, such as 15m or 'today 8:00'."

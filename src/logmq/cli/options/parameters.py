@@ -15,7 +15,7 @@ from functools import partial
 from inspect import signature
 from math import inf
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -58,20 +58,19 @@ def show_time(ms: int) -> str:
 
 # -- option types, and the options that several commands share ---------------------------------------------------------
 
-F = TypeVar("F", bound=Callable[..., Any])
 
 PATH = click.Path(path_type=Path)
 _ESCAPES = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"\\": b"\\"}
 
 
-def argument(*names: str, **attributes: Any) -> Callable[[F], F]:
+def argument[F: Callable[..., Any]](*names: str, **attributes: Any) -> Callable[[F], F]:
     """Declare a command's argument, leaving out `help` for the releases of click that cannot show it."""
     if "help" not in signature(click.Argument).parameters:
         attributes.pop("help", None)
     return click.argument(*names, **attributes)
 
 
-def stacked(*decorators: Callable[[Any], Any]) -> Callable[[F], F]:
+def stacked[F: Callable[..., Any]](*decorators: Callable[[Any], Any]) -> Callable[[F], F]:
     """One decorator that adds several options and arguments to a command, in this order."""
 
     def decorate(command: F) -> F:

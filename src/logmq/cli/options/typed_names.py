@@ -5,11 +5,11 @@ nothing, the names are compared with the broker's lists. Those have only what th
 """
 
 import sys
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple
 
 import click
 
-Kind: TypeAlias = Literal["topic", "group", "queue", "task", "schedule"]
+type Kind = Literal["topic", "group", "queue", "task", "schedule"]
 
 _KEY = "logmq.typed_names"
 

@@ -11,7 +11,7 @@ import shutil
 import sys
 import time
 from collections.abc import Collection, Sequence
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 import click
 import msgspec
@@ -39,9 +39,9 @@ def visible(data: bytes) -> bytes:
 
 # -- tables ------------------------------------------------------------------------------------------------------------
 
-Cell: TypeAlias = str | int | None
+type Cell = str | int | None
 """A value in a table. None means unknown, and is shown as `-`."""
-Rows: TypeAlias = Collection[Sequence[Cell]]
+type Rows = Collection[Sequence[Cell]]
 
 
 def print_table(headers: Sequence[str], rows: Rows, *, exact: Collection[str] = ()) -> None:

@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from itertools import compress, count
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 import click
 import msgspec
@@ -26,8 +26,7 @@ from logmq.records.json_input import syntax_problem
 from logmq.remote.writing import RecordRefused, RecordWriter
 from logmq.wire.http.producing import NewRecord, Placed
 
-T = TypeVar("T")
-Fields = dict[str, object]
+type Fields = dict[str, object]
 
 _NULL = Raw(b"null")
 
@@ -163,7 +162,7 @@ def is_exported_record(line: bytes) -> bool:
     return {"offset", "partition"} < names <= _EXPORTED_FIELDS
 
 
-def _each(parse: Callable[[bytes], T], lines: Sequence[bytes]) -> list[T]:
+def _each[T](parse: Callable[[bytes], T], lines: Sequence[bytes]) -> list[T]:
     """What `parse` returns for each line. Raises: UnusableLine, with the index of the line."""
     parsed: list[T] = []
     try:

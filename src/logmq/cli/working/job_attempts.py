@@ -4,7 +4,7 @@ import asyncio
 import errno
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 import click
 import msgspec
@@ -19,7 +19,7 @@ from logmq.limits import JOB_RESULT_SIZE_MAX
 from logmq.runtime.clock import monotonic
 from logmq.values.escaping import visible_line
 
-ResultFormat: TypeAlias = Literal["text", "json"]
+type ResultFormat = Literal["text", "json"]
 
 REJECT_CODE = 65
 """EX_DATAERR of sysexits.h: the input is wrong, so another attempt would not help."""

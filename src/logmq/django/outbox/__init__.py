@@ -8,7 +8,7 @@ connection.py    the connection of a relay
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeVar, Unpack
+from typing import TYPE_CHECKING, Unpack
 
 from asgiref.sync import sync_to_async
 from django.core.exceptions import ImproperlyConfigured
@@ -19,10 +19,8 @@ if TYPE_CHECKING:
 
 __all__ = ["asend", "send"]
 
-T = TypeVar("T")
 
-
-def send(topic: TopicHandle[T], value: T | None, /, **options: Unpack[SendArguments]) -> None:
+def send[T](topic: TopicHandle[T], value: T | None, /, **options: Unpack[SendArguments]) -> None:
     """Add a message for a topic of `mq` to the current transaction. A worker stores it there after the commit.
 
         outbox.send(orders, OrderPaid(order.id), key=str(order.id))
@@ -37,7 +35,7 @@ def send(topic: TopicHandle[T], value: T | None, /, **options: Unpack[SendArgume
     mq._outbox.send(topic, value, **options)
 
 
-async def asend(topic: TopicHandle[T], value: T | None, /, **options: Unpack[SendArguments]) -> None:
+async def asend[T](topic: TopicHandle[T], value: T | None, /, **options: Unpack[SendArguments]) -> None:
     """Add a message for a topic of `mq` to the outbox, from async code. A worker stores it there after the commit.
 
     The options are `key`, `headers`, `delay`, `due`, `dedup_id` and `priority`, as in `Topic.send`. Raises `TypeError`

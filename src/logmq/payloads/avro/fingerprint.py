@@ -16,7 +16,7 @@ from logmq.payloads.avro.source import PRIMITIVES
 _POLYNOMIAL = 0xC15D213AA4D7A795
 """Also the fingerprint of nothing."""
 
-Definitions = Mapping[str, dict[str, Any]]
+type Definitions = Mapping[str, dict[str, Any]]
 """The schemas of named types, by their full names."""
 
 

@@ -54,7 +54,7 @@ class AvroInput:
         return data
 
 
-Reader = Callable[[AvroInput], Any]
+type Reader = Callable[[AvroInput], Any]
 """Reads one value of some type, in a form that JSON can hold. Raises: UndecodablePayload."""
 
 

@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from math import inf
 from types import CoroutineType
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -58,8 +58,6 @@ from logmq.security.freshness import Freshness
 from logmq.wire.conditions import APPEND_IF
 from logmq.wire.job_messages import ACKNOWLEDGE_JOBS, STREAM_JOBS, TAKE_JOBS
 from logmq.wire.key_messages import WATCH_KEYS
-
-T = TypeVar("T")
 
 _log = logger(__name__)
 
@@ -247,7 +245,7 @@ class KafkaConnection(ClientConnection, asyncio.BufferedProtocol):
             self.pause_reading()
         return True
 
-    def _receive(self, add: Callable[[T], list[Frame]], received: T) -> None:
+    def _receive[T](self, add: Callable[[T], list[Frame]], received: T) -> None:
         """Pass received bytes to the framing through `add`, and queue and process the requests that are now complete.
 
         Invalid bytes end the connection.

@@ -5,7 +5,7 @@ import inspect
 from collections.abc import Callable, Coroutine
 from functools import cache
 from importlib import import_module
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol
 
 from kio.schema.errors import ErrorCode
 
@@ -24,7 +24,7 @@ from logmq.protocols.kafka.unsupported import refusal_of_unsupported
 
 _log = logger(__name__)
 
-Response: TypeAlias = bytes | list[bytes]
+type Response = bytes | list[bytes]
 """A whole response; a large one is in pieces, which saves a copy of its records."""
 
 
@@ -89,10 +89,10 @@ class LongPoll:
         raise NotImplementedError
 
 
-Answer: TypeAlias = Response | Later | Coroutine[Any, Any, Response | None] | None
+type Answer = Response | Later | Coroutine[Any, Any, Response | None] | None
 """A response, now or later; None if the client wants none (Produce with acks=0)."""
 
-Handler: TypeAlias = Callable[[Any, KafkaContext], Any]
+type Handler = Callable[[Any, KafkaContext], Any]
 """A function in `handlers`, where the two kinds are described."""
 
 LARGE_REQUEST_SIZE = 8 * KIB

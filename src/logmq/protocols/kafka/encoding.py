@@ -8,13 +8,13 @@ import struct
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
 from functools import cache
-from typing import Any, TypeAlias
+from typing import Any
 from uuid import UUID
 
 from logmq.protocols.kafka.schemas import SchemaField, fields_of
 from logmq.wire.kafka_writer import array_of, bytes_of, string_of, uvarint
 
-Fields: TypeAlias = Mapping[str, Any]
+type Fields = Mapping[str, Any]
 
 
 class Shared(dict[str, Any]):
@@ -29,7 +29,7 @@ class Shared(dict[str, Any]):
         """By type, since versions differ."""
 
 
-Encode: TypeAlias = Callable[[Any], bytes]
+type Encode = Callable[[Any], bytes]
 
 _I8, _I16, _I32, _I64 = (struct.Struct(f">{letter}").pack for letter in "bhiq")
 _SMALL_COUNT = 300

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from kio.schema.errors import ErrorCode
 
@@ -11,9 +11,6 @@ from logmq.limits import ADMIN_ITEMS_MAX
 from logmq.protocols.kafka.errors import ApiError, code_of
 from logmq.protocols.kafka.messages import Fields
 from logmq.runtime.turns import in_turns
-
-T = TypeVar("T")
-K = TypeVar("K", bound=Hashable)
 
 _TURN_KEY_COUNT = 1000
 
@@ -38,7 +35,7 @@ def repeated(keys: Iterable[Any]) -> set[Any]:
     return {key for key, count in Counter(keys).items() if count > 1}
 
 
-async def by_key(items: Iterable[T], key_of: Callable[[T], K]) -> tuple[dict[K, T], set[K]]:
+async def by_key[T, K: Hashable](items: Iterable[T], key_of: Callable[[T], K]) -> tuple[dict[K, T], set[K]]:
     """The items of a request by key, and the keys that are repeated."""
     found: dict[K, T] = {}
     twice: set[K] = set()

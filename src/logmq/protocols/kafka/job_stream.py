@@ -38,8 +38,8 @@ from logmq.wire.jobs import Prefetch, Taken, TakeRequest, credit_used
 _HEAD = struct.Struct(">ii")
 _encode = msgspec.msgpack.Encoder().encode
 
-Take = Callable[[TakeRequest], Awaitable[list[Taken]]]
-Failure = Callable[[LogMQError], JobsResponse]
+type Take = Callable[[TakeRequest], Awaitable[list[Taken]]]
+type Failure = Callable[[LogMQError], JobsResponse]
 
 
 class Update:

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from typing import Any, TypeAlias
+from typing import Any
 from uuid import UUID
 
 from logmq.broker.broker import BrokerCore
@@ -12,7 +12,7 @@ from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.topic_ids import find_name
 from logmq.runtime.turns import in_turns
 
-Named: TypeAlias = tuple[str | UUID, int]
+type Named = tuple[str | UUID, int]
 """The name or the id of a topic, and the highest index among its partitions in a request."""
 
 _TURN_NAME_COUNT = 1000

@@ -44,7 +44,7 @@ class Batches(NamedTuple):
     next_offset: int
 
 
-Encode = Callable[[Sequence[bytes], Sequence[int]], tuple[bytes, int]]
+type Encode = Callable[[Sequence[bytes], Sequence[int]], tuple[bytes, int]]
 """Encodes payloads with their offset deltas as the body of a batch; returns it with the number of its records."""
 
 

@@ -9,7 +9,6 @@ compact from v9 on
 
 import struct
 from collections.abc import Iterator, Sequence
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -55,7 +54,7 @@ class PartitionResult(Struct, frozen=True):
     """The positions of the records that caused the error, if others did not."""
 
 
-Topics: TypeAlias = list[tuple[TopicData, list[PartitionResult]]]
+type Topics = list[tuple[TopicData, list[PartitionResult]]]
 
 
 def finish(

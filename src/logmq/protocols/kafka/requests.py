@@ -112,128 +112,132 @@ from kio.schema.txn_offset_commit.v5 import request as txn_offset_commit_v5
 from kio.schema.write_txn_markers.v1 import request as write_txn_markers_v1
 from kio.schema.write_txn_markers.v2 import request as write_txn_markers_v2
 
-ListOffsets = list_offsets_v1.ListOffsetsRequest | list_offsets_v11.ListOffsetsRequest
-ListOffsetsTopic = list_offsets_v1.ListOffsetsTopic | list_offsets_v11.ListOffsetsTopic
-ListOffsetsPartition = list_offsets_v1.ListOffsetsPartition | list_offsets_v11.ListOffsetsPartition
-Metadata = metadata_v0.MetadataRequest | metadata_v13.MetadataRequest
-OffsetCommit = offset_commit_v2.OffsetCommitRequest | offset_commit_v10.OffsetCommitRequest
-OffsetCommitTopic = offset_commit_v2.OffsetCommitRequestTopic | offset_commit_v10.OffsetCommitRequestTopic
-OffsetCommitPartition = offset_commit_v2.OffsetCommitRequestPartition | offset_commit_v10.OffsetCommitRequestPartition
-OffsetFetch = offset_fetch_v1.OffsetFetchRequest | offset_fetch_v10.OffsetFetchRequest
-OffsetFetchTopic = offset_fetch_v1.OffsetFetchRequestTopic | offset_fetch_v10.OffsetFetchRequestTopics
-OffsetFetchGroup = offset_fetch_v1.OffsetFetchRequest | offset_fetch_v10.OffsetFetchRequestGroup
-FindCoordinator = find_coordinator_v0.FindCoordinatorRequest | find_coordinator_v6.FindCoordinatorRequest
-JoinGroup = join_group_v0.JoinGroupRequest | join_group_v9.JoinGroupRequest
-Heartbeat = heartbeat_v0.HeartbeatRequest | heartbeat_v4.HeartbeatRequest
-LeaveGroup = leave_group_v0.LeaveGroupRequest | leave_group_v5.LeaveGroupRequest
-SyncGroup = sync_group_v0.SyncGroupRequest | sync_group_v5.SyncGroupRequest
-DescribeGroups = describe_groups_v0.DescribeGroupsRequest | describe_groups_v6.DescribeGroupsRequest
-ListGroups = list_groups_v0.ListGroupsRequest | list_groups_v5.ListGroupsRequest
+type ListOffsets = list_offsets_v1.ListOffsetsRequest | list_offsets_v11.ListOffsetsRequest
+type ListOffsetsTopic = list_offsets_v1.ListOffsetsTopic | list_offsets_v11.ListOffsetsTopic
+type ListOffsetsPartition = list_offsets_v1.ListOffsetsPartition | list_offsets_v11.ListOffsetsPartition
+type Metadata = metadata_v0.MetadataRequest | metadata_v13.MetadataRequest
+type OffsetCommit = offset_commit_v2.OffsetCommitRequest | offset_commit_v10.OffsetCommitRequest
+type OffsetCommitTopic = offset_commit_v2.OffsetCommitRequestTopic | offset_commit_v10.OffsetCommitRequestTopic
+type OffsetCommitPartition = (
+    offset_commit_v2.OffsetCommitRequestPartition | offset_commit_v10.OffsetCommitRequestPartition
+)
+type OffsetFetch = offset_fetch_v1.OffsetFetchRequest | offset_fetch_v10.OffsetFetchRequest
+type OffsetFetchTopic = offset_fetch_v1.OffsetFetchRequestTopic | offset_fetch_v10.OffsetFetchRequestTopics
+type OffsetFetchGroup = offset_fetch_v1.OffsetFetchRequest | offset_fetch_v10.OffsetFetchRequestGroup
+type FindCoordinator = find_coordinator_v0.FindCoordinatorRequest | find_coordinator_v6.FindCoordinatorRequest
+type JoinGroup = join_group_v0.JoinGroupRequest | join_group_v9.JoinGroupRequest
+type Heartbeat = heartbeat_v0.HeartbeatRequest | heartbeat_v4.HeartbeatRequest
+type LeaveGroup = leave_group_v0.LeaveGroupRequest | leave_group_v5.LeaveGroupRequest
+type SyncGroup = sync_group_v0.SyncGroupRequest | sync_group_v5.SyncGroupRequest
+type DescribeGroups = describe_groups_v0.DescribeGroupsRequest | describe_groups_v6.DescribeGroupsRequest
+type ListGroups = list_groups_v0.ListGroupsRequest | list_groups_v5.ListGroupsRequest
 SaslHandshake = sasl_handshake_v1.SaslHandshakeRequest
-ApiVersions = api_versions_v0.ApiVersionsRequest | api_versions_v4.ApiVersionsRequest
-CreateTopics = create_topics_v2.CreateTopicsRequest | create_topics_v7.CreateTopicsRequest
-NewTopic = create_topics_v2.CreatableTopic | create_topics_v7.CreatableTopic
-DeleteTopics = delete_topics_v1.DeleteTopicsRequest | delete_topics_v6.DeleteTopicsRequest
-DeleteRecords = delete_records_v0.DeleteRecordsRequest | delete_records_v2.DeleteRecordsRequest
-DeleteRecordsPartition = delete_records_v0.DeleteRecordsPartition | delete_records_v2.DeleteRecordsPartition
-InitProducerId = init_producer_id_v0.InitProducerIdRequest | init_producer_id_v5.InitProducerIdRequest
-OffsetForLeaderEpoch = (
+type ApiVersions = api_versions_v0.ApiVersionsRequest | api_versions_v4.ApiVersionsRequest
+type CreateTopics = create_topics_v2.CreateTopicsRequest | create_topics_v7.CreateTopicsRequest
+type NewTopic = create_topics_v2.CreatableTopic | create_topics_v7.CreatableTopic
+type DeleteTopics = delete_topics_v1.DeleteTopicsRequest | delete_topics_v6.DeleteTopicsRequest
+type DeleteRecords = delete_records_v0.DeleteRecordsRequest | delete_records_v2.DeleteRecordsRequest
+type DeleteRecordsPartition = delete_records_v0.DeleteRecordsPartition | delete_records_v2.DeleteRecordsPartition
+type InitProducerId = init_producer_id_v0.InitProducerIdRequest | init_producer_id_v5.InitProducerIdRequest
+type OffsetForLeaderEpoch = (
     offset_for_leader_epoch_v2.OffsetForLeaderEpochRequest | offset_for_leader_epoch_v4.OffsetForLeaderEpochRequest
 )
-LeaderEpochPartition = (
+type LeaderEpochPartition = (
     offset_for_leader_epoch_v2.OffsetForLeaderPartition | offset_for_leader_epoch_v4.OffsetForLeaderPartition
 )
-AddPartitionsToTxn = (
+type AddPartitionsToTxn = (
     add_partitions_to_txn_v0.AddPartitionsToTxnRequest | add_partitions_to_txn_v5.AddPartitionsToTxnRequest
 )
 TxnPartitions = add_partitions_to_txn_v5.AddPartitionsToTxnTransaction
-TxnTopic = add_partitions_to_txn_v0.AddPartitionsToTxnTopic | add_partitions_to_txn_v5.AddPartitionsToTxnTopic
-AddOffsetsToTxn = add_offsets_to_txn_v0.AddOffsetsToTxnRequest | add_offsets_to_txn_v4.AddOffsetsToTxnRequest
-EndTxn = end_txn_v0.EndTxnRequest | end_txn_v5.EndTxnRequest
-WriteTxnMarkers = write_txn_markers_v1.WriteTxnMarkersRequest | write_txn_markers_v2.WriteTxnMarkersRequest
-TxnMarker = write_txn_markers_v1.WritableTxnMarker | write_txn_markers_v2.WritableTxnMarker
-TxnMarkerTopic = write_txn_markers_v1.WritableTxnMarkerTopic | write_txn_markers_v2.WritableTxnMarkerTopic
-TxnOffsetCommit = txn_offset_commit_v0.TxnOffsetCommitRequest | txn_offset_commit_v5.TxnOffsetCommitRequest
-TxnOffsetCommitTopic = (
+type TxnTopic = add_partitions_to_txn_v0.AddPartitionsToTxnTopic | add_partitions_to_txn_v5.AddPartitionsToTxnTopic
+type AddOffsetsToTxn = add_offsets_to_txn_v0.AddOffsetsToTxnRequest | add_offsets_to_txn_v4.AddOffsetsToTxnRequest
+type EndTxn = end_txn_v0.EndTxnRequest | end_txn_v5.EndTxnRequest
+type WriteTxnMarkers = write_txn_markers_v1.WriteTxnMarkersRequest | write_txn_markers_v2.WriteTxnMarkersRequest
+type TxnMarker = write_txn_markers_v1.WritableTxnMarker | write_txn_markers_v2.WritableTxnMarker
+type TxnMarkerTopic = write_txn_markers_v1.WritableTxnMarkerTopic | write_txn_markers_v2.WritableTxnMarkerTopic
+type TxnOffsetCommit = txn_offset_commit_v0.TxnOffsetCommitRequest | txn_offset_commit_v5.TxnOffsetCommitRequest
+type TxnOffsetCommitTopic = (
     txn_offset_commit_v0.TxnOffsetCommitRequestTopic | txn_offset_commit_v5.TxnOffsetCommitRequestTopic
 )
-TxnOffsetCommitPartition = (
+type TxnOffsetCommitPartition = (
     txn_offset_commit_v0.TxnOffsetCommitRequestPartition | txn_offset_commit_v5.TxnOffsetCommitRequestPartition
 )
-CommitPartition = OffsetCommitPartition | TxnOffsetCommitPartition
-DescribeAcls = describe_acls_v1.DescribeAclsRequest | describe_acls_v3.DescribeAclsRequest
-CreateAcls = create_acls_v1.CreateAclsRequest | create_acls_v3.CreateAclsRequest
-AclCreation = create_acls_v1.AclCreation | create_acls_v3.AclCreation
-DeleteAcls = delete_acls_v1.DeleteAclsRequest | delete_acls_v3.DeleteAclsRequest
-DeleteAclsFilter = delete_acls_v1.DeleteAclsFilter | delete_acls_v3.DeleteAclsFilter
-DescribeConfigs = describe_configs_v1.DescribeConfigsRequest | describe_configs_v4.DescribeConfigsRequest
-DescribedResource = describe_configs_v1.DescribeConfigsResource | describe_configs_v4.DescribeConfigsResource
-AlterConfigs = alter_configs_v0.AlterConfigsRequest | alter_configs_v2.AlterConfigsRequest
-ReplacedResource = alter_configs_v0.AlterConfigsResource | alter_configs_v2.AlterConfigsResource
-AlterReplicaLogDirs = (
+type CommitPartition = OffsetCommitPartition | TxnOffsetCommitPartition
+type DescribeAcls = describe_acls_v1.DescribeAclsRequest | describe_acls_v3.DescribeAclsRequest
+type CreateAcls = create_acls_v1.CreateAclsRequest | create_acls_v3.CreateAclsRequest
+type AclCreation = create_acls_v1.AclCreation | create_acls_v3.AclCreation
+type DeleteAcls = delete_acls_v1.DeleteAclsRequest | delete_acls_v3.DeleteAclsRequest
+type DeleteAclsFilter = delete_acls_v1.DeleteAclsFilter | delete_acls_v3.DeleteAclsFilter
+type DescribeConfigs = describe_configs_v1.DescribeConfigsRequest | describe_configs_v4.DescribeConfigsRequest
+type DescribedResource = describe_configs_v1.DescribeConfigsResource | describe_configs_v4.DescribeConfigsResource
+type AlterConfigs = alter_configs_v0.AlterConfigsRequest | alter_configs_v2.AlterConfigsRequest
+type ReplacedResource = alter_configs_v0.AlterConfigsResource | alter_configs_v2.AlterConfigsResource
+type AlterReplicaLogDirs = (
     alter_replica_log_dirs_v1.AlterReplicaLogDirsRequest | alter_replica_log_dirs_v2.AlterReplicaLogDirsRequest
 )
-DescribeLogDirs = describe_log_dirs_v1.DescribeLogDirsRequest | describe_log_dirs_v5.DescribeLogDirsRequest
-SaslAuthenticate = sasl_authenticate_v0.SaslAuthenticateRequest | sasl_authenticate_v2.SaslAuthenticateRequest
-CreatePartitions = create_partitions_v0.CreatePartitionsRequest | create_partitions_v3.CreatePartitionsRequest
-NewPartitions = create_partitions_v0.CreatePartitionsTopic | create_partitions_v3.CreatePartitionsTopic
-DeleteGroups = delete_groups_v0.DeleteGroupsRequest | delete_groups_v2.DeleteGroupsRequest
-ElectLeaders = elect_leaders_v0.ElectLeadersRequest | elect_leaders_v2.ElectLeadersRequest
-IncrementalAlterConfigs = (
+type DescribeLogDirs = describe_log_dirs_v1.DescribeLogDirsRequest | describe_log_dirs_v5.DescribeLogDirsRequest
+type SaslAuthenticate = sasl_authenticate_v0.SaslAuthenticateRequest | sasl_authenticate_v2.SaslAuthenticateRequest
+type CreatePartitions = create_partitions_v0.CreatePartitionsRequest | create_partitions_v3.CreatePartitionsRequest
+type NewPartitions = create_partitions_v0.CreatePartitionsTopic | create_partitions_v3.CreatePartitionsTopic
+type DeleteGroups = delete_groups_v0.DeleteGroupsRequest | delete_groups_v2.DeleteGroupsRequest
+type ElectLeaders = elect_leaders_v0.ElectLeadersRequest | elect_leaders_v2.ElectLeadersRequest
+type IncrementalAlterConfigs = (
     incremental_alter_configs_v0.IncrementalAlterConfigsRequest
     | incremental_alter_configs_v1.IncrementalAlterConfigsRequest
 )
-IncrementalResource = (
+type IncrementalResource = (
     incremental_alter_configs_v0.AlterConfigsResource | incremental_alter_configs_v1.AlterConfigsResource
 )
-IncrementalConfig = incremental_alter_configs_v0.AlterableConfig | incremental_alter_configs_v1.AlterableConfig
-AlteredResource = ReplacedResource | IncrementalResource
-AlterPartitionReassignments = (
+type IncrementalConfig = incremental_alter_configs_v0.AlterableConfig | incremental_alter_configs_v1.AlterableConfig
+type AlteredResource = ReplacedResource | IncrementalResource
+type AlterPartitionReassignments = (
     alter_partition_reassignments_v0.AlterPartitionReassignmentsRequest
     | alter_partition_reassignments_v1.AlterPartitionReassignmentsRequest
 )
-ReassignedPartition = (
+type ReassignedPartition = (
     alter_partition_reassignments_v0.ReassignablePartition | alter_partition_reassignments_v1.ReassignablePartition
 )
 ListPartitionReassignments = list_partition_reassignments_v0.ListPartitionReassignmentsRequest
 OffsetDelete = offset_delete_v0.OffsetDeleteRequest
-DescribeClientQuotas = (
+type DescribeClientQuotas = (
     describe_client_quotas_v0.DescribeClientQuotasRequest | describe_client_quotas_v1.DescribeClientQuotasRequest
 )
-QuotaFilter = describe_client_quotas_v0.ComponentData | describe_client_quotas_v1.ComponentData
-AlterClientQuotas = alter_client_quotas_v0.AlterClientQuotasRequest | alter_client_quotas_v1.AlterClientQuotasRequest
-QuotaEntry = alter_client_quotas_v0.EntryData | alter_client_quotas_v1.EntryData
-QuotaEntity = alter_client_quotas_v0.EntityData | alter_client_quotas_v1.EntityData
-QuotaOperation = alter_client_quotas_v0.OpData | alter_client_quotas_v1.OpData
+type QuotaFilter = describe_client_quotas_v0.ComponentData | describe_client_quotas_v1.ComponentData
+type AlterClientQuotas = (
+    alter_client_quotas_v0.AlterClientQuotasRequest | alter_client_quotas_v1.AlterClientQuotasRequest
+)
+type QuotaEntry = alter_client_quotas_v0.EntryData | alter_client_quotas_v1.EntryData
+type QuotaEntity = alter_client_quotas_v0.EntityData | alter_client_quotas_v1.EntityData
+type QuotaOperation = alter_client_quotas_v0.OpData | alter_client_quotas_v1.OpData
 DescribeUserScramCredentials = describe_user_scram_credentials_v0.DescribeUserScramCredentialsRequest
 AlterUserScramCredentials = alter_user_scram_credentials_v0.AlterUserScramCredentialsRequest
 ScramUpsertion = alter_user_scram_credentials_v0.ScramCredentialUpsertion
-ScramChange = ScramUpsertion | alter_user_scram_credentials_v0.ScramCredentialDeletion
-DescribeQuorum = describe_quorum_v0.DescribeQuorumRequest | describe_quorum_v2.DescribeQuorumRequest
-DescribeCluster = describe_cluster_v0.DescribeClusterRequest | describe_cluster_v2.DescribeClusterRequest
+type ScramChange = ScramUpsertion | alter_user_scram_credentials_v0.ScramCredentialDeletion
+type DescribeQuorum = describe_quorum_v0.DescribeQuorumRequest | describe_quorum_v2.DescribeQuorumRequest
+type DescribeCluster = describe_cluster_v0.DescribeClusterRequest | describe_cluster_v2.DescribeClusterRequest
 DescribeProducers = describe_producers_v0.DescribeProducersRequest
 DescribeTransactions = describe_transactions_v0.DescribeTransactionsRequest
-ListTransactions = list_transactions_v0.ListTransactionsRequest | list_transactions_v2.ListTransactionsRequest
-ConsumerGroupHeartbeat = (
+type ListTransactions = list_transactions_v0.ListTransactionsRequest | list_transactions_v2.ListTransactionsRequest
+type ConsumerGroupHeartbeat = (
     consumer_group_heartbeat_v0.ConsumerGroupHeartbeatRequest
     | consumer_group_heartbeat_v1.ConsumerGroupHeartbeatRequest
 )
-OwnedTopic = consumer_group_heartbeat_v0.TopicPartitions | consumer_group_heartbeat_v1.TopicPartitions
-ConsumerGroupDescribe = (
+type OwnedTopic = consumer_group_heartbeat_v0.TopicPartitions | consumer_group_heartbeat_v1.TopicPartitions
+type ConsumerGroupDescribe = (
     consumer_group_describe_v0.ConsumerGroupDescribeRequest | consumer_group_describe_v1.ConsumerGroupDescribeRequest
 )
-ListConfigResources = (
+type ListConfigResources = (
     list_config_resources_v0.ListConfigResourcesRequest | list_config_resources_v1.ListConfigResourcesRequest
 )
 DescribeTopicPartitions = describe_topic_partitions_v0.DescribeTopicPartitionsRequest
 Cursor = describe_topic_partitions_v0.Cursor
 ShareGroupHeartbeat = share_group_heartbeat_v1.ShareGroupHeartbeatRequest
 ShareGroupDescribe = share_group_describe_v1.ShareGroupDescribeRequest
-DescribeShareGroupOffsets = (
+type DescribeShareGroupOffsets = (
     describe_share_group_offsets_v0.DescribeShareGroupOffsetsRequest
     | describe_share_group_offsets_v1.DescribeShareGroupOffsetsRequest
 )
-ShareOffsetsGroup = (
+type ShareOffsetsGroup = (
     describe_share_group_offsets_v0.DescribeShareGroupOffsetsRequestGroup
     | describe_share_group_offsets_v1.DescribeShareGroupOffsetsRequestGroup
 )

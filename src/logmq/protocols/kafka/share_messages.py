@@ -18,7 +18,6 @@ Arrays and strings are compact, and each structure ends with tagged fields. Sour
 
 import struct
 from collections.abc import Mapping, Sequence
-from typing import TypeAlias
 
 from kio.schema.errors import ErrorCode
 from msgspec import Struct
@@ -42,7 +41,7 @@ _BOOL = struct.Struct("?")
 _NO_ERROR = b"\x00\x00\x00"
 _NO_LEADER = struct.pack(">iix", -1, -1)
 
-AckBatch: TypeAlias = tuple[int, int, bytes]
+type AckBatch = tuple[int, int, bytes]
 """The first and the last offset, and one acknowledgement type for all of them or one for each."""
 
 
@@ -80,7 +79,7 @@ class PartitionAnswer(Struct, gc=False):
     attempts: Sequence[int] = ()
 
 
-Answers: TypeAlias = dict[bytes, dict[int, PartitionAnswer]]
+type Answers = dict[bytes, dict[int, PartitionAnswer]]
 """By topic id and partition."""
 
 

@@ -7,7 +7,7 @@ of its line, unchanged. The bytes of a WRITE follow its line.
 from collections.abc import Callable, Mapping
 from functools import partial
 from operator import call
-from typing import Any, TypeAlias
+from typing import Any
 
 from msgspec import Struct
 
@@ -70,7 +70,7 @@ from logmq.security.access import Access
 from logmq.wire.acl import CLUSTER_NAME, ResourceType, parse_rule
 from logmq.wire.protocol import PROTOCOL
 
-Parsed: TypeAlias = Request | AnnouncedWrite
+type Parsed = Request | AnnouncedWrite
 
 
 class Command(Struct, frozen=True):

@@ -9,7 +9,7 @@ Lines that cannot be stored (no such partition, too large) are answered with the
 
 from collections import deque
 from collections.abc import Iterator, Sequence
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 from logmq.broker.producing.contents import Content
 from logmq.broker.producing.partitioner import Partitioner
@@ -22,7 +22,7 @@ from logmq.protocols.text.answers import acks, error_line
 from logmq.protocols.text.requests import Done, ProduceMessages, Send
 from logmq.storage.engine import Appended, Appending, AppendResult
 
-Refusal: TypeAlias = tuple[LogMQError, int]
+type Refusal = tuple[LogMQError, int]
 """An error and the number of lines that it answers."""
 
 

@@ -15,7 +15,7 @@ import asyncio
 from collections.abc import Callable
 from enum import Enum
 from functools import partial
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.consuming.chunks import unpacked_size
@@ -42,7 +42,7 @@ class ReadingStep(Enum):
     DONE = "done"
 
 
-Progress: TypeAlias = bytes | ReadingStep
+type Progress = bytes | ReadingStep
 
 _FEW = 8
 """A small read is enough for up to this many messages."""

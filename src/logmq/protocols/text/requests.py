@@ -5,7 +5,7 @@
 
 from collections.abc import Mapping
 from enum import Enum
-from typing import ClassVar, TypeAlias
+from typing import ClassVar
 
 from msgspec import Struct
 
@@ -23,7 +23,7 @@ class Edge(Enum):
     """The high watermark: the offset of the next message."""
 
 
-Start: TypeAlias = int | Edge
+type Start = int | Edge
 
 
 class Request(Struct, frozen=True):

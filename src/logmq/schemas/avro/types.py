@@ -20,7 +20,7 @@ CONTENT = {"array": "items", "map": "values"}
 _STRING_OR_COMMENT = re.compile(r'("(?:[^"\\]|\\.)*+"?)|//[^\n]*|/\*.*?(?:\*/|\Z)', re.DOTALL)
 _NAME = re.compile(r"[^\W\d]\w*")
 
-Definitions = dict[str, dict[str, Any]]
+type Definitions = dict[str, dict[str, Any]]
 
 
 @dataclass(frozen=True, slots=True)

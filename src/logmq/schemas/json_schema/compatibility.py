@@ -13,8 +13,8 @@ from logmq.schemas.json_schema.nodes import Node, node_of_value, parts_of
 from logmq.schemas.limits import PROBLEMS_MAX
 from logmq.schemas.values import Problem
 
-_Nodes = tuple[Node, Node]
-_Pair = tuple[frozenset[Node], frozenset[Node]]
+type _Nodes = tuple[Node, Node]
+type _Pair = tuple[frozenset[Node], frozenset[Node]]
 
 
 def problems(reader: Node, writer: Node) -> list[Problem]:

@@ -9,7 +9,7 @@ from logmq.schemas.errors import InvalidSchema
 from logmq.schemas.protobuf import tree
 from logmq.schemas.protobuf.decompiling import well_known_file
 
-Declared = dict[str, tree.Message | tree.Enum | tree.Field]
+type Declared = dict[str, tree.Message | tree.Enum | tree.Field]
 
 _CUSTOM_OPTION = re.compile(r"\(([\w.]+)\)")
 

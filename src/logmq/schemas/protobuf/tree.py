@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 SCALARS = frozenset(
     {"double", "float", "bool", "string", "bytes"}
@@ -12,7 +12,7 @@ SCALARS = frozenset(
 FIELD_NUMBER_MAX = 2**29 - 1
 ENUM_NUMBER_MAX = 2**31 - 1
 
-Value: TypeAlias = "str | bytes | list[Value] | dict[str, Value]"
+type Value = str | bytes | list[Value] | dict[str, Value]
 """An option's value: a number or an identifier as it was written, the content of a string, a list, or a message."""
 
 

@@ -182,7 +182,7 @@ class Page(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return self.totals.size
 
 
-Entry = Extent | Page
+type Entry = Extent | Page
 
 
 class DateChange(msgspec.Struct, frozen=True, array_like=True):

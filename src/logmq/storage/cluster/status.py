@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from msgspec import UNSET, UnsetType
 
@@ -17,8 +16,6 @@ from logmq.storage.cluster.recovery.database_rollback import open_guard
 from logmq.storage.cluster.services.etcd_space import space_problem, space_warning
 from logmq.storage.cluster.services.services import KVStore
 from logmq.wire.cluster_status import ClusterStatus, EtcdStatus, Overview
-
-T = TypeVar("T")
 
 
 class RemoteTools:
@@ -36,7 +33,7 @@ class RemoteTools:
         """Resume deleting old data after a recovery. Returns the doubts that there were. Raises: Unavailable."""
         return await self._run(confirm)
 
-    async def _run(self, command: Callable[[str], Awaitable[T]]) -> T:
+    async def _run[T](self, command: Callable[[str], Awaitable[T]]) -> T:
         async with self._running:
             try:
                 return await command(self._cluster)

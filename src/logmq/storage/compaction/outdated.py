@@ -24,9 +24,9 @@ from logmq.storage.compaction.latest_keys import LatestKeys
 from logmq.storage.moved_keys import NONE_MOVED, MovedKeys
 from logmq.storage.transactions import LogTransactions
 
-IsAborted = Callable[[BatchHeader], bool]
+type IsAborted = Callable[[BatchHeader], bool]
 """Whether a batch belongs to an aborted transaction: its records go, and outdate no others."""
-Pause = Callable[[], None]
+type Pause = Callable[[], None]
 """Called every few hundred records, to give way to other threads."""
 
 _RECORDS_AT_ONCE = 128
@@ -34,7 +34,7 @@ _LISTED_COUNT_MAX = 100_000
 """The keys of a larger batch are read twice instead of being kept in memory."""
 _NO_OFFSET = 1 << 63
 
-_Key = tuple[int, bytes | None, bool]
+type _Key = tuple[int, bytes | None, bool]
 """As from `keys_in`."""
 
 

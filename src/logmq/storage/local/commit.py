@@ -18,7 +18,6 @@ Everything else runs on one thread and calls only the file layer, so that tests 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from concurrent.futures import Executor
 from contextlib import suppress
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -45,7 +44,7 @@ from logmq.storage.transactions import LogTransactions
 _INLINE, _SPAN, _VOID, _PLAIN = PartKind.INLINE, PartKind.SPAN, PartKind.VOID, Format.PLAIN
 """Module constants, because looking up a member of an enumeration takes longer than the rest of a test."""
 
-_Place: TypeAlias = tuple[Append, AppendCall, int]
+type _Place = tuple[Append, AppendCall, int]
 """An append, its call, and its index in that call."""
 
 
@@ -78,7 +77,7 @@ class _LogAppends(Struct):
             self.log.producers.restore(self.producers_before.pop())
 
 
-_Stored: TypeAlias = tuple[_LogAppends, PlacedAppends]
+type _Stored = tuple[_LogAppends, PlacedAppends]
 
 
 class _RunningSync(Struct, frozen=True):

@@ -22,7 +22,7 @@ import queue
 import threading
 from collections.abc import Callable
 from math import inf
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from msgspec import Struct
 
@@ -35,9 +35,6 @@ from logmq.storage.calls import PendingCall
 from logmq.storage.local.commit import Commits
 from logmq.storage.local.files import SyncFailed
 from logmq.storage.waiters import set_outcome
-
-T = TypeVar("T")
-
 
 QUICK_COMMIT_S = 0.001
 """If commits take longer than this on average, they go to the thread."""
@@ -62,7 +59,7 @@ class CommitThreadJob(Struct):
     future: asyncio.Future[Any]
 
 
-Item = PendingCall | CommitThreadJob
+type Item = PendingCall | CommitThreadJob
 
 
 class CommitListener(Protocol):
@@ -126,7 +123,7 @@ class Committer:
         """Call `callback` once before the next commit, so that what it appends shares that commit."""
         self._joining.append(callback)
 
-    async def job(self, function: Callable[[], T]) -> T:
+    async def job[T](self, function: Callable[[], T]) -> T:
         """Run `function` on the commit thread, between commits. Raises: what it raises."""
         future: asyncio.Future[T] = self._loop.create_future()
         self.submit(CommitThreadJob(function, future))

@@ -15,12 +15,9 @@ import sqlite3
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 from logmq.storage.local.files import SyncFailed
 from logmq.storage.system import sync_data
-
-T = TypeVar("T")
 
 _RESERVE_SIZE = 256 * 1024
 """Free pages in the database, and the least size of its log: enough to drop and alter topics for a long time."""
@@ -74,7 +71,7 @@ class Database:
             # The first write fills the mapped file, which later needs no more space.
             self.change(lambda: self.connection.execute(f"PRAGMA user_version = {version}"))
 
-    def change(self, function: Callable[[], T], *, grows: bool = False) -> T:
+    def change[T](self, function: Callable[[], T], *, grows: bool = False) -> T:
         """Run `function` as one transaction. One that `grows` the database leaves free pages for others on a full disk.
 
         Durability: its effect is in the database file once this returns, or in the log while another program reads.

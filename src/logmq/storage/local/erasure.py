@@ -14,7 +14,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from math import inf
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind, Problems
@@ -28,8 +28,6 @@ from logmq.storage.local.journal import erase
 from logmq.storage.local.log import PartitionLog
 from logmq.storage.local.mirrors import Mirror
 from logmq.storage.local.refusal import NO_SPACE
-
-T = TypeVar("T")
 
 _log = logger(__name__)
 
@@ -60,11 +58,11 @@ class ErasureHost(Protocol):
         """Whether the disk is almost full, so that nothing which frees space should be put off."""
         ...
 
-    async def run_job(self, function: Callable[[], T], /) -> T:
+    async def run_job[T](self, function: Callable[[], T], /) -> T:
         """Run `function` on the commit thread. Raises: what it raises, Unavailable."""
         ...
 
-    async def in_thread(self, function: Callable[..., T], /, *arguments: object) -> T:
+    async def in_thread[T](self, function: Callable[..., T], /, *arguments: object) -> T:
         """Run `function` on a work thread. Raises: what it raises, Unavailable."""
         ...
 

@@ -3,7 +3,6 @@
 import errno
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
-from typing import TypeVar
 
 from logmq.model import Octets, TopicPartition
 from logmq.storage.key_storage import SUFFIX, BatchPlace, CompactionMark, KeyStorageFailed, PositionOf
@@ -11,8 +10,6 @@ from logmq.storage.local.files import Files
 from logmq.storage.local.log import PartitionLog
 from logmq.storage.local.maintenance import LocalMaintenance
 from logmq.storage.local.opened import OpenFiles
-
-T = TypeVar("T")
 
 
 class KeyFiles:
@@ -123,7 +120,7 @@ class KeyFiles:
                 )
         return found
 
-    async def _in_thread(self, function: Callable[[], T]) -> T:
+    async def _in_thread[T](self, function: Callable[[], T]) -> T:
         try:
             return await self._maintenance.in_thread(function)
         except OSError as error:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from concurrent.futures import Executor
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol
 
 from logmq.config import Config
 from logmq.diagnostics.log_relay import logger
@@ -39,7 +39,6 @@ if TYPE_CHECKING:
     from logmq.storage.local.backup.staging import Staging
     from logmq.storage.local.compaction.compaction import LocalCompaction
 
-T = TypeVar("T")
 
 _log = logger(__name__)
 
@@ -52,7 +51,7 @@ DROP_RETRY_MAX_S = 300.0
 class RunJob(Protocol):
     """Runs a function on the commit thread, between two commits."""
 
-    async def __call__(self, function: Callable[[], T], /) -> T:
+    async def __call__[T](self, function: Callable[[], T], /) -> T:
         """Run `function` on the commit thread, between two commits, and return its result.
 
         Raises: what the function raises; Unavailable if the store has failed.
@@ -184,12 +183,12 @@ class LocalMaintenance:
         with suppress(OSError):  # the disk may be full
             date_note.write(self._files, self._boot, self._date_changes.ahead_ms)
 
-    async def between_checkpoints(self, function: Callable[[], T]) -> T:
+    async def between_checkpoints[T](self, function: Callable[[], T]) -> T:
         """Run `function` on the commit thread while no checkpoint is in progress. Raises: as `RunJob`."""
         async with self.lock:
             return await self.run_job(function)
 
-    async def in_thread(self, function: Callable[..., T], /, *arguments: object) -> T:
+    async def in_thread[T](self, function: Callable[..., T], /, *arguments: object) -> T:
         """Run `function` on a work thread. Raises: what it raises; Unavailable after a failed sync, which is final."""
         try:
             return await self._loop.run_in_executor(self._executor, partial(function, *arguments))

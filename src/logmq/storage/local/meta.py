@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iter
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -34,8 +34,6 @@ from logmq.storage.local.files import Files, SyncFailed
 from logmq.storage.local.names import META, parse_segment, stored_partition
 from logmq.storage.local.refusal import NameCollides, meta_refusal_of
 from logmq.wire.protocol import PROTOCOL
-
-T = TypeVar("T")
 
 _log = logger(__name__)
 
@@ -157,7 +155,7 @@ class SqliteMeta:
         self._database.execute(f"PRAGMA user_version = {PROTOCOL}")
         self._read_cluster_id()
 
-    async def _run(self, function: Callable[[], T], *, grows: bool = False) -> T:
+    async def _run[T](self, function: Callable[[], T], *, grows: bool = False) -> T:
         """Run `function` as a transaction. For `grows` see `Database.change`."""
         if self._freezing.locked():
             async with self._freezing:
@@ -167,7 +165,7 @@ class SqliteMeta:
             return self._transaction(function, loop, grows)
         return await loop.run_in_executor(self._thread, self._transaction, function, loop, grows)
 
-    def _transaction(self, function: Callable[[], T], loop: asyncio.AbstractEventLoop, grows: bool) -> T:
+    def _transaction[T](self, function: Callable[[], T], loop: asyncio.AbstractEventLoop, grows: bool) -> T:
         if self._failure is not None:
             raise Unavailable(f"the broker no longer accepts changes: {self._failure}")
         if (refusal := self.refusal) is not None:
@@ -183,7 +181,7 @@ class SqliteMeta:
         except sqlite3.DatabaseError as error:
             raise UnreadableDirectory(f"{META} cannot be read: {error}") from error
 
-    def _read_only(self, function: Callable[[], T], refusal: str) -> T:
+    def _read_only[T](self, function: Callable[[], T], refusal: str) -> T:
         """Run `function`, and have its transaction rolled back if it has changed anything."""
         change_count = self._database.total_changes
         result = function()

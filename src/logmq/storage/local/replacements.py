@@ -7,9 +7,6 @@ wrong records, and must begin again.
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 class Replacements:
@@ -32,7 +29,7 @@ class Replacements:
             finally:
                 self.count += 1
 
-    def read_nowait(self, read: Callable[[], T]) -> T | None:
+    def read_nowait[T](self, read: Callable[[], T]) -> T | None:
         """What `read` returns or raises; None if files were replaced meanwhile."""
         before = self.count
         try:
@@ -43,7 +40,7 @@ class Replacements:
             raise
         return None if before & 1 or before != self.count else found
 
-    def read(self, read: Callable[[], T]) -> T:
+    def read[T](self, read: Callable[[], T]) -> T:
         """Call `read` until no files were replaced meanwhile, and return or raise what that call does.
 
         This may block, so it is not for the event loop.

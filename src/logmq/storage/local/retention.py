@@ -16,7 +16,7 @@ import logging
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind, Problems
@@ -29,8 +29,6 @@ from logmq.storage.local.commit import Commits
 from logmq.storage.local.index import IndexDamaged
 from logmq.storage.local.log import PartitionLog
 from logmq.storage.local.segment import Segment
-
-T = TypeVar("T")
 
 _PLAIN = Format.PLAIN
 
@@ -57,7 +55,7 @@ class RetentionHost(Protocol):
         """Report a problem of a log, under its partition."""
         ...
 
-    async def between_checkpoints(self, function: Callable[[], T], /) -> T:
+    async def between_checkpoints[T](self, function: Callable[[], T], /) -> T:
         """Run `function` on the commit thread while no checkpoint is in progress. Raises: what it raises."""
         ...
 

@@ -17,7 +17,7 @@ import errno
 from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from logmq.config import Config
 from logmq.diagnostics.log_relay import logger
@@ -70,7 +70,6 @@ from logmq.wire.status import BackupStatistics
 if TYPE_CHECKING:
     from logmq.storage.local.backup.source import Source
 
-T = TypeVar("T")
 
 _log = logger(__name__)
 
@@ -246,7 +245,7 @@ class LocalStore:
             self._capacity = self._loop.create_future()
         return self._capacity
 
-    async def _job(self, function: Callable[[], T]) -> T:
+    async def _job[T](self, function: Callable[[], T]) -> T:
         """Run `function` on the commit thread. Raises: what it raises, Unavailable when the store has failed."""
         if self._failure is not None:
             raise self._failure
@@ -374,7 +373,7 @@ class LocalStore:
         self.metrics.read_bytes += len(chunk.data)
         return chunk
 
-    async def _read_in_thread(
+    async def _read_in_thread[T](
         self, threads: ThreadPool, partition: TopicPartition, read: Callable[[PartitionLog], T]
     ) -> T:
         """Call `read` with a partition's log on a thread. If the log's index is damaged, repair it and read again.
@@ -394,7 +393,7 @@ class LocalStore:
         except OSError as error:
             raise _unreadable(partition, error) from error
 
-    def _read_current(self, partition: TopicPartition, read: Callable[[PartitionLog], T]) -> T:
+    def _read_current[T](self, partition: TopicPartition, read: Callable[[PartitionLog], T]) -> T:
         """Call `read` with a partition's log, and repeat that if the log was converted or dropped meanwhile.
 
         The result would be unreliable then, since another log may have taken the names of the files.

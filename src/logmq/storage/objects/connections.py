@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import ContextVar
 from math import inf
-from typing import TypeVar
 
 import obstore
 from obstore.exceptions import BaseError
@@ -18,8 +17,6 @@ from logmq.runtime.clock import monotonic
 from logmq.runtime.liveness import Wait, Watchdog
 from logmq.storage.objects.contract import CLUSTER_MARK
 from logmq.storage.objects.errors import is_unanswered
-
-T = TypeVar("T")
 
 _current_wait: ContextVar[Wait] = ContextVar("logmq wait for objects")
 
@@ -56,7 +53,7 @@ class Connections:
             self._others[key] = self._open_store(**options)
         return self._others[key]
 
-    async def run(self, operation: Callable[[], Awaitable[T]], upload_s: float = 0.0) -> T:
+    async def run[T](self, operation: Callable[[], Awaitable[T]], upload_s: float = 0.0) -> T:
         """Run an operation, and once more if its connection seems dead. A long one thus ends despite wrong guesses.
 
         `upload_s` is how long its upload may take, which shows no progress.

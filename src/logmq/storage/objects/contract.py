@@ -9,7 +9,7 @@ from typing import Protocol
 
 from logmq.model import Octets
 
-TakeNames = Callable[[list[str]], None]
+type TakeNames = Callable[[list[str]], None]
 
 CLUSTER_MARK = "cluster"
 FIRST_GENERATION = "generations/00000001"

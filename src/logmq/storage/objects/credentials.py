@@ -7,12 +7,11 @@ machine that address may belong to anybody. So it is only asked on a machine of 
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TypeAlias
 from urllib.parse import parse_qs, urlsplit
 
 from logmq.errors import StartupError
 
-_Sets: TypeAlias = tuple[tuple[str, ...], ...]
+type _Sets = tuple[tuple[str, ...], ...]
 
 _MACHINE = "credentials=machine"
 _AWS: _Sets = (

@@ -48,7 +48,7 @@ class Issued(msgspec.Struct, frozen=True, rename="pascal"):
     expiration: datetime
 
 
-Fetch = Callable[[], bytes]
+type Fetch = Callable[[], bytes]
 
 
 def agent_of(environment: Mapping[str, str]) -> Fetch | None:

@@ -2,14 +2,11 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from typing import TypeVar
 
 from logmq.errors import StartupError
 from logmq.model import Octets
 from logmq.runtime.pacing import Backoff
 from logmq.storage.objects.contract import Objects, ScannableObjects, ServiceRefused, ServiceTimeout, TakeNames
-
-T = TypeVar("T")
 
 RETRY_S = 0.1
 _RETRY_MAX_S = 5.0
@@ -33,7 +30,7 @@ class RetryingObjects:
         self.retrying_count = 0
         """Requests that have failed, and have no answer yet."""
 
-    async def _ask(self, request: Callable[[], Awaitable[T]]) -> T:
+    async def _ask[T](self, request: Callable[[], Awaitable[T]]) -> T:
         attempt = 0
         backoff = Backoff(RETRY_S, _RETRY_MAX_S)
         try:

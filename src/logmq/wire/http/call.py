@@ -1,6 +1,5 @@
 """The definition of an HTTP call, and the requests that clients build from it."""
 
-from typing import Generic, TypeVar
 from urllib.parse import quote, urlencode
 
 import msgspec
@@ -8,15 +7,12 @@ from msgspec import Struct
 
 from logmq.model import check_topic_name
 
-A = TypeVar("A")
-B = TypeVar("B")
-
 
 class Query(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The parameters of a call: the fields define their names, types, bounds and defaults."""
 
 
-class HttpRequest(Struct, Generic[A], frozen=True):
+class HttpRequest[A](Struct, frozen=True):
     """A request that is ready to be sent. `answer` is the type of the response; None if it is not JSON."""
 
     method: str
@@ -24,12 +20,12 @@ class HttpRequest(Struct, Generic[A], frozen=True):
     body: bytes
     answer: type[A] | None
 
-    def with_answer(self, kind: type[B]) -> HttpRequest[B]:
+    def with_answer[B](self, kind: type[B]) -> HttpRequest[B]:
         """A copy of the request whose response is decoded as another type, such as `dict` to keep all that was sent."""
         return HttpRequest(self.method, self.target, self.body, kind)
 
 
-class Call(Struct, Generic[A], frozen=True):
+class Call[A](Struct, frozen=True):
     """One call of the API. `body` and `answer` are None if there is none, or if it is not JSON."""
 
     method: str

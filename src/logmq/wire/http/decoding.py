@@ -7,17 +7,15 @@ enumerations, which are kept as strings.
 from enum import Enum
 from functools import cache
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin
+from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
 import msgspec
 from msgspec import Raw, Struct, UnsetType
 
-A = TypeVar("A")
-
 _fields_of = cache(msgspec.structs.fields)
 
 
-def decode_answer(data: bytes | Raw, kind: type[A]) -> A:
+def decode_answer[A](data: bytes | Raw, kind: type[A]) -> A:
     """Decode a response, or a part of one. Raises: msgspec.DecodeError: no broker would send this."""
     try:
         return msgspec.json.decode(data, type=kind)

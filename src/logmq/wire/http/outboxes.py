@@ -1,6 +1,6 @@
 """The calls about outboxes: the reports of their relays, and what operators see and change."""
 
-from typing import Annotated, Literal, TypeAlias
+from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
@@ -47,7 +47,7 @@ class WantedLook(Struct, frozen=True):
     ticket: int
 
 
-Finding: TypeAlias = Literal["none", "rows", "refused"]
+Finding = Literal["none", "rows", "refused"]
 
 
 class Look(Struct, frozen=True):

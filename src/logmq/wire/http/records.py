@@ -1,7 +1,7 @@
 """The calls that read records, and the form in which responses contain them."""
 
 from binascii import a2b_base64
-from typing import Annotated, Any, Literal, TypeAlias
+from typing import Annotated, Any, Literal
 
 from msgspec import UNSET, Meta, Raw, Struct, UnsetType, field
 
@@ -20,7 +20,7 @@ from logmq.model import KeyHash
 from logmq.wire.conditions import LastIs, SeenOffsets
 from logmq.wire.http.call import Call, Query
 
-Values: TypeAlias = Literal["text", "json"]
+Values = Literal["text", "json"]
 """How values are returned: as strings, or as JSON if they are JSON."""
 Partition = Annotated[int, Meta(ge=0, lt=PARTITION_COUNT_MAX, description="the number of the partition")]
 

@@ -5,7 +5,7 @@ the name of its topic.
 """
 
 from collections.abc import Sequence
-from typing import Annotated, Literal, TypeAlias
+from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
@@ -17,7 +17,7 @@ from logmq.wire.job_state import CANCELLED_BY_DEFAULT, RETRIED_BY_DEFAULT, Count
 
 DEFAULT_GROUP = "tasks"
 
-SearchedState: TypeAlias = Literal[CountedState, "done", "cancelled", "expired", "duplicate", "acknowledged", "retried"]
+SearchedState = Literal[CountedState, "done", "cancelled", "expired", "duplicate", "acknowledged", "retried"]
 """A search cannot find a `finished` job, since such a job has no record."""
 
 _TIME_MAX_MS = 1 << 53

@@ -1,6 +1,6 @@
 """The calls about a tree of jobs, which is named by its group and the uuid of its root."""
 
-from typing import Annotated, Literal, TypeAlias
+from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
@@ -8,7 +8,7 @@ from logmq.limits import HTTP_READ_TIME_MAX_MS
 from logmq.wire.http.call import Call, Query
 from logmq.wire.http.queues import JobCount
 
-TreeState: TypeAlias = Literal["running", "cancelling", "done", "failed", "cancelled"]
+TreeState = Literal["running", "cancelling", "done", "failed", "cancelled"]
 
 _PATH = "/groups/{group}/trees/{root}"
 

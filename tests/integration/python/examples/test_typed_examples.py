@@ -7,6 +7,7 @@ from textwrap import dedent
 
 import pytest
 from tests.needs import ROOT
+from tests.support.type_checkers import check_types, with_each_checker
 
 _EXAMPLE = re.compile(r"(?:\bas\s`([\w/]+)\.py`[^`]*\n\n)?^( *)```python\n(.*?)```", re.DOTALL | re.MULTILINE)
 _FRAGMENT_HEAD = "# pyright: reportUndefinedVariable=false, reportAssignmentType=false\n"
@@ -34,3 +35,16 @@ def test_the_examples_pass_pyright(tmp_path):
     command = ["pyright", "--pythonpath", sys.executable]
     ended = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert ended.returncode == 0, ended.stdout + ended.stderr
+
+
+@with_each_checker
+def test_a_record_job_or_task_of_a_subclass_is_one_of_its_base_class(checker, tmp_path):
+    names = ("Record", "Job", "AsyncJob", "JobInfo", "TaskStatus", "TaskJob", "AsyncTaskJob")
+    kinds = [f"{name}[{{}}]" for name in names] + ["Task[[], {}]", "AsyncTask[[], {}]"]
+    lines = ["import logmq"]
+    for number, kind in enumerate(kinds):
+        narrow, wide = f"logmq.{kind.format('int')}", f"logmq.{kind.format('object')}"
+        lines.append(f"def widen_{number}(value: {narrow}) -> {wide}: return value")
+        lines.append(f"def narrow_{number}(value: {wide}) -> {narrow}: return value  # wrong")
+
+    check_types(checker, "\n".join(lines), tmp_path)

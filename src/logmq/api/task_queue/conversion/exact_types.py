@@ -28,7 +28,7 @@ _EXACT_AS_FLOAT = range(-(2**53), 2**53)
 _USUAL_DAYS = range(-1_000_000, 1_000_000)
 _MINUTE = timedelta(minutes=1)
 
-_Check = Callable[[Any, TypePlan, list[bytes], int], bool]
+type _Check = Callable[[Any, TypePlan, list[bytes], int], bool]
 """Takes a value, its plan, the marks of the keys so far, and the depth. Returns whether JSON keeps the value."""
 
 

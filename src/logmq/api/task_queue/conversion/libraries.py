@@ -199,5 +199,5 @@ class Pydantic:
             raise ValueError("a secret within it would be lost in JSON")
 
 
-Library = Msgspec | Pydantic
+type Library = Msgspec | Pydantic
 """What converts one annotation. Its `load` reads all of its `formats`."""

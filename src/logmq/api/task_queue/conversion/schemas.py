@@ -9,7 +9,7 @@ from typing import Any
 from logmq.api.arguments.json_values import is_model
 from logmq.api.arguments.plans import ClassPlan, PlanCache, plan_of
 
-Node = dict[str, Any]
+type Node = dict[str, Any]
 """One step of a core schema, such as `{"type": "int", "gt": 0}`."""
 
 DATA_ENTRIES = frozenset({"config", "custom_error_context", "default", "expected", "members", "metadata"})

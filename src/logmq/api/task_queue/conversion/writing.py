@@ -46,7 +46,7 @@ class _ReadBack:
         return value
 
 
-_Attempt = Callable[[Library, Format, object, _ReadBack], Encoding]
+type _Attempt = Callable[[Library, Format, object, _ReadBack], Encoding]
 
 
 class Writer:

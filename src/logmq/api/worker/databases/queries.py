@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakSet, ref
 
 from logmq.api.worker.databases.servers import Cancellable
@@ -26,8 +26,6 @@ from logmq.diagnostics.log_relay import logger
 from logmq.runtime.clock import monotonic
 from logmq.runtime.pacing import Backoff
 from logmq.runtime.threads import unpatched
-
-T = TypeVar("T")
 
 _log = logger("logmq.jobs")
 
@@ -188,7 +186,7 @@ def watch_running_loop() -> None:
         loop.run_in_executor = run_in_executor
 
 
-def _call_for(caller: Caller, function: Callable[..., T], *arguments: object) -> T:
+def _call_for[T](caller: Caller, function: Callable[..., T], *arguments: object) -> T:
     outer = _this_thread.caller
     _this_thread.caller = caller
     try:

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import dropwhile
 from types import FrameType
-from typing import Any, NamedTuple, Protocol, TypeVar, cast
+from typing import Any, NamedTuple, Protocol, cast
 
 from asgiref.sync import async_to_sync
 
@@ -19,8 +19,6 @@ from logmq.api.worker.shared_loop.loops import Caller, Router
 from logmq.api.worker.stacks import Stack, task_stack, thread_stack, with_stack
 from logmq.api.worker.steps import end_steps, starting_run
 from logmq.runtime.threads import gevent_monkey, unpatched
-
-T = TypeVar("T")
 
 _BRIDGE_PACKAGES = ("asgiref", "threading")
 """An async function's thread waits in these, and runs the functions of `sync_to_async` from there."""
@@ -115,7 +113,7 @@ class SharedLoopCall:
         self._on_thread = _CallSite.here()
         return async_to_sync(self._await)(function) if is_async else function()
 
-    async def _await(self, function: Callable[[], Awaitable[T]]) -> T:
+    async def _await[T](self, function: Callable[[], Awaitable[T]]) -> T:
         self._on_loop = _CallSite.here()
         databases.watch_running_loop()
         self._task = cast("asyncio.Task[Any]", asyncio.current_task())

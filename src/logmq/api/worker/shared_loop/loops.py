@@ -21,7 +21,7 @@ from contextvars import Context, ContextVar, copy_context
 from functools import partial
 from math import inf
 from queue import SimpleQueue
-from typing import Any, NamedTuple, TypeVar, TypeVarTuple, cast
+from typing import Any, NamedTuple, cast
 from weakref import WeakKeyDictionary
 
 from asgiref.sync import sync_to_async
@@ -30,9 +30,6 @@ from logmq.api.worker.contexts import adopt_variables
 from logmq.api.worker.runner import reporting
 from logmq.diagnostics.log_relay import logger
 from logmq.runtime.clock import monotonic
-
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 
 _log = logger("logmq.django")
 
@@ -129,7 +126,7 @@ class SharedLoop(_EventLoop):
         self._replacing = threading.Lock()
         threading.Thread(target=self._serve, name="async-tasks", daemon=True).start()
 
-    def call_soon(
+    def call_soon[*Ts](
         self, callback: Callable[[*Ts], object], *arguments: *Ts, context: Context | None = None
     ) -> asyncio.Handle:
         """Schedule a callback. Each step of a task comes through here."""
@@ -311,7 +308,7 @@ class _WaitingThread(Executor):
         self._calls: SimpleQueue[Callable[[], object]] = SimpleQueue()
         self._ended: Future[Any] = Future()
 
-    def submit(self, function: Callable[..., T], /, *arguments: Any, **keywords: Any) -> Future[T]:
+    def submit[T](self, function: Callable[..., T], /, *arguments: Any, **keywords: Any) -> Future[T]:
         self._calls.put(partial(function, *arguments, **keywords))
         return self._ended
 

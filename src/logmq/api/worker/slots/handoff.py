@@ -11,18 +11,17 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from logmq.api.session.runner import Signal
 
-T = TypeVar("T")
 
 _IDLE_CHECK_S = 30.0
 """How often an idle thread checks for the end, in case it could not be woken."""
 
 
-class Handoff(Generic[T]):
+class Handoff[T]:
     """A queue for any number of threads. `new_signal` makes one that the calling thread can wait for."""
 
     def __init__(self, new_signal: Callable[[], Signal]) -> None:

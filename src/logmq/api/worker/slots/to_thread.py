@@ -16,12 +16,9 @@ from collections.abc import Callable
 from concurrent import futures
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import ContextVar
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from logmq.runtime.threads import ThreadPool
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 _THREAD_COUNT_MAX = min(32, (os.cpu_count() or 1) + 4)
 """As in asyncio's own pool."""
@@ -39,7 +36,7 @@ class DefaultPool(ThreadPoolExecutor):
         self._job_calls: dict[Future[Any], object] = {}
         """The unfinished calls for which the program has to wait, each with its job."""
 
-    def submit(self, function: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Future[T]:
+    def submit[**P, T](self, function: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Future[T]:
         """Start a call. The event loop calls this in the context of the task that waits for it."""
         if (job := calling_job.get(None)) is None:
             return super().submit(function, *arguments, **keywords)

@@ -9,7 +9,7 @@ from logmq.limits import KEY_INDEX_CACHE_SIZE_MAX
 from logmq.records.checksum import crc32c
 from logmq.storage.key_storage import KeyStorage
 
-_Part = tuple[RunName, range | None]
+type _Part = tuple[RunName, range | None]
 """Some blocks of a run, or its filter."""
 
 _OVERHEAD_SIZE = 400

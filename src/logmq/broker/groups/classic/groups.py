@@ -6,7 +6,7 @@ them.
 
 import asyncio
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import Any, Protocol, TypeVar, cast
+from typing import Any, Protocol, cast
 
 from logmq.broker.groups.caller import Caller
 from logmq.broker.groups.classic import membership
@@ -28,7 +28,6 @@ from logmq.model import TopicPartition
 
 _log = logger(__name__)
 
-T = TypeVar("T")
 
 _TURN_ANSWER_COUNT = 50
 """Members answered before other clients get their turn: each answer is sent on a connection of its own."""
@@ -152,7 +151,7 @@ class ClassicGroups(GroupType[ClassicGroup]):
         self._after_change(group)
         return results
 
-    async def _answer(self, name: str, ticket: asyncio.Future[T]) -> T:
+    async def _answer[T](self, name: str, ticket: asyncio.Future[T]) -> T:
         """Wait for the group's answer to a member. Raises: NotCoordinator: another broker has taken the group over."""
         self._tickets.add((name, ticket))
         try:

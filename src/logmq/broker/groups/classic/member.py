@@ -5,7 +5,6 @@ Times are in milliseconds.
 
 from collections import Counter
 from collections.abc import Collection, Hashable
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -17,7 +16,7 @@ _MEMBER_SIZE_FIXED = 1000
 _PROTOCOL_SIZE_FIXED = 200
 """The approximate memory in Python for an empty member and an empty protocol, in bytes."""
 
-Ticket: TypeAlias = Hashable
+type Ticket = Hashable
 """Identifies a request that waits for its answer. The coordinator creates it; the group only returns it."""
 
 

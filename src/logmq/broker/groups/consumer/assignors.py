@@ -8,7 +8,6 @@ Both are deterministic: they go through members and partitions in the order of t
 
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -26,10 +25,10 @@ class Subscriber(Struct, frozen=True):
     """Its partitions in the last assignment."""
 
 
-Assignment: TypeAlias = dict[str, frozenset[Owned]]
+type Assignment = dict[str, frozenset[Owned]]
 """Partitions by member id; each partition occurs once at most."""
 
-Assignor: TypeAlias = Callable[[Sequence[Subscriber], Mapping[int, int]], Assignment]
+type Assignor = Callable[[Sequence[Subscriber], Mapping[int, int]], Assignment]
 """Takes the members and the partition counts by topic id."""
 
 

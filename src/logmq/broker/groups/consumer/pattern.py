@@ -66,7 +66,7 @@ class _State:
     """`^` or `$` if the state can be left only at the beginning or the end of a name."""
 
 
-_Part = tuple[int, int]
+type _Part = tuple[int, int]
 """The first and the last state of a part of the automaton."""
 
 

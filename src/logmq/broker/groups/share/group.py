@@ -1,7 +1,6 @@
 """The members of a share group, as a state machine without I/O or a clock."""
 
 from collections.abc import Mapping
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -12,7 +11,7 @@ LEAVING_EPOCH = -1
 ASSIGNOR = "simple"
 """The name of Kafka's only assignor for share groups."""
 
-PartitionCounts: TypeAlias = Mapping[int, int]
+type PartitionCounts = Mapping[int, int]
 """An assignment: all partitions of these topics, by topic id."""
 
 

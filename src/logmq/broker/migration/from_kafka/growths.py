@@ -24,7 +24,7 @@ _LATE_RECORD_COUNT = 1000
 """So many records after a partition's last boundary are searched for late writes."""
 _HASH_RANGE = 1 << 32
 
-Sample = Collection[tuple[int, bytes]]
+type Sample = Collection[tuple[int, bytes]]
 """Keys with their partitions."""
 
 

@@ -40,7 +40,7 @@ _EXPIRING = (
     " the groups out with --exclude-group, and run the command again"
 )
 
-Advance = Callable[[int, int], None]
+type Advance = Callable[[int, int], None]
 """Called with the numbers of offsets and of records that have just been copied."""
 
 

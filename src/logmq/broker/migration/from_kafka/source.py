@@ -12,15 +12,12 @@ import sys
 import time
 from collections.abc import Callable, Mapping
 from itertools import count
-from typing import TypeVar
 
 from logmq.broker.migration.from_kafka.admin import Admin
 from logmq.broker.migration.from_kafka.errors import SourceUnreachable, TemporaryRefusal
 from logmq.errors import LogMQError, MigrationRefused
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.runtime.pacing import Backoff
-
-T = TypeVar("T")
 
 PATIENCE_S = 60.0
 """For how long a question is repeated. Kafka notices a dead broker after nine seconds, and then elects new leaders."""
@@ -53,7 +50,7 @@ class Source:
         self._patience_s = patience_s
         self._has_answered = False
 
-    def ask(self, question: Callable[[Admin], T]) -> T:
+    def ask[T](self, question: Callable[[Admin], T]) -> T:
         """Call `question`, which must be picklable, until it succeeds. Raises: MigrationRefused, InvalidConfig."""
         began_s = SYSTEM_CLOCK.monotonic()
         backoff = Backoff(_PAUSE_S, _PAUSE_MAX_S)
@@ -72,7 +69,7 @@ class Source:
             time.sleep(backoff.next_pause_s())
         raise AssertionError("the attempts have no end")
 
-    def ask_once(self, question: Callable[[Admin], T]) -> T:
+    def ask_once[T](self, question: Callable[[Admin], T]) -> T:
         """Call `question` in one child process. Raises: TemporaryRefusal, MigrationRefused, InvalidConfig."""
         request = pickle.dumps((self.client_properties, question))
         done = subprocess.run([sys.executable, "-P", "-m", __name__], input=request, capture_output=True, check=False)

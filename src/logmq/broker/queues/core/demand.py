@@ -9,7 +9,7 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from itertools import count
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 from logmq.errors import LogMQError
 from logmq.storage.waiters import set_outcome
@@ -17,7 +17,7 @@ from logmq.wire.jobs import Taken, TakeRequest
 
 _turns = count()
 
-RegisteredDemands: TypeAlias = dict["Demand", None]
+type RegisteredDemands = dict["Demand", None]
 """The demands that stay at a queue, including those of busy workers."""
 
 

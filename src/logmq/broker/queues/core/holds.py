@@ -12,7 +12,6 @@ topic would be enough to keep it from ever being erased.
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
-from typing import TypeAlias
 
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.queue import Queue
@@ -32,7 +31,7 @@ _PAUSE_SHARE = 1 / 6
 _FIRST_UPDATES_S = 5.0
 """For this long after a change of a queue's entry, as at the start, each call asks for the points of its topics."""
 
-PointsByOwner: TypeAlias = dict[str, dict[str, dict[int, int]]]
+type PointsByOwner = dict[str, dict[str, dict[int, int]]]
 """Release points by topic, group and partition."""
 
 

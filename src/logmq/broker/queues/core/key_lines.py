@@ -10,12 +10,11 @@ longer for a long line or for many keys. Keys with the same hash merely wait for
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
-from typing import TypeAlias
 
-Row: TypeAlias = tuple[int, ...]
+Row = tuple[int, ...]
 """Numbers of 64 bits without a sign."""
 
-_Block: TypeAlias = "list[array[int]]"
+type _Block = list[array[int]]
 """One array for each column. As tuples, a million rows would add 50 ms to a garbage collection."""
 
 _BLOCK_COUNT = 512

@@ -10,14 +10,13 @@ joined, such as a dead job that is sent back.
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Set
 from itertools import filterfalse, takewhile
-from typing import TypeAlias
 
 from logmq.broker.queues.core.key_lines import KeyLines, Row
 from logmq.broker.queues.state.fact_lists import KeyHashes
 from logmq.broker.queues.state.job_list import NEVER, Columns
 from logmq.broker.queues.state.values import Range
 
-Keys: TypeAlias = dict[int, bytes | None]
+type Keys = dict[int, bytes | None]
 """The keys of some messages, by their ascending offsets."""
 
 _IN_TURN = 1 << 63

@@ -7,12 +7,10 @@ An operation tells nobody what it has done. Each part of a queue listens for the
 
 from collections import defaultdict
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from logmq.broker.queues.state.changes import Change
 from logmq.broker.queues.storing.state_log import StateLog
-
-C = TypeVar("C", bound=Change)
 
 
 class StateOwner:
@@ -27,14 +25,14 @@ class StateOwner:
         self._before: defaultdict[type, tuple[Callable[[Any], object], ...]] = defaultdict(tuple)
         self._after: defaultdict[type, tuple[Callable[[Any], object], ...]] = defaultdict(tuple)
 
-    def before(self, kind: type[C], listener: Callable[[C], object]) -> None:
+    def before[C: Change](self, kind: type[C], listener: Callable[[C], object]) -> None:
         """Call `listener` just before each change of this kind is applied, while the old state can still be read.
 
         The listener may apply changes of its own, but only to other jobs than those in the change.
         """
         self._before[kind] += (listener,)
 
-    def after(self, kind: type[C], listener: Callable[[C], object]) -> None:
+    def after[C: Change](self, kind: type[C], listener: Callable[[C], object]) -> None:
         """Call `listener` just after each change of this kind has been applied.
 
         Changes that the listener applies are stored with the same commit.

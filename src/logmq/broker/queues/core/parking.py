@@ -14,7 +14,6 @@ stored, and is parked from there. It returns to the gate too, for a new place.
 
 from collections.abc import Callable, Iterator
 from math import ceil
-from typing import TypeAlias
 
 from logmq.broker.queues.core.chains import Chains
 from logmq.broker.queues.core.outcomes import Outcomes
@@ -30,7 +29,7 @@ from logmq.limits import PARKED_TASKS_MAX
 from logmq.wire.job_records import task_in
 from logmq.wire.jobs import JobId, WorkerProfile
 
-JobsByKey: TypeAlias = dict[ParkingKey, list[int]]
+type JobsByKey = dict[ParkingKey, list[int]]
 """Ascending offsets in one partition."""
 
 _CALLS_PER_ROUND = 60

@@ -11,7 +11,6 @@ Like the chains, this is not stored. A child that runs after a tree needs every 
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator
-from typing import TypeAlias
 
 from logmq.broker.queues.gate.dependencies import Dependencies
 from logmq.broker.queues.gate.jobs import Source
@@ -19,8 +18,8 @@ from logmq.broker.queues.gate.tree_cycles import break_tree_cycles
 from logmq.runtime.clock import Clock
 from logmq.runtime.turns import Turns
 
-_Job: TypeAlias = tuple[Source, int]
-_Followers: TypeAlias = dict[_Job, list[_Job]]
+_Job = tuple[Source, int]
+type _Followers = dict[_Job, list[_Job]]
 """For each child that is the first of its key, the parents that it holds up."""
 
 _STEPS_PER_TURN = 500

@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from functools import partial
 from itertools import islice
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from logmq.broker.queues.gate.jobs import Source
 from logmq.broker.queues.gate.verdicts import Verdict, verdict_on, verdict_on_found, verdict_on_missing
@@ -26,8 +26,6 @@ from logmq.limits import JOB_PARENT_WAIT_MS
 from logmq.runtime.clock import Clock
 from logmq.wire.trees import ALL_OUTBOXES
 
-C = TypeVar("C", bound=Hashable)
-
 STEP_COUNT = 500
 """Parents that are looked up together."""
 _DAMAGE_PAUSE_MS = 5_000
@@ -35,7 +33,7 @@ _DAMAGE_PAUSE_MS = 5_000
 _DAMAGED_PER_PAUSE = 25_000
 
 
-class ParentWatch(Generic[C]):
+class ParentWatch[C: Hashable]:
     """The parents that have not ended, with their children of type `C`. Not thread-safe."""
 
     def __init__(

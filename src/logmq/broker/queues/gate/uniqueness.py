@@ -34,7 +34,7 @@ _HASH_SIZE = 8
 _BUCKET_COUNT = 1 << 13
 _FORERUNNERS_MAX = 10_000
 
-Scope = tuple[bytes | None, Queue | None]
+type Scope = tuple[bytes | None, Queue | None]
 """Which jobs can be merged into one: those with its call, in its own queue or with None in any."""
 
 

@@ -18,7 +18,7 @@ from logmq.broker.queues.state.values import Range
 from logmq.errors import LogMQError
 from logmq.limits import QUEUE_RETRY_S
 
-ReadKeys = Callable[[int, list[int]], Awaitable[Keys]]
+type ReadKeys = Callable[[int, list[int]], Awaitable[Keys]]
 """Reads the keys of the messages at these offsets of a partition, as `DeadLetters.keys` does."""
 
 _KEYS_AT_ONCE = 2_000

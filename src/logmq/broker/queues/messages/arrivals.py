@@ -49,10 +49,10 @@ class Arrival(Struct, frozen=True):
     """None if there are no messages."""
 
 
-ReadArrival = Callable[[TopicMetadata, int, int], Arrival | None]
+type ReadArrival = Callable[[TopicMetadata, int, int], Arrival | None]
 """Takes a topic, the index of a partition and an offset, and returns what `TopicEnds.read` does."""
 
-Receive = Callable[[Collection[int], ReadArrival], bool]
+type Receive = Callable[[Collection[int], ReadArrival], bool]
 """Takes the partitions that have had commits. Returns False if the queue has to read their messages from the log."""
 
 

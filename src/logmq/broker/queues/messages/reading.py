@@ -436,9 +436,9 @@ def _split(header: BatchHeader, batch: bytes, size_max: int, positions: array[in
     return Split(header, body_of(header, batch, size_max), positions)
 
 
-_Source = tuple[int, int]
+type _Source = tuple[int, int]
 """The id of a topic and the index of a partition."""
-_Origin = tuple[_Source, int | None]
+type _Origin = tuple[_Source, int | None]
 """A partition, and the compaction version that it had before some of its messages were read."""
 
 

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Sequence
 from functools import reduce
 from operator import attrgetter
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from logmq.broker.queues.messages.reading import Window
 from logmq.broker.queues.messages.split import Split, body_of, reason_for
@@ -156,7 +156,7 @@ class Message(NamedTuple):
         return self.first_offset + 1
 
 
-Found: TypeAlias = Run | RankedRun | KeyedRun | Message | UnreadableBatch
+type Found = Run | RankedRun | KeyedRun | Message | UnreadableBatch
 
 
 async def scan(window: Window, unread: Range, *, needs_keys: bool) -> AsyncIterator[tuple[list[Found], int]]:

@@ -16,7 +16,6 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import TypeAlias
 
 from logmq.broker.consuming.records import size_of
 from logmq.broker.queues.operations.queues import Queues
@@ -27,7 +26,7 @@ from logmq.runtime.transit import Share, Transit
 from logmq.wire.jobs import JobId, JobReport
 from logmq.wire.key_messages import JobNews, NewJobWatch
 
-_QueueName: TypeAlias = tuple[str, str]
+type _QueueName = tuple[str, str]
 """A group and a topic."""
 
 _PASSING = (UnknownGroup, UnknownQueue, RetriableError, Unavailable)

@@ -43,7 +43,7 @@ WAIT_SLICE_MS = 10_000
 _TAKE_TIME_S = 0.05
 """What a take may need to lock its jobs in a cluster, where it asks the leaders of their partitions."""
 
-Acknowledged = Callable[[list[LogMQError | None] | LogMQError], None]
+type Acknowledged = Callable[[list[LogMQError | None] | LogMQError], None]
 
 
 class WorkerOperations:

@@ -10,7 +10,6 @@ from collections.abc import AsyncIterator, Sequence
 from copy import copy
 from itertools import groupby, islice
 from operator import attrgetter, itemgetter
-from typing import TypeAlias
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -41,7 +40,7 @@ _CELLS_PER_TURN = 500
 _TASKS_PER_TURN = 10
 _INTERVALS_PER_TURN = 5
 
-Cells: TypeAlias = list[tuple[int, Slot, Cell]]
+type Cells = list[tuple[int, Slot, Cell]]
 """Each with the start of its interval."""
 
 

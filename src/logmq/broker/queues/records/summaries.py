@@ -10,7 +10,6 @@ from bisect import bisect_right
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing, suppress
 from math import inf
-from typing import TypeAlias
 
 from msgspec.structs import replace
 
@@ -35,7 +34,7 @@ _RECORDS_PER_TURN = 200
 _REPEAT_DISTANCE = 10_000
 """A move that was repeated after a crash has fewer records than this."""
 
-_Step: TypeAlias = tuple[list[StoredEnd], int]
+type _Step = tuple[list[StoredEnd], int]
 """Some records, and the offset after them."""
 
 

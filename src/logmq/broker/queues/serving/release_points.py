@@ -9,7 +9,7 @@ Nothing here is stored. `core/holds.py` takes the points to the leaders of those
 """
 
 from functools import partial
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from logmq.broker.queue_topics import results_topic
 from logmq.broker.queues.core.holds import may_delete
@@ -22,7 +22,7 @@ from logmq.errors import LogMQError
 from logmq.limits import UNRELEASED_TIME_MAX_MS
 from logmq.model import TopicPartition
 
-Points: TypeAlias = dict[str, dict[int, int]]
+type Points = dict[str, dict[int, int]]
 """Offsets by topic and partition."""
 
 _SIZE_STEP_MS = 1_000

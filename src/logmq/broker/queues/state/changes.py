@@ -5,7 +5,6 @@ fields go at the end, with a default, so that stored rows stay readable. For the
 """
 
 from collections.abc import Mapping
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -285,5 +284,5 @@ class SnoozesKept(QueueNote, frozen=True):
     reasons: list[tuple[JobId, str]]
 
 
-Tagged: TypeAlias = Sought | Locked | Requeued | Finished | Failed | Moving | Buried | Purged
-Change: TypeAlias = Tagged | Untagged
+Tagged = Sought | Locked | Requeued | Finished | Failed | Moving | Buried | Purged
+type Change = Tagged | Untagged

@@ -18,11 +18,11 @@ from collections.abc import Iterable, Iterator, Sequence, Set
 from heapq import heappop, heappush
 from itertools import count
 from operator import attrgetter
-from typing import Any, TypeAlias
+from typing import Any
 
 NEVER = (1 << 63) - 1
 
-Entry: TypeAlias = tuple[int, int, int]
+type Entry = tuple[int, int, int]
 """A job's offset, value and attempts. For a waiting job, the value is when it is due. For facts, see fact_lists.py."""
 
 _BLOCK_COUNT = 512

@@ -7,7 +7,6 @@ finished, which takes no memory, or in a gap that is still unread, or in exactly
 from collections import defaultdict
 from collections.abc import Iterable
 from operator import attrgetter
-from typing import TypeAlias
 
 from logmq.broker.queues.state.facts import JobFacts, Lifetime
 from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, JobList
@@ -17,7 +16,7 @@ from logmq.broker.queues.state.values import Anchor, Destination, Failure, Lock,
 from logmq.broker.queues.state.zones import Zone, append_zone, zones_within
 from logmq.wire.jobs import JobState
 
-Jobs: TypeAlias = JobList | RankedList
+type Jobs = JobList | RankedList
 
 _LIVING = (Lifetime.UNTIL_FAILED, Lifetime.UNTIL_BURIED)
 _has_values = attrgetter("count")

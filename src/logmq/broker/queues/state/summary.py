@@ -11,7 +11,7 @@ snapshot consists of updates too. These are MessagePack arrays: a new field goes
 from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import pairwise
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -20,7 +20,7 @@ from logmq.broker.queues.state.values import Range
 from logmq.wire.failure_causes import Cause, Chain
 from logmq.wire.jobs import JOB_BUCKETS_S, JobId
 
-Fate: TypeAlias = Literal["retrying", "dead", "finished"]
+Fate = Literal["retrying", "dead", "finished"]
 """What has become of a job whose last attempt failed. One that fails without a dead letter is finished."""
 
 _BUCKETS_MS = [1000 * seconds for seconds in JOB_BUCKETS_S]

@@ -4,15 +4,12 @@ They are stored as MessagePack arrays, so a new field goes at the end and has a 
 """
 
 from collections.abc import Iterator
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple
 
 from msgspec import Struct
 
 from logmq.wire.job_records import RecordOutcome
 from logmq.wire.jobs import JobId, Outcome
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 RESULTS_LOG = -1
 
@@ -249,13 +246,13 @@ class Move(Struct, frozen=True, array_like=True):
     epoch: int
 
 
-Place: TypeAlias = tuple[int, int]
+type Place = tuple[int, int]
 """A partition and an offset. It equals the `JobId`, which takes much longer to make."""
-JobKeys: TypeAlias = tuple[str | None, JobId | None]
+type JobKeys = tuple[str | None, JobId | None]
 """The uuid and the id by which a message is found."""
 
 
-def in_pieces(items: dict[K, V], count: int = _ITEMS_PER_ROW) -> Iterator[dict[K, V]]:
+def in_pieces[K, V](items: dict[K, V], count: int = _ITEMS_PER_ROW) -> Iterator[dict[K, V]]:
     """The items that a dictionary has now, with `count` of them for each row of a snapshot."""
     keys = list(items)
     values = list(items.values())

@@ -61,7 +61,7 @@ Row = Created | Deleted | Tagged | Scanned | SnapshotStart | SnapshotEnd
 _encode = msgspec.msgpack.Encoder().encode
 decode_row = msgspec.msgpack.Decoder(Row).decode
 
-Stored = Callable[[LogMQError | None], None]
+type Stored = Callable[[LogMQError | None], None]
 """Called when changes are durable, or with the reason why they may not be."""
 
 QUEUE_SHARING_DELAY_S = 0.005

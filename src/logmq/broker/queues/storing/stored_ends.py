@@ -18,7 +18,6 @@ copy in milliseconds. Only the lookups of parents and duplicates use it.
 import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from typing import TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -88,7 +87,7 @@ class Enqueued(msgspec.Struct, frozen=True, gc=False):
 
 _UNKNOWN = Enqueued()
 
-Messages: TypeAlias = Mapping[Place, Enqueued]
+type Messages = Mapping[Place, Enqueued]
 
 
 class StoredEnd(msgspec.Struct, gc=False):

@@ -12,7 +12,6 @@ from collections.abc import AsyncIterator, Iterable, Sequence
 from heapq import nlargest
 from itertools import groupby
 from operator import itemgetter
-from typing import TypeAlias
 
 from logmq.broker.consuming.records import size_of
 from logmq.broker.queues.letters.dead_letters import reason_in
@@ -50,7 +49,7 @@ _PLAIN_OFFSETS_PER_JOB = 50
 """The offsets of a plain topic count bytes."""
 
 
-Place: TypeAlias = tuple[int, ...]
+type Place = tuple[int, ...]
 """Where a search continues in a log. The last number is the offset before which it does."""
 
 

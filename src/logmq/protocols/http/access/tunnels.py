@@ -15,9 +15,9 @@ from logmq.wire.tunnel import BROKER_PARAMETER, PATH, Tunnel
 
 HAND_OVER = "logmq.hand_over"
 """An ASGI extension of WebSockets: their transport, and their `Accept`."""
-Accept = Callable[[], bool]
+type Accept = Callable[[], bool]
 """Completes the handshake, and leaves the transport to the caller. Returns False if the client has gone."""
-OpenTunnel = Callable[[str, list[tuple[bytes, bytes]], asyncio.Transport, Accept], Awaitable[None]]
+type OpenTunnel = Callable[[str, list[tuple[bytes, bytes]], asyncio.Transport, Accept], Awaitable[None]]
 """Serves a client that wants the broker at this address, or any if that is empty. It gets the headers too.
 
 Raises: LogMQError.

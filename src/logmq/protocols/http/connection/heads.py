@@ -2,11 +2,10 @@
 
 import re
 from collections.abc import Sequence
-from typing import TypeAlias
 
 from logmq.protocols.http.problems import MalformedRequest, NotImplementedHere, WrongVersion
 
-Headers: TypeAlias = Sequence[tuple[bytes, bytes]]
+type Headers = Sequence[tuple[bytes, bytes]]
 """Names in lower case and values."""
 
 _ABSOLUTE = re.compile(rb"https?://([^/?#]*)", re.IGNORECASE)

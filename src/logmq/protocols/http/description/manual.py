@@ -8,10 +8,10 @@ import re
 import shlex
 from collections.abc import Iterable
 from html import escape
-from typing import Any, TypeAlias
+from typing import Any
 from urllib.parse import quote
 
-Node: TypeAlias = dict[str, Any]
+type Node = dict[str, Any]
 
 BASE = "http://broker.invalid"
 """Replaced by the URL at which the page is requested."""

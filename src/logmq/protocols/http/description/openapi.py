@@ -4,7 +4,7 @@ import inspect
 import re
 from collections.abc import Iterable, Sequence
 from http import HTTPStatus
-from typing import Any, TypeAlias
+from typing import Any
 
 from logmq.protocols.http.access.sessions import OPEN_PATHS
 from logmq.protocols.http.calls.api_route import ApiRoute
@@ -16,7 +16,7 @@ from logmq.protocols.http.rest_proxy.errors import ErrorAnswer
 from logmq.version import __version__
 from logmq.wire.http.problems import Problem
 
-Node: TypeAlias = dict[str, Any]
+type Node = dict[str, Any]
 
 _NO_CONTENT = frozenset({204, 304})
 _ABOUT = (

@@ -22,7 +22,7 @@ from logmq.storage.engine import Node
 _WITH_BODY = frozenset({"PUT", "POST"})
 _CHANGES = _WITH_BODY | {"DELETE"}
 
-_Endpoint = Callable[[Request], Awaitable[Response]]
+type _Endpoint = Callable[[Request], Awaitable[Response]]
 
 
 def streams_of(request: Request) -> Streams:

@@ -9,7 +9,7 @@ import msgspec
 
 from logmq.peers.link import Procedure
 
-Headers = list[tuple[bytes, bytes]]
+type Headers = list[tuple[bytes, bytes]]
 
 
 class ForwardedRequest(msgspec.Struct, frozen=True, array_like=True):

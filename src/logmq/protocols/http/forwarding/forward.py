@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response, StreamingResponse
@@ -28,8 +28,6 @@ from logmq.storage.engine import Node
 
 _KEPT_HERE = frozenset({b"authorization", b"cookie", b"connection", b"content-length", b"transfer-encoding", b"expect"})
 """Headers about the client's connection, or with its credentials."""
-
-T = TypeVar("T")
 
 
 async def forward(request: Request, body: bytes, node: Node, peer_client: PeerClient) -> Response:
@@ -62,7 +60,7 @@ def _forwarded_request(request: Request) -> ForwardedRequest:
     )  # fmt: skip
 
 
-async def _unless_disconnected(request: Request, call: Coroutine[Any, Any, T]) -> T:
+async def _unless_disconnected[T](request: Request, call: Coroutine[Any, Any, T]) -> T:
     """Wait for a response as long as the client is connected. Raises: ClientDisconnect."""
     task, disconnect = asyncio.ensure_future(call), asyncio.ensure_future(wait_for_disconnect(request.receive))
     try:

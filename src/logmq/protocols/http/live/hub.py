@@ -42,7 +42,7 @@ class Selection(NamedTuple):
         return LiveReader(context, self.topic, positions, view=self.view, format=self.format, rate_max=self.rate_max)
 
 
-_Key = tuple[int, int | None, RecordView, int | None, str]
+type _Key = tuple[int, int | None, RecordView, int | None, str]
 
 
 class Hub:

@@ -179,7 +179,7 @@ class BrokerCollector:
         yield _gauge("logmq_recovery_repaired_indexes", found.repaired_indexes)
 
 
-_Series = Iterable[tuple[tuple[str, ...], float]]
+type _Series = Iterable[tuple[tuple[str, ...], float]]
 """Label values, in the family's order, and the value."""
 
 

@@ -13,7 +13,6 @@ import base64
 import re
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -31,8 +30,6 @@ from logmq.runtime.transit import Share
 from logmq.wire.conditions import LastIs
 from logmq.wire.http.records import split_seen, tag_of
 from logmq.wire.key_layouts import lost_message
-
-T = TypeVar("T")
 
 _TAG = re.compile(r"[0-9]{1,9}-[0-9]{1,18}(-[0-9]{1,19})?")
 
@@ -55,7 +52,7 @@ def tagged_record(key: bytes, tag: str) -> LastIs:
     return LastIs(key, partition, offset, time[0] if time else None, seen)
 
 
-async def read_path(broker: BrokerCore, name: str, key: bytes, read: Callable[[KeyPath], Awaitable[T]]) -> T | None:
+async def read_path[T](broker: BrokerCore, name: str, key: bytes, read: Callable[[KeyPath], Awaitable[T]]) -> T | None:
     """Repeat `read` until no keys have moved during it. None if the topic still waits for its first message.
 
     Raises: UnknownTopic, ValuesOnly, Throttled, and as `read`.

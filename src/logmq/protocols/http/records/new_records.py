@@ -12,7 +12,6 @@ Records can be sent as the broker returns them and as `logmq consume` prints the
 
 import re
 from collections.abc import Callable, Sequence
-from typing import TypeAlias
 
 import msgspec
 from msgspec import Raw
@@ -25,7 +24,7 @@ from logmq.records.json_input import MISSING_VALUE, seconds_problem
 from logmq.wire.http.producing import NO_TEXT, Header, NewRecord, ProduceQuery
 from logmq.wire.http.records import Base64
 
-FieldNames: TypeAlias = Callable[[int], str]
+type FieldNames = Callable[[int], str]
 """Returns the prefix of a record's field names in problems, by the record's number."""
 
 

@@ -1,7 +1,7 @@
 """Reads the registry's requests. As in Confluent's registry, unknown parameters and fields are ignored."""
 
 import re
-from typing import Any, TypeVar
+from typing import Any
 from uuid import UUID
 
 import msgspec
@@ -22,8 +22,6 @@ from logmq.protocols.http.requests.bodies import decoded, json_of
 from logmq.schemas.limits import REFERENCES_MAX
 from logmq.wire.acl import Operation, ResourceType
 from logmq.wire.http.registry import LATEST, NUMBER_MAX, ErrorCode, Metadata, NewSchema, RuleSet
-
-T = TypeVar("T")
 
 _NEW_SCHEMA = msgspec.json.Decoder(NewSchema, strict=False)  # some clients put numbers in quotes
 _OBJECT = msgspec.json.Decoder(dict[str, Any] | None)
@@ -121,7 +119,7 @@ def range_of(request: Request) -> tuple[int, int]:
     return offset, limit if limit > 0 else NUMBER_MAX
 
 
-def paged(request: Request, items: list[T]) -> list[T]:
+def paged[T](request: Request, items: list[T]) -> list[T]:
     """The part of a list that the parameters ask for."""
     offset, limit = range_of(request)
     return items[offset : offset + limit]

@@ -3,7 +3,7 @@
 import asyncio
 import re
 from collections.abc import AsyncIterable, AsyncIterator, Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import parse_qsl
 
 import msgspec
@@ -26,23 +26,18 @@ from logmq.records.json_input import syntax_problem
 from logmq.values.text import NotText, decode_text
 from logmq.wire.http.call import Query
 
-T = TypeVar("T")
-
 JSON = "application/json"
 EVENTS = "text/event-stream"
 _HELD = "logmq.body"
 _STRING = re.compile(rb'"(?:[^"\\]++|\\.)*+"?', re.DOTALL)
 
 
-Q = TypeVar("Q", bound=Query)
-
-
-def query_of(request: HTTPConnection, kind: type[Q]) -> Q:
+def query_of[Q: Query](request: HTTPConnection, kind: type[Q]) -> Q:
     """The parameters of the request. Raises: InvalidInput."""
     return decoded_query(request.scope["query_string"], kind)
 
 
-def decoded_query(query: bytes, kind: type[Q]) -> Q:
+def decoded_query[Q: Query](query: bytes, kind: type[Q]) -> Q:
     """The parameters in a query string. Raises: InvalidInput."""
     given = _parameters(query) if query else {}
     try:
@@ -159,7 +154,7 @@ def media_type_of(request: Request) -> str:
     return request.headers.get("content-type", "").partition(";")[0].strip().lower()
 
 
-async def json_of(request: Request, decoder: msgspec.json.Decoder[T], item_count_max: int = HTTP_ITEMS_MAX) -> T:
+async def json_of[T](request: Request, decoder: msgspec.json.Decoder[T], item_count_max: int = HTTP_ITEMS_MAX) -> T:
     """The decoded body, unless it has too many values to decode quickly. Raises: InvalidInput, and as `body_of`."""
     data = utf8_of(await body_of(request))
     if data.count(b",") >= item_count_max and _STRING.sub(b"", data, HTTP_ITEMS_MAX).count(b",") >= item_count_max:
@@ -180,7 +175,7 @@ def wrong_encoding(error: NotText) -> InvalidInput:
     return InvalidInput(f"the body cannot be read: {error}; send text as UTF-8, and bytes as base64")
 
 
-def decoded(data: bytes, decoder: msgspec.json.Decoder[T]) -> T:
+def decoded[T](data: bytes, decoder: msgspec.json.Decoder[T]) -> T:
     """Decode JSON. Raises: InvalidInput."""
     try:
         return decoder.decode(data)

@@ -1,14 +1,14 @@
 """Keys and values embedded in a request: base64, any JSON, or text."""
 
 import binascii
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import msgspec
 from msgspec import Raw
 
 from logmq.protocols.http.problems import InvalidInput
 
-Embedding: TypeAlias = Literal["BINARY", "JSON", "STRING"]
+type Embedding = Literal["BINARY", "JSON", "STRING"]
 
 
 def embedded(given: Raw, kind: Embedding, name: str) -> bytes | None:

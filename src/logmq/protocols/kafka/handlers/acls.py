@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from enum import IntEnum
 from functools import cache
 from itertools import groupby
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from kio.schema.errors import ErrorCode
 
@@ -29,7 +29,6 @@ from logmq.wire.principals import Principal
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests
 
-M = TypeVar("M", bound=IntEnum)
 
 _ANY = 1
 _RESOURCE_TYPES = range(_ANY, 8)
@@ -238,13 +237,13 @@ def _fields_of(rule: Rule) -> Fields:
     }
 
 
-def _member(kind: type[M], number: int, what: str) -> M:
+def _member[M: IntEnum](kind: type[M], number: int, what: str) -> M:
     if number in tuple(kind) and kind(number) is not ResourceType.SUBJECT:
         return kind(number)
     raise ApiError(ErrorCode.invalid_request, f"Invalid {what}: {number}.")
 
 
-def _filter_member(kind: type[M], number: int, known: range, what: str) -> M | None:
+def _filter_member[M: IntEnum](kind: type[M], number: int, known: range, what: str) -> M | None:
     """The member that a filter asks for; None for any. Raises: ApiError; InvalidRule: no rule here has it."""
     if number not in known:
         raise _unknown(what, number)

@@ -33,7 +33,7 @@ from logmq.security.access import Operation, ResourceType
 if TYPE_CHECKING:
     from logmq.protocols.kafka import requests
 
-Commit = Callable[[dict[TopicPartition, StoredOffset], KafkaContext], Awaitable[ErrorCode]]
+type Commit = Callable[[dict[TopicPartition, StoredOffset], KafkaContext], Awaitable[ErrorCode]]
 """Stores offsets for the group that a request names."""
 
 _ABORTABLE_SINCE = 4

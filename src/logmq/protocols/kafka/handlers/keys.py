@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
@@ -25,7 +25,6 @@ from logmq.wire.key_messages import KeyRequest, KeyResponse, WatchRequest
 if TYPE_CHECKING:
     from logmq.broker.queues.operations.job_watcher import JobWatcher
 
-R = TypeVar("R")
 
 _TIME_MAX_S = 0.25
 """Half of the shortest time that a client waits. An index that is being built keeps its progress."""
@@ -152,7 +151,7 @@ def _watcher_of(context: KafkaContext) -> KeyWatcher:
     return watchers[context]
 
 
-def _request(frame: Frame, decoder: msgspec.msgpack.Decoder[R]) -> R:
+def _request[R](frame: Frame, decoder: msgspec.msgpack.Decoder[R]) -> R:
     """Decode the MessagePack body of one of LogMQ's own requests. Raises: BadFrame."""
     try:
         return decoder.decode(memoryview(frame.data)[frame.position :])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 from kio.schema.errors import ErrorCode
 
@@ -32,9 +32,8 @@ if TYPE_CHECKING:
 _BROKER_LOGGER, _CLIENT_METRICS = 8, 16
 _RESOURCE_TYPES = (Resource.TOPIC, Resource.BROKER, _BROKER_LOGGER, _CLIENT_METRICS, Resource.GROUP)
 
-R = TypeVar("R", bound="requests.AlteredResource")
 
-Changes = Mapping[str, str | None]
+type Changes = Mapping[str, str | None]
 """Settings with their new values; with None a setting follows the broker again."""
 
 _ACTIONS: Mapping[int, str] = {Resource.TOPIC: "topic.alter", Resource.GROUP: "group.alter"}
@@ -147,7 +146,7 @@ def _list_response(code: ErrorCode, resources: Iterable[Fields]) -> Fields:
 
 
 @dataclass(frozen=True, slots=True)
-class Alteration(Generic[R]):
+class Alteration[R: requests.AlteredResource]:
     """What an API makes of the settings in a request."""
 
     of_topic: Callable[[R, TopicMetadata, KafkaContext], Changes]
@@ -163,10 +162,11 @@ async def alter_configs(request: requests.AlterConfigs, context: KafkaContext) -
     IncrementalAlterConfigs has replaced it in newer clients. Source: KIP-133.
     """
     await context.catch_up()
-    return await _alter_all(request.resources, request.validate_only, context, _REPLACEMENT)
+    resources: Sequence[requests.ReplacedResource] = request.resources
+    return await _alter_all(resources, request.validate_only, context, _REPLACEMENT)
 
 
-async def _alter_all(
+async def _alter_all[R: requests.AlteredResource](
     resources: Sequence[R], validate_only: bool, context: KafkaContext, alteration: Alteration[R]
 ) -> Fields:
     """Change the settings of each resource in a request; with `validate_only` only check the changes."""
@@ -191,7 +191,9 @@ async def _alter_all(
     return {"responses": responses}
 
 
-async def _alter_topic(resource: R, validate_only: bool, context: KafkaContext, alteration: Alteration[R]) -> None:
+async def _alter_topic[R: requests.AlteredResource](
+    resource: R, validate_only: bool, context: KafkaContext, alteration: Alteration[R]
+) -> None:
     topic = context.broker.topics.get(resource.resource_name)
     if topic.internal:
         raise InternalTopic(topic.name)
@@ -202,7 +204,9 @@ async def _alter_topic(resource: R, validate_only: bool, context: KafkaContext, 
         await context.broker.topics.alter(topic.name, overrides=texts)
 
 
-async def _alter_group(resource: R, validate_only: bool, context: KafkaContext, alteration: Alteration[R]) -> None:
+async def _alter_group[R: requests.AlteredResource](
+    resource: R, validate_only: bool, context: KafkaContext, alteration: Alteration[R]
+) -> None:
     settings = context.broker.groups.settings
     own = {name: value for name, value in settings.own(resource.resource_name).items() if name != NAMED_BY}
     changes = alteration.of_group(resource, own)
@@ -222,7 +226,9 @@ def _authorize_alter(resource: requests.AlteredResource, context: KafkaContext) 
         context.access.require(Operation.ALTER_CONFIGS, ResourceType.CLUSTER)
 
 
-def _check_alterable(resource: R, context: KafkaContext, alteration: Alteration[R]) -> None:
+def _check_alterable[R: requests.AlteredResource](
+    resource: R, context: KafkaContext, alteration: Alteration[R]
+) -> None:
     """Check that the resource has settings that can change, each named once. Raises: ApiError.
 
     Resetting a setting of the broker is no error, since none was ever changed: Kafka's tools do so when partitions have
@@ -274,7 +280,8 @@ async def incremental_alter_configs(request: requests.IncrementalAlterConfigs, c
     Source: KIP-339.
     """
     await context.catch_up()
-    return await _alter_all(request.resources, request.validate_only, context, _ALTERATION)
+    resources: Sequence[requests.IncrementalResource] = request.resources
+    return await _alter_all(resources, request.validate_only, context, _ALTERATION)
 
 
 def _topic_changes(resource: requests.IncrementalResource, topic: TopicMetadata, context: KafkaContext) -> Changes:

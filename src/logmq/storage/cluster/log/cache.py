@@ -25,7 +25,7 @@ _READER_SILENCE_S = 10.0
 _READERS_MAX = 64
 """For each log. Beyond that, the one that has been silent for the longest time is forgotten."""
 
-_Key = tuple[str, int]
+type _Key = tuple[str, int]
 
 
 class CachedExtent:

@@ -3,7 +3,6 @@
 from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -26,8 +25,6 @@ from logmq.storage.cluster.formats import (
 from logmq.storage.compaction.due import Compacted
 from logmq.storage.engine import Appended, ProducerBatch
 from logmq.storage.producers import Producers
-
-E = TypeVar("E", bound=Entry)
 
 
 @dataclass(slots=True)
@@ -261,7 +258,7 @@ def with_spans(extents: Sequence[Extent]) -> list[Extent]:
     return [replace(one, span=spans[one.object]) if one.object in spans else one for one in extents]
 
 
-def redated(entry: E, change: DateChange) -> E:
+def redated[E: Entry](entry: E, change: DateChange) -> E:
     """An entry after a change of the date. Times keep their order, so a page's times still enclose all below it."""
 
     def moved(time_ms: int) -> int:

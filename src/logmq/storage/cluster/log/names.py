@@ -22,7 +22,7 @@ _NUMBERED = re.compile(r"([a-z]+/)([^/]+)/([0-9]+)")
 _IN_BLOCK = re.compile(r"(segments/)([^/]+)/[0-9]+/([0-9]+)-([0-9]+)-([0-9]+)-([0-9]+)(?:\.index)?")
 _MARKER = b"\n"
 
-Put = Callable[[str, bytes], Awaitable[None]]
+type Put = Callable[[str, bytes], Awaitable[None]]
 
 
 class Origin(NamedTuple):

@@ -23,7 +23,7 @@ from logmq.storage.cluster.formats import DateChange, Entry, Extent, MalformedOb
 from logmq.storage.cluster.log.lane import LaneLog, redated
 from logmq.storage.cluster.services.services import RETRY_MAX_S, RETRY_S, ObjectMissing, Objects, ServiceTimeout
 
-Opens = Callable[[Page], bool]
+type Opens = Callable[[Page], bool]
 
 
 class Pages:

@@ -82,7 +82,7 @@ from logmq.storage.cluster.services.services import KVStore, ObjectMissing, Obje
 KINDS = (WAL, SEGMENTS, PACKS, CHECKPOINTS)
 """The kinds of objects that lanes consist of."""
 
-Given = Mapping[str, Mapping[str, int]]
+type Given = Mapping[str, Mapping[str, int]]
 """The highest number that was used for an object, by incarnation and kind."""
 
 

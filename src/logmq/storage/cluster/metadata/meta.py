@@ -20,7 +20,7 @@ import json
 from base64 import urlsafe_b64encode
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -63,13 +63,12 @@ _START_TIME_MAX_S = 6.0
 _SAVE_TIME_MAX_S = 10.0
 """The time limit for saving a change in the object store. Other changes of topics wait behind it."""
 
-Fields = dict[str, Any]
-Change = Callable[[Fields, str | None], str | None]
+type Fields = dict[str, Any]
+type Change = Callable[[Fields, str | None], str | None]
 """Gets the counters, which it may increase, and a key's value, and returns the new one. None stands for no key."""
-TopicChange = Callable[[Fields, Fields | None], Fields | None]
+type TopicChange = Callable[[Fields, Fields | None], Fields | None]
 """Gets the counters, which it may increase, and a topic's fields, and returns the new ones. None means no topic."""
 _NO_ENTRIES: Mapping[str, str | None] = {}
-T = TypeVar("T")
 
 
 class _PolledTopic(NamedTuple):
@@ -594,7 +593,7 @@ class ClusterMeta:
             self._catalog.apply(counters[_VERSION], changes)
         return True
 
-    async def _persist(self, ask: Callable[[], Awaitable[T]]) -> T:
+    async def _persist[T](self, ask: Callable[[], Awaitable[T]]) -> T:
         """Repeat a request until it is answered. Raises: Unavailable, when the time is up."""
         try:
             async with asyncio.timeout(_TIME_MAX_S):
@@ -602,7 +601,7 @@ class ClusterMeta:
         except TimeoutError:
             raise Unavailable(f"timed out reading the metadata from {self._kv.name}") from None
 
-    async def _until_answered(self, read: Callable[[], Awaitable[T]]) -> T:
+    async def _until_answered[T](self, read: Callable[[], Awaitable[T]]) -> T:
         return await until_answered(read, on_failure=self._on_silence)
 
 

@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import parse_qs, unquote
 
 import grpc
@@ -40,7 +40,6 @@ from logmq.storage.cluster.services.services import ServiceRefused, ServiceTimeo
 
 _log = logger(__name__)
 
-T = TypeVar("T")
 
 TIMEOUT_S = 2.0
 """Timeout for one call, except the renewal of a lease."""
@@ -177,7 +176,7 @@ class Nodes:
         """The wait for each node that has not answered since a call timed out."""
         self._watches: set[asyncio.Timeout] = set()
 
-    async def ask(self, call: Callable[[EtcdNode], Awaitable[T]], number: int | None = None) -> T:
+    async def ask[T](self, call: Callable[[EtcdNode], Awaitable[T]], number: int | None = None) -> T:
         """Make a call to the node of this number, or the one to use now. Raises: ServiceTimeout.
 
         If etcd refuses its token, the call was not carried out, and is repeated once with a new token.
@@ -193,7 +192,7 @@ class Nodes:
             await shielded(self._logging_in)
         return await self._ask_once(call, number)
 
-    async def _ask_once(self, call: Callable[[EtcdNode], Awaitable[T]], number: int | None = None) -> T:
+    async def _ask_once[T](self, call: Callable[[EtcdNode], Awaitable[T]], number: int | None = None) -> T:
         """After most errors the next call goes to another node. Raises: ServiceTimeout."""
         number = self._asked if number is None else number
         node = self._nodes[number]
@@ -272,7 +271,7 @@ class Nodes:
         if number == self._asked:  # else a concurrent call has done so
             self._asked = (number + 1) % len(self._nodes)
 
-    async def ask_all(self, ask: Callable[[EtcdNode], Awaitable[T]]) -> T:
+    async def ask_all[T](self, ask: Callable[[EtcdNode], Awaitable[T]]) -> T:
         """Ask all nodes at once; returns the first answer, whose node is used from now on. Raises: ServiceTimeout."""
 
         async def ask_one(number: int) -> T:

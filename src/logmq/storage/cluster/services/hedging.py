@@ -10,13 +10,11 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Iterable
 from functools import partial
 from statistics import median
-from typing import Any, TypeVar
+from typing import Any
 
 from logmq.limits import KIB, MIB
 from logmq.model import Octets
 from logmq.storage.cluster.services.services import RETRY_MAX_S, Objects, ServiceTimeout
-
-T = TypeVar("T")
 
 HEDGE_AFTER_MIN_S = 0.5
 """No request is repeated sooner."""
@@ -73,7 +71,7 @@ class HedgedObjects:
         """Delete objects. The request is sent only once."""
         await self._objects.delete(names)
 
-    async def _hedge(
+    async def _hedge[T](
         self,
         request: Callable[[], Coroutine[Any, Any, T]],
         recent_s: deque[float],
@@ -110,7 +108,7 @@ class HedgedObjects:
                 attempt.cancel()
 
 
-def _start(request: Callable[[], Coroutine[Any, Any, T]], recent_s: deque[float]) -> asyncio.Task[T]:
+def _start[T](request: Callable[[], Coroutine[Any, Any, T]], recent_s: deque[float]) -> asyncio.Task[T]:
     """Start one attempt. If it succeeds, its duration is added to `recent_s`."""
     loop = asyncio.get_running_loop()
     began_s = loop.time()

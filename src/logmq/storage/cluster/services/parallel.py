@@ -2,14 +2,11 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
-from typing import TypeVar
-
-T = TypeVar("T")
 
 _AT_ONCE = 16
 
 
-async def for_each(items: Collection[T], work: Callable[[T], Awaitable[None]]) -> None:
+async def for_each[T](items: Collection[T], work: Callable[[T], Awaitable[None]]) -> None:
     """Call `work` for each item. An error is raised only when no call is running any more, so none outlives a lock."""
     remaining = iter(items)
 

@@ -7,7 +7,7 @@ later. Callers must be correct in each of these cases.
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
-from typing import NamedTuple, Protocol, TypeVar, runtime_checkable
+from typing import NamedTuple, Protocol, runtime_checkable
 
 from msgspec import UNSET, UnsetType
 
@@ -19,7 +19,6 @@ from logmq.wire.cluster_status import DatabaseStatus, EtcdStatus
 # The part of this contract that backups use, too.
 __all__ = ["ObjectMissing", "Objects", "ScannableObjects", "ServiceRefused", "ServiceTimeout"]
 
-T = TypeVar("T")
 
 OBJECT_STORE = "the object store"
 
@@ -202,7 +201,7 @@ def store_name(kv: KVStore, objects_url: str | None) -> str:
     return kv.name if objects_url is None and kv.can_hold_objects else OBJECT_STORE
 
 
-async def until_answered(
+async def until_answered[T](
     ask: Callable[[], Awaitable[T]], pause_s: float = RETRY_S, *, on_failure: Callable[[str], None] | None = None
 ) -> T:
     """Repeat a request until it is answered. Only for requests that may be carried out twice.
@@ -237,7 +236,7 @@ async def follow(kv: KVStore, prefix: str, react: Callable[[], Awaitable[object]
             await until_answered(react)
 
 
-async def answered_within(timeout_s: float, ask: Callable[[], Awaitable[T]]) -> T:
+async def answered_within[T](timeout_s: float, ask: Callable[[], Awaitable[T]]) -> T:
     """Repeat a request until it is answered or the time is up. Raises: the last ServiceTimeout, or ServiceRefused."""
     loop = asyncio.get_running_loop()
     until = loop.time() + timeout_s

@@ -25,7 +25,7 @@ import re
 import struct
 import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import cramjam
 import msgspec
@@ -41,9 +41,6 @@ from logmq.storage.local.index import IndexEntry
 from logmq.storage.producers import Remembered
 from logmq.storage.transactions import AbortEntry
 from logmq.wire.protocol import PROTOCOL
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 STATES, RECENT, HISTORY, PACKS, SWEPT = "states/", "recent/", "history/", "packs/", "swept/"
 
@@ -94,13 +91,13 @@ class StoredSegment(Struct, frozen=True, array_like=True):
     """The ranges of offsets whose bytes did not match the index when the broker read them."""
 
 
-def difference(before: Mapping[K, V | None], after: Mapping[K, V | None]) -> dict[K, V | None]:
+def difference[K, V](before: Mapping[K, V | None], after: Mapping[K, V | None]) -> dict[K, V | None]:
     """The entries that are new or have changed, and None for those that were removed."""
     changed = {key: value for key, value in after.items() if before.get(key) != value}
     return dict.fromkeys(before.keys() - after.keys()) | changed
 
 
-def _updated(entries: dict[K, V | None], changes: dict[K, V | None], *, is_whole: bool) -> dict[K, V | None]:
+def _updated[K, V](entries: dict[K, V | None], changes: dict[K, V | None], *, is_whole: bool) -> dict[K, V | None]:
     """Apply the changes that `difference` has found to some entries.
 
     If the entries are changes themselves, they keep what was removed as None.

@@ -85,7 +85,7 @@ _OTHER_FILES = (
 )
 """What a restore writes besides the segments."""
 
-Progress = Callable[[int], None]
+type Progress = Callable[[int], None]
 """Called with the size of the records that have just arrived."""
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping
 from concurrent.futures import Executor
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import Struct
 
@@ -29,9 +29,8 @@ from logmq.storage.local.tail import LogEnd
 if TYPE_CHECKING:
     from logmq.storage.local.backup.staging import Staging
 
-T = TypeVar("T")
 
-Version: TypeAlias = tuple[int, int, tuple[Segment, ...], int, int]
+type Version = tuple[int, int, tuple[Segment, ...], int, int]
 """Equal for as long as a log does not change: its end and start, segments, `index_changes` and last time."""
 
 
@@ -129,7 +128,7 @@ class Source:
         """Say whom compaction and conversion offer their new files."""
         self._maintenance.staging = staging
 
-    async def in_backup_thread(self, function: Callable[[], T]) -> T:
+    async def in_backup_thread[T](self, function: Callable[[], T]) -> T:
         """Run a function that reads files into large buffers.
 
         glibc keeps freed memory for each thread, so every work thread would come to hold a few objects' worth of it.
@@ -164,7 +163,7 @@ class Source:
                 changed.append(LogSnapshot(log, version, segments, log.index_changes, end, count, state_of(log, end)))
         return Snapshot(self.commit, self._clock.now_ms(), changed, known.keys() - self._logs.keys(), rows)
 
-    def read(self, snapshot: LogSnapshot, segment: Segment, read: Callable[[], T]) -> T:
+    def read[T](self, snapshot: LogSnapshot, segment: Segment, read: Callable[[], T]) -> T:
         """What `read` finds in the files of a segment. For the backup thread. Raises: Outdated, OSError."""
         log = snapshot.log
 

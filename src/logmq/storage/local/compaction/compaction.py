@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol
 
 from msgspec.structs import replace
 
@@ -33,7 +33,6 @@ from logmq.storage.moved_keys import FindMovedKeys, MovedKeys
 if TYPE_CHECKING:
     from logmq.storage.local.backup.staging import Staging
 
-T = TypeVar("T")
 
 _log = logger(__name__)
 
@@ -59,11 +58,11 @@ class CompactionHost(Protocol):
         """Report a problem of a log, under its partition."""
         ...
 
-    async def run_job(self, function: Callable[[], T], /) -> T:
+    async def run_job[T](self, function: Callable[[], T], /) -> T:
         """Run `function` on the commit thread. Raises: what it raises, Unavailable."""
         ...
 
-    async def in_thread(self, function: Callable[..., T], /, *arguments: object) -> T:
+    async def in_thread[T](self, function: Callable[..., T], /, *arguments: object) -> T:
         """Run `function` on a work thread. Raises: what it raises, Unavailable."""
         ...
 

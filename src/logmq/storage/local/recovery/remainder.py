@@ -14,7 +14,7 @@ from logmq.storage.local.names import log_name
 from logmq.storage.local.recovery.extension import Extension
 from logmq.storage.local.recovery.inventory import Inventory
 
-_Place = tuple[TopicPartition, int]
+type _Place = tuple[TopicPartition, int]
 """A partition, and the base offset of a segment."""
 
 

@@ -11,7 +11,7 @@ from logmq.api.task_queue.conversion.fields import parts_of, without_root
 from logmq.api.task_queue.conversion.schemas import model_plan, pydantic, validation_error_in
 from logmq.api.task_queue.conversion.unset.marked_json import BRANCHES, Unset, plain_json, unset_in
 
-MarkedField = tuple[Unset, Any, str, FieldPlan]
+type MarkedField = tuple[Unset, Any, str, FieldPlan]
 """A mark, the model that has the field, the field's key in the JSON, and the field."""
 
 encode_by_alias = json_encoder(by_alias=True)

@@ -13,7 +13,7 @@ from logmq.api.jobs import observing
 from logmq.api.worker.slots.process.messages import Logged
 from logmq.diagnostics.log_relay import logger
 
-HandlerKey = tuple[str, int]
+type HandlerKey = tuple[str, int]
 """A logger's name, and the position of one of its handlers. That is the same in a spawned child and in its parent."""
 
 _log = logger("logmq.jobs")

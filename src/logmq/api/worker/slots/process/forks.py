@@ -12,18 +12,15 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 from multiprocessing.process import BaseProcess
-from typing import TypeVar
 from weakref import WeakSet, finalize
 
 from logmq.api.worker.slots.process.buffers import flush_output
 from logmq.runtime.threads import Closing
 
-C = TypeVar("C", bound=Closing)
-
 _not_inherited: WeakSet[Closing] = WeakSet()
 
 
-def not_inherited(end: C) -> C:
+def not_inherited[C: Closing](end: C) -> C:
     """Have forked processes close a pipe or a socket, so that its other end notices when this process is gone."""
     _not_inherited.add(end)
     return end

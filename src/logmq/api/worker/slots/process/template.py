@@ -26,7 +26,7 @@ from contextlib import closing, suppress
 from contextvars import copy_context
 from functools import partial
 from multiprocessing.connection import Connection, wait
-from typing import Any, TypeAlias
+from typing import Any
 
 from logmq.api.worker import signals
 from logmq.api.worker.slots.process import files, forks
@@ -43,7 +43,7 @@ _SIGNAL_REPORT = struct.Struct("B?")
 """The signal's number, and whether a job has sent it."""
 _CHECK_S = 0.5
 
-_Mask: TypeAlias = set[int | signal.Signals]
+type _Mask = set[int | signal.Signals]
 
 
 class TemplateLost(RuntimeError):

@@ -24,8 +24,8 @@ from logmq.storage.cluster.services.postgresql.address import PostgresAddress
 from logmq.storage.cluster.services.postgresql.errors import connection_error, one_line, statement_error
 from logmq.storage.cluster.services.services import ServiceTimeout
 
-Parameter = bytes | str | int | Sequence[bytes | None] | Sequence[str | int] | None
-Row = tuple[Any, ...]
+type Parameter = bytes | str | int | Sequence[bytes | None] | Sequence[str | int] | None
+type Row = tuple[Any, ...]
 
 _ARRAY_HEADER = struct.Struct(">5i")
 """The number of dimensions, whether there are nulls, the type of the elements, their number, and the first index."""

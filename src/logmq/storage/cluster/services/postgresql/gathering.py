@@ -2,17 +2,13 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Generic, TypeVar
 
 from logmq.runtime.background import shielded
-
-Request = TypeVar("Request")
-Answer = TypeVar("Answer")
 
 _COUNT_MAX = 64
 
 
-class Gathering(Generic[Request, Answer]):
+class Gathering[Request, Answer]:
     """`ask_all` returns one answer for each request."""
 
     def __init__(self, ask_all: Callable[[list[Request]], Awaitable[Sequence[Answer]]]) -> None:

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from enum import Enum, auto
 from functools import partial
 from itertools import count
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from logmq.storage.cluster.services.services import ServiceRefused, ServiceTimeout
 
@@ -45,10 +45,6 @@ class Pooled(Protocol):
         ...
 
 
-C = TypeVar("C", bound=Pooled)
-T = TypeVar("T")
-
-
 class _Request(NamedTuple):
     number: int
     since_s: float
@@ -57,7 +53,7 @@ class _Request(NamedTuple):
     result: asyncio.Future[Any]
 
 
-class Pool(Generic[C]):
+class Pool[C: Pooled]:
     """`connect` opens one more connection, or raises ServiceTimeout."""
 
     def __init__(self, connect: Callable[[], Awaitable[C]]) -> None:
@@ -74,7 +70,7 @@ class Pool(Generic[C]):
         self._opening: asyncio.Task[None] | None = None
         self._pause: asyncio.TimerHandle | None = None
 
-    def run(self, purpose: Purpose, send: Callable[[C], asyncio.Future[T]]) -> asyncio.Future[T]:
+    def run[T](self, purpose: Purpose, send: Callable[[C], asyncio.Future[T]]) -> asyncio.Future[T]:
         """Call `send` with a free connection, which stays busy until the answer, even if the caller stops waiting.
 
         Raises: ServiceTimeout.
@@ -180,7 +176,7 @@ class Pool(Generic[C]):
         is_reserved = self._has_lease and bool(self._busy) and Purpose.LEASE not in self._busy.values()
         return purpose is Purpose.LEASE or not is_reserved
 
-    def _finish(self, connection: C, result: asyncio.Future[T], answer: asyncio.Future[T]) -> None:
+    def _finish[T](self, connection: C, result: asyncio.Future[T], answer: asyncio.Future[T]) -> None:
         error = answer.exception()
         if not result.cancelled():
             if error is None:
@@ -240,7 +236,7 @@ class Pool(Generic[C]):
             requests.clear()
 
 
-class KeptConnections(Generic[C]):
+class KeptConnections[C: Pooled]:
     """The connections of a broker between two memberships. If it closed them, other programs might take their place."""
 
     def __init__(self) -> None:

@@ -8,7 +8,7 @@ from logmq.storage.cluster.services.postgresql.connection import Row
 from logmq.storage.cluster.services.postgresql.errors import READ_ONLY, WrongServer
 from logmq.storage.cluster.services.services import NoCluster, ServiceRefused, ServiceTimeout
 
-Query = Callable[..., Awaitable[list[Row]]]
+type Query = Callable[..., Awaitable[list[Row]]]
 """Runs a statement with its parameters."""
 
 VERSION = 1

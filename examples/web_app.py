@@ -1,6 +1,6 @@
 from uuid import UUID
 
-import httpx
+import httpx2
 import sqlalchemy as sa
 from fastapi import FastAPI, Response
 
@@ -18,8 +18,8 @@ users.metadata.create_all(engine)
 
 @mq.task(max_attempts=5)
 def send_welcome(email: str) -> None:
-    response = httpx.post("https://api.example.com/mails", json={"to": email})
-    if response.status_code == httpx.codes.TOO_MANY_REQUESTS:
+    response = httpx2.post("https://api.example.com/mails", json={"to": email})
+    if response.status_code == httpx2.codes.TOO_MANY_REQUESTS:
         raise logmq.Snooze(int(response.headers["Retry-After"]))  # uses up no attempt
     response.raise_for_status()
 
@@ -28,14 +28,14 @@ def send_welcome(email: str) -> None:
 def build_report(months: int) -> list[int]:
     sales: list[int] = []
     while len(sales) < months and not logmq.current_job().is_cancelled:
-        sales.append(httpx.get(f"https://api.example.com/sales/{len(sales)}").json())
+        sales.append(httpx2.get(f"https://api.example.com/sales/{len(sales)}").json())
         logmq.current_job().set_progress(len(sales) / months)
     return sales
 
 
 @mq.task(cron="0 3 * * *")
 def send_digest() -> None:
-    httpx.post("https://api.example.com/digests").raise_for_status()
+    httpx2.post("https://api.example.com/digests").raise_for_status()
 
 
 @app.post("/users")

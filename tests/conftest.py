@@ -8,7 +8,7 @@ import signal
 import subprocess
 from collections.abc import Iterator
 
-import httpx
+import httpx2
 import pytest
 from hypothesis import HealthCheck, settings
 from tests import quick_processes
@@ -25,8 +25,8 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 if hasattr(signal, "SIGHUP") and signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
     signal.signal(signal.SIGHUP, lambda *_: None)
 
-# On a busy machine, a request can take longer than the five seconds that httpx allows unless a test says otherwise.
-default_timeout = inspect.signature(httpx.Client).parameters["timeout"].default  # all its functions share this object
+# On a busy machine, a request can take longer than the five seconds that httpx2 allows unless a test says otherwise.
+default_timeout = inspect.signature(httpx2.Client).parameters["timeout"].default  # all its functions share this object
 for phase in default_timeout.as_dict():
     setattr(default_timeout, phase, 60.0)
 

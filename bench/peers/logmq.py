@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-import httpx
+import httpx2
 from tests.support.exposition import Exposition
 
 import logmq
@@ -46,9 +46,9 @@ class LogMQServer(ServerProcess):
         """The sum of a metric's series."""
         return Exposition(self.get("/metrics").text).total(name, **labels)
 
-    def get(self, path: str) -> httpx.Response:
+    def get(self, path: str) -> httpx2.Response:
         """The answer to an HTTP request."""
-        return httpx.get(f"http://{self.address.host}:{self.address.port}{path}", timeout=60, trust_env=False)
+        return httpx2.get(f"http://{self.address.host}:{self.address.port}{path}", timeout=60, trust_env=False)
 
     def produce(self, size: int) -> TextProduce:
         """PRODUCE."""

@@ -13,7 +13,7 @@ from pathlib import Path
 from random import Random
 from statistics import median
 
-import httpx
+import httpx2
 import uvloop
 from confluent_kafka import Producer
 from tests.integration.cluster.etcd_nodes import EtcdNodes
@@ -125,7 +125,7 @@ def key_index(run: Run) -> Rows:
 
 def downloads(server: ServerProcess) -> tuple[float, int]:
     """The GET requests of a broker, and the bytes that it has read. A read of a file takes at least 4 KiB."""
-    metrics = httpx.get(f"http://{server.address}/metrics").text
+    metrics = httpx2.get(f"http://{server.address}/metrics").text
     requests = re.search(r'object_requests_total\{kind="get"\} (\S+)', metrics)
     size = re.search(r"rchar: (\d+)", Path(f"/proc/{server.pid}/io").read_text())
     return float(requests[1]), int(size[1])

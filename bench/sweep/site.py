@@ -11,7 +11,7 @@ from typing import Any
 
 import celery
 import django
-import httpx
+import httpx2
 from celery.contrib.testing.worker import start_worker
 from django.conf import settings
 from django.core.management import call_command
@@ -51,7 +51,7 @@ class Site(ExitStack):
         self.atopic = self.amq.topic(name, dict)
         self.atask = self.amq.task(name="ship", max_attempts=1)(self.new_async_function())
 
-        self._http = self.enter_context(httpx.Client(base_url=f"http://{addresses[0]}", verify=False, timeout=60))
+        self._http = self.enter_context(httpx2.Client(base_url=f"http://{addresses[0]}", verify=False, timeout=60))
 
     def new_function(self) -> Any:
         def ship(order: Order) -> str:
@@ -79,7 +79,7 @@ class Site(ExitStack):
 
         return self.run(wait())
 
-    def http(self, method: str, path: str, **options: Any) -> httpx.Response:
+    def http(self, method: str, path: str, **options: Any) -> httpx2.Response:
         """Make a request. In the path, `~` stands for the name."""
         return self._http.request(method, path.replace("~", self.name), **options).raise_for_status()
 

@@ -26,7 +26,7 @@ TOOLS = (
 UNLOCKED_TOOLS = (
     "aiosqlite>=0.20",
     "django>=5.2.8",
-    "httpx>=0.28",
+    "httpx2>=2.19",
     "numpy>=2.3.2",
     "opentelemetry-sdk>=1.29",
     "redis>=5",
@@ -61,7 +61,7 @@ OTHER_TESTS = (
 OLD_PYDANTIC = "2.12.*"
 """The first version for Python 3.14, and the last that ignores a corrected schema within a nested model."""
 PYDANTIC_TOOLS = (
-    "attrs", "django", "httpx", "hypothesis", "numpy", "pytest", "pytest-asyncio", "pytest-timeout", "pytest-xdist",
+    "attrs", "django", "httpx2", "hypothesis", "numpy", "pytest", "pytest-asyncio", "pytest-timeout", "pytest-xdist",
 )  # fmt: skip
 PYDANTIC_TESTS = (
     "test_conversion_growth", "test_conversion_plans", "test_outdated_nones", "test_pydantic_versions",

@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 
-import httpx
+import httpx2
 import pytest
 from tests.faults.small_disk import fill, small_blocks, small_disk
 from tests.integration.broker import KIB, MIB, BrokerProcess
@@ -39,7 +39,7 @@ def client_of(broker, **options):
 
 
 def get(broker, path):
-    return httpx.get(f"http://127.0.0.1:{broker.port}{path}", verify=False, timeout=60)
+    return httpx2.get(f"http://127.0.0.1:{broker.port}{path}", verify=False, timeout=60)
 
 
 def is_full(broker):

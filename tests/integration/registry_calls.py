@@ -2,7 +2,7 @@
 
 from typing import Any
 
-import httpx
+import httpx2
 from tests.integration.broker import BrokerProcess
 from tests.unit.protocols.http.registry.stage import record
 
@@ -10,7 +10,7 @@ from tests.unit.protocols.http.registry.stage import record
 def ask(url: str, call: str, body: Any = None) -> Any:
     """The answer of a call that must succeed."""
     method, path = call.split()
-    answer = httpx.request(method, url + path, json=body, trust_env=False, timeout=60, verify=False)
+    answer = httpx2.request(method, url + path, json=body, trust_env=False, timeout=60, verify=False)
     assert answer.status_code == 200, answer.text
     return answer.json()
 

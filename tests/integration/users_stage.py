@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.python.programs import add_root
 
@@ -21,7 +21,7 @@ QUEUE = "/groups/g/queues/t"
 class Stage:
     """A broker with a superuser, and with `ada`, who may read topic `t` in group `g`."""
 
-    def __init__(self, broker: Broker, log: logmq.Client, admin: TextClient, http: httpx.Client) -> None:
+    def __init__(self, broker: Broker, log: logmq.Client, admin: TextClient, http: httpx2.Client) -> None:
         self.broker, self.log, self.admin, self.http = broker, log, admin, http
         admin.add_user("ada", PASSWORD)
         self.allow("read topic:t", "read group:g")
@@ -30,7 +30,7 @@ class Stage:
         for right in rights:
             self.admin.add_acl(parse_rule(f"allow User:ada {right}"))
 
-    def call(self, method: str, path: str, user: str = "root", **options: Any) -> httpx.Response:
+    def call(self, method: str, path: str, user: str = "root", **options: Any) -> httpx2.Response:
         return self.http.request(method, path, auth=(user, PASSWORD), **options)
 
     def reject(self, count: int = 1) -> None:
@@ -59,7 +59,7 @@ def stage(directory_with_root: Path, tmp_path: Path, request: pytest.FixtureRequ
         Broker(shutil.copytree(directory_with_root, tmp_path / "data"), **settings) as broker,
         logmq.Client(broker.address, user="root", password=PASSWORD) as log,
         TextClient(f"logmq://root:correct%20horse@{broker.address}") as admin,
-        httpx.Client(
+        httpx2.Client(
             base_url=f"http://{broker.address}", trust_env=False, verify=False, headers={"Connection": "close"}
         ) as http,
     ):

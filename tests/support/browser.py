@@ -7,7 +7,7 @@ import signal
 import subprocess
 from contextlib import contextmanager
 
-import httpx
+import httpx2
 from tests.needs import CHROMIUM_NAMES
 from tests.support.waiting import until
 from websockets.sync.client import connect
@@ -58,7 +58,7 @@ def browser_tab(directory):
             file = directory / "DevToolsActivePort"
             until(lambda: file.exists() and file.read_text())
             port = file.read_text().split()[0]
-            tab = httpx.put(f"http://127.0.0.1:{port}/json/new", timeout=90, trust_env=False).json()
+            tab = httpx2.put(f"http://127.0.0.1:{port}/json/new", timeout=90, trust_env=False).json()
             with connect(tab["webSocketDebuggerUrl"], proxy=None, open_timeout=90) as socket:
                 yield Tab(socket)
         finally:

@@ -16,7 +16,7 @@ from random import Random
 from typing import Any, Self
 from uuid import uuid4
 
-import httpx
+import httpx2
 from tests.faults.campaign import free_port
 from tests.faults.small_disk import small_disk
 from tests.integration.broker import MIB, BrokerProcess, logmq, run
@@ -169,11 +169,11 @@ class Deployment:
         """Make an HTTP request as a superuser, again if it has to be retried. Returns the JSON of the response."""
         is_repeat = False
 
-        def attempt() -> httpx.Response | None:
+        def attempt() -> httpx2.Response | None:
             nonlocal is_repeat
             port = next((node.port for node in self.nodes if node.process is not None), None)
             assert port is not None, f"{method} {path}: no broker is running"
-            with suppress(httpx.TransportError):
+            with suppress(httpx2.TransportError):
                 response = self._http.request(method, f"http://127.0.0.1:{port}{path}", json=body)
                 if response.status_code not in RETRY_STATUSES:
                     return response
@@ -272,6 +272,6 @@ class Cluster(Deployment):
         assert code == 0, words
 
 
-def http_client(user: str) -> httpx.Client:
+def http_client(user: str) -> httpx2.Client:
     """Its timeout is longer than a cluster lets a request wait for a leader."""
-    return httpx.Client(auth=(user, PASSWORD), timeout=30, trust_env=False, verify=False)
+    return httpx2.Client(auth=(user, PASSWORD), timeout=30, trust_env=False, verify=False)

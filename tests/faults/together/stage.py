@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any, Self
 
-import httpx
+import httpx2
 from tests.faults.history import History, Message, Partition, message_of, payload_of
 from tests.faults.kafka_load import connection
 from tests.faults.together.deployment import PASSWORD, PATIENCE_S, RETRY_STATUSES, USER, Deployment, http_client
@@ -185,11 +185,11 @@ class Stage:
         """On any broker, as behind a load balancer."""
         return f"http://{self._balancer.choice(self.addresses)}{path}"
 
-    def request(self, method: str, path: str, body: object = None) -> httpx.Response | None:
+    def request(self, method: str, path: str, body: object = None) -> httpx2.Response | None:
         """Make one HTTP request. Returns None if it got no response, or one that asks for a retry."""
         try:
             response = self.http.request(method, self.url(path), json=body)
-        except httpx.TransportError:
+        except httpx2.TransportError:
             return None
         assert response.status_code != 500, f"{method} {path}: {response.text}"
         return None if response.status_code in RETRY_STATUSES else response

@@ -5,7 +5,7 @@ from contextlib import closing
 from datetime import UTC, datetime
 from urllib.request import urlopen
 
-import httpx
+import httpx2
 import pytest
 from confluent_kafka import Producer
 from tests.integration.backup.backup_state import QUICK, values, wait_until
@@ -280,7 +280,7 @@ def test_a_deleted_topic_gets_its_schedules_back_on_request(tmp_path):
 
     def schedules():
         url = f"http://127.0.0.1:{broker.port}/schedules?messages=true"
-        found = httpx.get(url).json()["schedules"]
+        found = httpx2.get(url).json()["schedules"]
         return [{name: value for name, value in one.items() if name != "next_tick_ms"} for one in found]
 
     with (

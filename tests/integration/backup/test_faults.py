@@ -7,7 +7,7 @@ import time
 from contextlib import suppress
 from random import Random
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.backup.backup_state import QUICK, backup_of, values, wait_until
 from tests.integration.broker import MIB, BrokerProcess, environment, logmq, run, serve_command
@@ -31,7 +31,7 @@ def with_s3(variables: dict[str, str], *arguments: str) -> tuple[int, str]:
 
 def transact_until_cut_off(port: int, acknowledged: list[float]) -> None:
     """Write each number to two topics and commit it as a group's offset, all in one transaction."""
-    with suppress(httpx.TransportError), httpx.Client(base_url=f"http://127.0.0.1:{port}") as http:
+    with suppress(httpx2.TransportError), httpx2.Client(base_url=f"http://127.0.0.1:{port}") as http:
         while True:
             number = len(acknowledged)
             records = [{"topic": topic, "key": "k", "value": str(number)} for topic in ("a", "b")]
@@ -76,14 +76,14 @@ def test_after_kill_9_under_load_the_backup_and_a_one_off_copy_have_whole_transa
 def test_queues_are_restored_with_their_finished_and_delayed_jobs(tmp_path):
     settings, queue = {"backup": tmp_path / "backup", "backup_restore": True}, "/groups/mailers/queues/emails"
     jobs = [{"value": "done"}, {"value": "waiting"}, {"value": "later", "delay_ms": 3_600_000}]
-    with Broker(**settings) as log, httpx.Client(base_url=f"http://{log.address}") as http:
+    with Broker(**settings) as log, httpx2.Client(base_url=f"http://{log.address}") as http:
         http.post("/topics/emails/records", json={"records": jobs}).raise_for_status()
         (job,) = http.post(f"{queue}/take?timeout_ms=30000").json()["jobs"]
         http.post(f"{queue}/done", json={"receipt": job["receipt"]}).raise_for_status()
         http.patch(
             "/groups/mailers/settings", json={"settings": {"share.delivery.count.limit": "3"}}
         ).raise_for_status()
-    with Broker(**settings) as log, httpx.Client(base_url=f"http://{log.address}") as http:
+    with Broker(**settings) as log, httpx2.Client(base_url=f"http://{log.address}") as http:
         (job,) = http.post(f"{queue}/take?count=10&timeout_ms=30000").json()["jobs"]
         assert (job["record"]["value"], job["attempts_max"]) == ("waiting", 3)
         (job,) = http.get(f"{queue}/jobs?state=delayed").json()["jobs"]

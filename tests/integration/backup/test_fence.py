@@ -3,7 +3,7 @@
 import asyncio
 import socket
 
-import httpx
+import httpx2
 import pytest
 from confluent_kafka import Producer
 from tests.integration.backup.backup_state import QUICK, values, wait_until
@@ -25,7 +25,7 @@ def test_a_replaced_broker_refuses_writes_in_every_protocol_and_is_not_ready(tmp
     backup = str(tmp_path / "backup")
     with (
         BrokerProcess(tmp_path / "old", "--backup", backup, QUICK) as old,
-        httpx.Client(
+        httpx2.Client(
             base_url=f"http://127.0.0.1:{old.port}", verify=False, timeout=60, headers={"connection": "close"}
         ) as http,
     ):

@@ -4,7 +4,7 @@ import asyncio
 import sys
 from itertools import count
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.backup.backup_state import QUICK, values, wait_until
 from tests.integration.broker import KIB, BrokerProcess, logmq, run
@@ -169,9 +169,9 @@ def test_denied_deletes_are_a_problem_of_the_broker(s3, tmp_path):
     s3.is_denied = lambda method, target: method == "POST" or (method == "DELETE" and "probe" not in target)
     with BrokerProcess(tmp_path / "data", f"--backup={URL}", QUICK, variables=s3.variables) as broker:
         url = f"http://127.0.0.1:{broker.port}/broker"
-        until(lambda: "access denied" in str(httpx.get(url).json()["problems"]))
+        until(lambda: "access denied" in str(httpx2.get(url).json()["problems"]))
         s3.is_denied = lambda method, target: False
-        until(lambda: not httpx.get(url).json()["problems"])
+        until(lambda: not httpx2.get(url).json()["problems"])
 
 
 def test_an_unmounted_volume_is_reported_and_nothing_is_written_in_its_place(tmp_path):

@@ -6,7 +6,7 @@ import time
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from celery import chain, chord, group
 from celery.exceptions import ChordError, TaskRevokedError, WorkerLostError
@@ -433,7 +433,7 @@ def test_flower(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """It learns of workers through control commands, and of tasks through events."""
     monkeypatch.setenv("FLOWER_UNAUTHENTICATED_API", "true")
     (port,) = free_ports(1)
-    with Project(url) as project, httpx.Client(base_url=f"http://127.0.0.1:{port}/api", trust_env=False) as api:
+    with Project(url) as project, httpx2.Client(base_url=f"http://127.0.0.1:{port}/api", trust_env=False) as api:
         project.worker("one", "-E", pool="prefork").ready()
         project.command("flower", "--address=127.0.0.1", f"--port={port}").output.wait_for("Connected to logmq://")
 

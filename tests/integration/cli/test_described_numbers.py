@@ -5,7 +5,7 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-import httpx
+import httpx2
 import pytest
 from confluent_kafka import Producer
 from tests.support.waiting import attempts
@@ -18,11 +18,11 @@ Output = pytest.CaptureFixture[str]
 
 
 @pytest.fixture
-def http(monkeypatch: pytest.MonkeyPatch) -> Iterator[httpx.Client]:
+def http(monkeypatch: pytest.MonkeyPatch) -> Iterator[httpx2.Client]:
     monkeypatch.setattr(counts, "COUNT_TIME_MAX_S", 60.0)
     with (
         Broker(retention_check_interval_ms="100ms", checkpoint_interval_ms="1s") as broker,
-        httpx.Client(base_url=f"http://{broker.address}", timeout=60) as client,
+        httpx2.Client(base_url=f"http://{broker.address}", timeout=60) as client,
     ):
         monkeypatch.setenv("LOGMQ_SERVER", broker.address)
         yield client
@@ -39,14 +39,14 @@ def described(output: Output, *args: str) -> Any:
     return json.loads(output.readouterr().out)
 
 
-def fill(http: httpx.Client, topic: str, *sizes: int, format: str = "batch") -> None:
+def fill(http: httpx2.Client, topic: str, *sizes: int, format: str = "batch") -> None:
     """A topic with so many messages in each partition."""
     http.post("/topics", json={"name": topic, "partitions": len(sizes), "format": format}).raise_for_status()
     records = [{"value": "v", "partition": index} for index, size in enumerate(sizes) for _ in range(size)]
     http.post(f"/topics/{topic}/records", json={"records": records}).raise_for_status()
 
 
-def test_seek_moves_all_partitions_of_a_topic(http: httpx.Client, capsys: Output) -> None:
+def test_seek_moves_all_partitions_of_a_topic(http: httpx2.Client, capsys: Output) -> None:
     """Or the one that is named. A number that one of them does not have moves none."""
     fill(http, "orders", 3, 5, 4)
 
@@ -62,7 +62,7 @@ def test_seek_moves_all_partitions_of_a_topic(http: httpx.Client, capsys: Output
     assert after("orders", "earliest") == [0, 0, 0]
 
 
-def test_lag_has_a_unit_and_includes_partitions_without_a_commit(http: httpx.Client, capsys: Output) -> None:
+def test_lag_has_a_unit_and_includes_partitions_without_a_commit(http: httpx2.Client, capsys: Output) -> None:
     """Programs find only committed offsets under `offsets`, as before."""
     fill(http, "orders", 3, 5)
     fill(http, "lines", 4, format="plain")
@@ -82,7 +82,7 @@ def test_lag_has_a_unit_and_includes_partitions_without_a_commit(http: httpx.Cli
 
 
 def test_a_compacted_topic_has_as_many_messages_as_can_be_read(
-    http: httpx.Client, capsys: Output, monkeypatch: pytest.MonkeyPatch
+    http: httpx2.Client, capsys: Output, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Also if it was counted before its compaction. If it is too large to be counted, the list says "at most"."""
     settings = {"cleanup.policy": "compact", "segment.bytes": "64KiB", "min.compaction.lag.ms": "1d"}
@@ -103,7 +103,7 @@ def test_a_compacted_topic_has_as_many_messages_as_can_be_read(
     assert lines(capsys, "topic", "list")[1].split()[3] == "<=200"
 
 
-def test_an_open_transaction_is_described_until_it_ends(http: httpx.Client, capsys: Output) -> None:
+def test_an_open_transaction_is_described_until_it_ends(http: httpx2.Client, capsys: Output) -> None:
     """With the topic, and with a group that waits for it. Its marker is not a message."""
     fill(http, "orders", 2)
     assert logmq("group", "seek", "g", "orders", "latest") == 0

@@ -6,7 +6,7 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import Any
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import BrokerProcess, environment
 
@@ -43,18 +43,18 @@ def run(broker: BrokerProcess) -> Run:
 
 
 @pytest.fixture
-def http(broker: BrokerProcess) -> Iterator[httpx.Client]:
+def http(broker: BrokerProcess) -> Iterator[httpx2.Client]:
     """The same broker over HTTP."""
-    with httpx.Client(base_url=f"http://127.0.0.1:{broker.port}", timeout=60) as client:
+    with httpx2.Client(base_url=f"http://127.0.0.1:{broker.port}", timeout=60) as client:
         yield client
 
 
-def create(http: httpx.Client, *topics: str) -> None:
+def create(http: httpx2.Client, *topics: str) -> None:
     for topic in topics:
         assert http.post("/topics", json={"name": topic, "partitions": 3}).status_code == 201
 
 
-def test_a_topic_can_be_copied_through_a_pipe(run: Run, http: httpx.Client) -> None:
+def test_a_topic_can_be_copied_through_a_pipe(run: Run, http: httpx2.Client) -> None:
     """Nulls, bytes, headers, times and partitions survive, and so does what looks like something else."""
     create(http, "exported", "copy", "http-copy")
     assert http.post("/topics/exported/records", json={"records": RECORDS}).status_code == 200
@@ -71,7 +71,7 @@ def test_a_topic_can_be_copied_through_a_pipe(run: Run, http: httpx.Client) -> N
         assert http.get(f"/topics/http-copy/{query}").json()["records"] == original
 
 
-def test_lines_of_http_can_be_produced(run: Run, http: httpx.Client) -> None:
+def test_lines_of_http_can_be_produced(run: Run, http: httpx2.Client) -> None:
     """What a GET returns as JSON lines is the same format."""
     create(http, "of-http", "of-http-copy")
     records = [{**record, "partition": 0} for record in RECORDS]
@@ -82,7 +82,7 @@ def test_lines_of_http_can_be_produced(run: Run, http: httpx.Client) -> None:
     assert copied == http.get("/topics/of-http/records").json()["records"]
 
 
-def test_keys_choose_partitions_as_in_kafkas_clients(run: Run, http: httpx.Client) -> None:
+def test_keys_choose_partitions_as_in_kafkas_clients(run: Run, http: httpx2.Client) -> None:
     """Each way to give a key leads to the partition that HTTP and Kafka's clients choose."""
     create(http, "keyed")
     expected = {key: http.post("/topics/keyed/records", json={"key": key, "value": 1}).json() for key in "abc"}
@@ -97,7 +97,7 @@ def test_keys_choose_partitions_as_in_kafkas_clients(run: Run, http: httpx.Clien
     assert b"b=x=y" in run("consume", "keyed", "--key-separator", "=").splitlines()
 
 
-def test_messages_are_spread_on_request_only(run: Run, http: httpx.Client) -> None:
+def test_messages_are_spread_on_request_only(run: Run, http: httpx2.Client) -> None:
     """Without a key they go to partition 0, with --spread to all in turn."""
     create(http, "spread")
     run("produce", "spread", stdin=b"1\n2\n3\n")
@@ -121,7 +121,7 @@ def test_a_value_that_is_too_large_for_http_as_json_is_copied(run: Run, broker: 
     assert hash(run("consume", "large-copy", "--format", "json")) == hash(lines)
 
 
-def test_a_refused_line_is_named(run: Run, http: httpx.Client) -> None:
+def test_a_refused_line_is_named(run: Run, http: httpx2.Client) -> None:
     """With what is wrong in it and what became of the others."""
     create(http, "refusing")
     lines = b'{"value": 1}\n\n{"value": 1, "headers": 5}\n'
@@ -132,7 +132,7 @@ def test_a_refused_line_is_named(run: Run, http: httpx.Client) -> None:
     assert "choose among the existing ones with --spread" in message
 
 
-def test_json_can_be_followed_and_committed(run: Run, http: httpx.Client) -> None:
+def test_json_can_be_followed_and_committed(run: Run, http: httpx2.Client) -> None:
     """As raw messages can."""
     create(http, "followed")
     run("produce", "followed", "--spread", stdin=b"1\n2\n3\n")

@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
-import httpx
+import httpx2
 import pytest
 from tests.unit.cli.logmq_command import logmq
 
@@ -15,9 +15,9 @@ Output = pytest.CaptureFixture[str]
 
 
 @pytest.fixture
-def http(logmq_broker: Broker, monkeypatch: pytest.MonkeyPatch) -> Iterator[httpx.Client]:
+def http(logmq_broker: Broker, monkeypatch: pytest.MonkeyPatch) -> Iterator[httpx2.Client]:
     monkeypatch.setenv("LOGMQ_SERVER", logmq_broker.address)
-    with httpx.Client(base_url=f"http://{logmq_broker.address}", timeout=60) as client:
+    with httpx2.Client(base_url=f"http://{logmq_broker.address}", timeout=60) as client:
         yield client
 
 
@@ -26,7 +26,7 @@ def listed(output: Output, *args: str) -> dict[str, dict[str, Any]]:
     return {each["name"]: each for each in json.loads(output.readouterr().out)}
 
 
-def test_topics_with_messages_and_sizes(http: httpx.Client, logmq_broker: Broker, capsys: Output) -> None:
+def test_topics_with_messages_and_sizes(http: httpx2.Client, logmq_broker: Broker, capsys: Output) -> None:
     """Of all partitions together; messages of plain topics are not counted."""
     http.post("/topics", json={"name": "sized", "partitions": 3}).raise_for_status()
     for partition in range(3):
@@ -46,7 +46,7 @@ def test_topics_with_messages_and_sizes(http: httpx.Client, logmq_broker: Broker
     assert ["sized-plain", "1", "plain", "-", "9", "no"] in rows
 
 
-def test_groups_with_their_lag(http: httpx.Client, capsys: Output, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_groups_with_their_lag(http: httpx2.Client, capsys: Output, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also if there are more than fit into one answer."""
     monkeypatch.setattr(listings, "_PAGE_SIZE", 2)
     http.post("/topics/lagging/records", json={"records": [{"value": "v"}] * 7}).raise_for_status()

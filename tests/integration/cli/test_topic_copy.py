@@ -2,7 +2,7 @@
 
 import json
 
-import httpx
+import httpx2
 import pytest
 from tests.unit.cli.logmq_command import logmq
 
@@ -15,7 +15,7 @@ Output = pytest.CaptureFixture[str]
 def topic(logmq_broker: Broker, logmq_topic: str, monkeypatch: pytest.MonkeyPatch) -> str:
     """A topic with five records in each of three partitions; returns its name."""
     monkeypatch.setenv("LOGMQ_SERVER", logmq_broker.address)
-    with httpx.Client(base_url=f"http://{logmq_broker.address}", timeout=60) as http:
+    with httpx2.Client(base_url=f"http://{logmq_broker.address}", timeout=60) as http:
         http.delete(f"/topics/{logmq_topic}")
         http.post("/topics", json={"name": logmq_topic, "partitions": 3}).raise_for_status()
         for partition in range(3):

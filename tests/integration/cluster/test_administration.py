@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from itertools import cycle
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.processes import Etcd
@@ -15,11 +15,11 @@ ROOT = ("root", PASSWORD)
 
 
 class Balancer:
-    def __init__(self, brokers: Brokers, client: httpx.Client) -> None:
+    def __init__(self, brokers: Brokers, client: httpx2.Client) -> None:
         self._brokers = cycle(brokers.running.values())
         self._client = client
 
-    def send(self, call: str, body=None, *, auth=ROOT, token: str | None = None) -> httpx.Response:
+    def send(self, call: str, body=None, *, auth=ROOT, token: str | None = None) -> httpx2.Response:
         method, path = call.split()
         login = {"auth": auth} if token is None else {"headers": {"authorization": f"Bearer {token}"}}
         return self._client.request(method, f"http://127.0.0.1:{next(self._brokers).port}{path}", json=body, **login)
@@ -49,7 +49,7 @@ def api(etcd: Etcd, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Balanc
     with Brokers(tmp_path_factory.mktemp("brokers"), etcd.address, flags=flags) as brokers:
         user(brokers, "add", "root", "--superuser")
         brokers.start_some(3)
-        with httpx.Client(timeout=60) as client:
+        with httpx2.Client(timeout=60) as client:
             yield Balancer(brokers, client)
 
 

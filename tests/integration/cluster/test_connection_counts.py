@@ -3,7 +3,7 @@
 from operator import le
 from pathlib import Path
 
-import httpx
+import httpx2
 from tests.integration.cluster.brokers import LONG_LEASE, Brokers
 from tests.support.waiting import until
 
@@ -25,6 +25,6 @@ def test_two_brokers(etcd, tmp_path):
             broker.ask(b"CREATE t 8")
             records = [{"value": "", "partition": index} for index in range(8)]
             url = f"http://127.0.0.1:{broker.port}/topics/t/records"
-            httpx.post(url, json={"records": records}, timeout=60).raise_for_status()
+            httpx2.post(url, json={"records": records}, timeout=60).raise_for_status()
         counts_max = [3, 1, 1]  # the test may have one to etcd too
         until(lambda: all(map(le, counts(), counts_max, strict=False)), 10, failure=counts)

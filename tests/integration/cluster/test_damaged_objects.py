@@ -6,7 +6,7 @@ from contextlib import closing
 from pathlib import Path
 from uuid import uuid4
 
-import httpx
+import httpx2
 import pytest
 from confluent_kafka import Consumer, KafkaError, TopicPartition
 from tests.integration.broker import BrokerProcess, logmq
@@ -37,7 +37,7 @@ def stored(etcd: Etcd, tmp_path_factory: pytest.TempPathFactory) -> Iterator[tup
             url = f"http://127.0.0.1:{broker.port}/topics/t/records"
             for first in range(0, COUNT, PER_OBJECT):  # a request is one append, however its bytes arrive
                 records = [{"value": payload(number).decode()} for number in range(first, first + PER_OBJECT)]
-                httpx.post(url, json={"records": records}, timeout=30).raise_for_status()
+                httpx2.post(url, json={"records": records}, timeout=30).raise_for_status()
             client.produce(b"other", b"well")
         found = [file for file in (path / "objects" / "wal").rglob("*") if file.is_file()]
         yield brokers, sorted(file for file in found if file.stat().st_size > SIZE)
@@ -87,11 +87,11 @@ def test_every_protocol_says_which_range_and_serves_the_others(
     assert broker.ask(b"CONSUME other 0") == [b"MESSAGE 0 4 well"]
 
     records = f"http://127.0.0.1:{broker.port}/topics/t/records"
-    refused = httpx.get(records, params={"offset": BAD.start})
+    refused = httpx2.get(records, params={"offset": BAD.start})
     assert refused.status_code == 500
     assert refused.json()["code"] == "DAMAGED"
     assert said in refused.json()["detail"]
-    assert httpx.get(records, params={"offset": BAD.stop}).status_code == 200
+    assert httpx2.get(records, params={"offset": BAD.stop}).status_code == 200
 
     read, errors = consume(broker, 0, PER_OBJECT, until_error=True)
     assert read == [number * FRAME - 1 for number in range(1, PER_OBJECT + 1)]

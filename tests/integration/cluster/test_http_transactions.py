@@ -10,7 +10,7 @@ from itertools import count
 from pathlib import Path
 from threading import Barrier
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import BrokerProcess
 from tests.integration.cluster.brokers import Brokers
@@ -30,22 +30,22 @@ def brokers(etcd: Etcd, tmp_path: Path) -> Iterator[Brokers]:
     with Brokers(tmp_path, etcd.address) as brokers:
         brokers.start_some(3)
         topic = {"name": "orders", "partitions": len(PARTITIONS)}
-        httpx.post(f"http://127.0.0.1:{brokers.ports[0]}/topics", json=topic, timeout=60).raise_for_status()
+        httpx2.post(f"http://127.0.0.1:{brokers.ports[0]}/topics", json=topic, timeout=60).raise_for_status()
         brokers.leaders("orders")
         yield brokers
 
 
-def client_of(port: int) -> httpx.Client:
-    return httpx.Client(base_url=f"http://127.0.0.1:{port}", timeout=90, verify=False)  # loads no certificates
+def client_of(port: int) -> httpx2.Client:
+    return httpx2.Client(base_url=f"http://127.0.0.1:{port}", timeout=90, verify=False)  # loads no certificates
 
 
-def post(client: httpx.Client, value: str) -> httpx.Response:
+def post(client: httpx2.Client, value: str) -> httpx2.Response:
     """One transaction with this value for every partition."""
     records = [{"topic": "orders", "partition": index, "value": value} for index in PARTITIONS]
     return client.post("/transactions", json={"records": records})
 
 
-def readable(client: httpx.Client) -> Counter[str]:
+def readable(client: httpx2.Client) -> Counter[str]:
     """How often each value can be read, in all partitions together."""
     query = {"offset": "earliest", "count": 1000}
     answers = [client.get("/topics/orders/records", params={**query, "partition": index}) for index in PARTITIONS]
@@ -57,7 +57,7 @@ def test_the_first_transactions_of_a_cluster_may_arrive_at_once(brokers: Brokers
     """Each of twelve finds the topic of the coordinators missing. All are committed, at one broker or at all three."""
     together = Barrier(12)
 
-    def run(number: int) -> httpx.Response:
+    def run(number: int) -> httpx2.Response:
         with client_of(brokers.ports[number % asked_count]) as client:
             client.get("/topics")
             together.wait()
@@ -80,7 +80,7 @@ def test_the_transactions_of_a_dead_broker_do_not_hold_readers_until_their_timeo
     acknowledged = {"first", "last"}
 
     def write(writer: int) -> None:
-        with client_of(victim.port) as client, suppress(httpx.TransportError):
+        with client_of(victim.port) as client, suppress(httpx2.TransportError):
             for value in (f"writer {writer} number {number}" for number in count()):
                 if post(client, value).is_success:
                     acknowledged.add(value)

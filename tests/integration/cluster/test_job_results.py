@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import BrokerProcess, environment
 from tests.integration.cluster.asking import http
@@ -31,12 +31,12 @@ def new_job(port: int) -> dict[str, Any]:
     return job
 
 
-def post(port: int, verb: str, **body: Any) -> httpx.Response:
-    return httpx.post(f"http://127.0.0.1:{port}{QUEUE}/{verb}", json=body, trust_env=False, timeout=60)
+def post(port: int, verb: str, **body: Any) -> httpx2.Response:
+    return httpx2.post(f"http://127.0.0.1:{port}{QUEUE}/{verb}", json=body, trust_env=False, timeout=60)
 
 
 def runs_the_queue(broker: BrokerProcess) -> bool:
-    metrics = httpx.get(f"http://127.0.0.1:{broker.port}/metrics", trust_env=False, timeout=60).text
+    metrics = httpx2.get(f"http://127.0.0.1:{broker.port}/metrics", trust_env=False, timeout=60).text
     return Exposition(metrics).total("logmq_queue_jobs_taken_total") > 0
 
 

@@ -5,7 +5,7 @@ import signal
 import subprocess
 import sys
 
-import httpx
+import httpx2
 import pytest
 from confluent_kafka import Consumer, Producer
 from tests.integration import stored_queue
@@ -59,7 +59,7 @@ def test_groups_queues_and_streams_continue_in_the_cluster_and_back(place: Place
     """The group continues where it was, both times. In the cluster, groups and queues have several coordinators."""
     with place.local() as broker:
         stored_queue.fill(broker)
-        httpx.put(stream_url(broker), json=["hello"]).raise_for_status()
+        httpx2.put(stream_url(broker), json=["hello"]).raise_for_status()
         produce(broker, 0, 500)
         assert consume(broker, 200) == list(range(200))
         for topic, message in (("lines", "hello"), ("converted", "old")):
@@ -79,7 +79,7 @@ def test_groups_queues_and_streams_continue_in_the_cluster_and_back(place: Place
         stored_queue.check(broker)
         for table in ("__consumer_offsets", "__share_group_state"):
             assert len(stored_queue.get(broker.port, f"/topics/{table}")["partitions"]) == GROUP_PARTITION_COUNT
-        assert httpx.get(stream_url(broker), params={"offset": -1}).json() == ["hello"]
+        assert httpx2.get(stream_url(broker), params={"offset": -1}).json() == ["hello"]
         produce(broker, 500, 100)
         assert consume(broker, 300) == list(range(200, 500))
         assert "hello" in logmq("consume", "--server", address(broker), "lines")[1]
@@ -94,7 +94,7 @@ def test_groups_queues_and_streams_continue_in_the_cluster_and_back(place: Place
     assert code == 0, printed
     with place.local("back") as broker:
         stored_queue.check(broker)
-        assert httpx.get(stream_url(broker), params={"offset": -1}).json() == ["hello"]
+        assert httpx2.get(stream_url(broker), params={"offset": -1}).json() == ["hello"]
         assert consume(broker, 100) == list(range(500, 600))
         assert "hello" in logmq("consume", "--server", address(broker), "lines")[1]
 

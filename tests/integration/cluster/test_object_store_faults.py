@@ -7,7 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from uuid import uuid4
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import logmq
 from tests.integration.cluster.brokers import Brokers, await_rejoin
@@ -98,7 +98,7 @@ def test_a_page_for_listings_alone_is_reported_until_it_ends(brokers: Brokers, p
     await_rest(proxy)
 
     def readiness() -> int:
-        return httpx.get(f"http://127.0.0.1:{broker.port}/readyz", verify=False, timeout=30).status_code
+        return httpx2.get(f"http://127.0.0.1:{broker.port}/readyz", verify=False, timeout=30).status_code
 
     def status() -> tuple[int, str]:
         return logmq("cluster", "status", f"--cluster={brokers.cluster}")

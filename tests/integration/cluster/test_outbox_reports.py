@@ -1,6 +1,6 @@
 """Every broker of a cluster answers for an outbox, and a new coordinator still expects its relay."""
 
-import httpx
+import httpx2
 import sqlalchemy as sa
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.outbox.shop import new_shop
@@ -10,14 +10,16 @@ import logmq
 
 
 def has_metrics(broker) -> bool:
-    return "logmq_outbox_unattended_seconds{" in httpx.get(f"http://127.0.0.1:{broker.port}/metrics", timeout=60).text
+    return "logmq_outbox_unattended_seconds{" in httpx2.get(f"http://127.0.0.1:{broker.port}/metrics", timeout=60).text
 
 
 def test_an_outbox_outlives_its_coordinator(etcd, tmp_path):
     engine = sa.create_engine(f"sqlite:///{tmp_path}/app.db", poolclass=sa.NullPool)
     with Brokers(tmp_path, etcd.address) as brokers:
         both = brokers.start_some(2)
-        httpx.put(f"http://127.0.0.1:{both[0].port}/groups/tasks/outboxes/main", json={}, timeout=60).raise_for_status()
+        httpx2.put(
+            f"http://127.0.0.1:{both[0].port}/groups/tasks/outboxes/main", json={}, timeout=60
+        ).raise_for_status()
         until(lambda: sorted(map(has_metrics, both)) == [False, True])
         other, coordinator = sorted(both, key=has_metrics)
 

@@ -4,7 +4,7 @@ import signal
 from collections.abc import Iterator
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import BrokerProcess
 from tests.integration.cluster.brokers import Brokers
@@ -27,7 +27,7 @@ def posted(broker: BrokerProcess, topic: str) -> RawClient:
     client = RawClient(broker.port, timeout_s=60)
     client.send(f"POST /topics/{topic}/records HTTP/1.1\r\n".encode() + HOST + b"Content-Length: 3\r\n\r\ntwo")
     for _ in range(3):  # whoever comes later is answered, so that the record has been read by now
-        assert httpx.get(f"http://127.0.0.1:{broker.port}/healthz", timeout=60).status_code == 200
+        assert httpx2.get(f"http://127.0.0.1:{broker.port}/healthz", timeout=60).status_code == 200
     return client
 
 

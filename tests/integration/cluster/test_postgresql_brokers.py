@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from uuid import uuid4
 
-import httpx
+import httpx2
 import pytest
 from tests.faults.small_disk import fill, small_disk
 from tests.integration.archives import unpack
@@ -91,7 +91,7 @@ def test_a_full_database_is_reported_until_it_has_space(tmp_path):
         with start(tmp_path, new_url(directory)) as broker, client_of(broker) as mq, ThreadPoolExecutor() as threads:
 
             def is_reported():
-                answer = httpx.get(f"http://127.0.0.1:{broker.port}/broker", verify=False).raise_for_status()
+                answer = httpx2.get(f"http://127.0.0.1:{broker.port}/broker", verify=False).raise_for_status()
                 return sum("PostgreSQL is full" in problem for problem in answer.json()["problems"])
 
             mq.topic("t").send(b"a")

@@ -5,7 +5,7 @@ import subprocess
 import sys
 from uuid import uuid4
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import BrokerProcess, run
 from tests.integration.cluster.on_postgresql import brokers_on, check_words, command, url_of
@@ -44,7 +44,7 @@ def test_status_draining_and_backups(postgresql_directory, tmp_path):
         assert fields["database"]["used_bytes"] > 0 and "requests" not in fields
         assert "bytes" in command(url, "cluster", "lanes")
 
-        with httpx.Client(base_url=f"http://127.0.0.1:{port}", verify=False, timeout=60) as http:
+        with httpx2.Client(base_url=f"http://127.0.0.1:{port}", verify=False, timeout=60) as http:
             until(lambda: http.get("/cluster").json()["database"]["used_bytes"])
             metrics = http.get("/metrics").text
             assert "logmq_cluster_etcd" not in metrics

@@ -8,7 +8,7 @@ from decimal import Decimal
 from pathlib import Path
 from shutil import copytree, rmtree
 
-import httpx
+import httpx2
 import pytest
 from confluent_kafka import KafkaException, Producer
 from tests.integration.broker import BrokerProcess, environment
@@ -180,7 +180,7 @@ def test_an_absent_standby_is_named(servers, tmp_path):
         with rejoining(brokers), servers.stopped(standby):
             broker.output.wait_for("waiting for its synchronous standby")
             for path, status in {"healthz": 200, "readyz": 503, "metrics": 503}.items():
-                assert httpx.get(f"http://{brokers.servers}/{path}", verify=False, timeout=60).status_code == status
+                assert httpx2.get(f"http://{brokers.servers}/{path}", verify=False, timeout=60).status_code == status
             assert "waiting for its synchronous standby" in command(url, "cluster", "status", code=1)
 
 
@@ -247,7 +247,7 @@ def test_a_dump_is_restored_under_running_brokers(servers, tmp_path):
             for broker in brokers.running.values():
                 broker.output.wait_for("cannot rejoin the cluster yet")
                 broker.output.wait_for("If the schema was dropped")
-                assert "cannot use its cluster" in httpx.get(f"http://127.0.0.1:{broker.port}", verify=False).text
+                assert "cannot use its cluster" in httpx2.get(f"http://127.0.0.1:{broker.port}", verify=False).text
             subprocess.run([programs() / "pg_restore", *login, "--single-transaction"], input=dump, check=True)
         assert [message.value for message in mq.topic("t").read()] == [b"kept"]
         assert "gone back in time" in command(url, "cluster", "status", code=1)
@@ -303,7 +303,7 @@ def test_a_copy_that_inherits_the_cluster_id_leaves_its_original_alone(servers, 
     with brokers_on(url, tmp_path, count=1) as original, logmq.Client(original.servers) as mq:
         mq.topic("t").send(b"both")
         command(url, "cluster", "backup", backup)
-        cluster_id = httpx.get(f"http://{original.servers}/broker", verify=False).json()["cluster_id"]
+        cluster_id = httpx2.get(f"http://{original.servers}/broker", verify=False).json()["cluster_id"]
         staging = url_of(servers.copy(), "logmq")
 
         flags = [f"--cluster-id={cluster_id}", "--cluster-lease-ms=6s"]

@@ -10,7 +10,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.on_postgresql import brokers_on, command, rejoining, url_of
@@ -59,7 +59,7 @@ def repeating(work, thread_count: int = 1):
 
 
 def statuses(brokers: Brokers, path: str) -> set[int]:
-    return {httpx.get(f"http://127.0.0.1:{port}/{path}", verify=False).status_code for port in brokers.ports}
+    return {httpx2.get(f"http://127.0.0.1:{port}/{path}", verify=False).status_code for port in brokers.ports}
 
 
 def check_nothing_lost(mq: logmq.Client, values: list[bytes]) -> None:
@@ -131,7 +131,7 @@ def test_a_server_gets_a_new_name(servers, tmp_path):
     with brokers_on(url_of(servers.address, "logmq"), tmp_path, DEFAULT_LEASE) as brokers:
         with logmq.Client(brokers.servers) as mq:
             mq.topic("t").send(b"before")
-        cluster_id = httpx.get(f"http://127.0.0.1:{brokers.ports[0]}/broker", verify=False).json()["cluster_id"]
+        cluster_id = httpx2.get(f"http://127.0.0.1:{brokers.ports[0]}/broker", verify=False).json()["cluster_id"]
     servers.restart()
 
     url = url_of(servers.new_name("renamed"), "logmq")

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.cluster.asking import http
 from tests.integration.cluster.brokers import Brokers
@@ -46,7 +46,9 @@ def test_every_broker_serves_the_queue(etcd: Etcd, tmp_path: Path) -> None:
                 done, line = worker.lines(2)
                 assert (done, line[-6:], sender.ask(b"DONE g t %b" % line.split()[1])) == (b"OK", b" 1 1 b", b"OK")
             assert [one["jobs"]["running"] for one in http(here, "GET", "/groups")["groups"]] == [0]
-        metrics = [Exposition(httpx.get(f"http://127.0.0.1:{port}/metrics", timeout=40).text) for port in brokers.ports]
+        metrics = [
+            Exposition(httpx2.get(f"http://127.0.0.1:{port}/metrics", timeout=40).text) for port in brokers.ports
+        ]
         assert sorted(one.total("logmq_queue_jobs_done_total") for one in metrics) == [0, 4]
         http(brokers.ports[1], "DELETE", "/groups/g")
         until(lambda: http(brokers.ports[0], "GET", "/queues")["queues"] == [])

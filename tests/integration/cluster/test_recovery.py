@@ -4,7 +4,7 @@ import shutil
 import sys
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from tests.integration.broker import BrokerProcess, logmq, run
@@ -108,12 +108,12 @@ def test_clients_outlive_the_restore_of_a_backup(tmp_path: Path, seaweed: Seawee
 
         stream = f"http://127.0.0.1:{broker.port}/streams/chat"
         text = {"Content-Type": "text/plain"}
-        kept_offset = httpx.put(stream, content="kept", headers=text).headers["Stream-Next-Offset"]
+        kept_offset = httpx2.put(stream, content="kept", headers=text).headers["Stream-Next-Offset"]
         pass_through("kept", 3)
         assert register(url_of(broker), "A") == 1
         assert command(brokers, "backup", "s3://test/backup")[0] == 0
         pass_through("lost", 3)
-        lost_offset = httpx.post(stream, content="lost", headers=text).headers["Stream-Next-Offset"]
+        lost_offset = httpx2.post(stream, content="lost", headers=text).headers["Stream-Next-Offset"]
         lost_id = register(url_of(broker), "B")
         broker.kill()
 
@@ -124,9 +124,9 @@ def test_clients_outlive_the_restore_of_a_backup(tmp_path: Path, seaweed: Seawee
         assert code == 0 and "a new epoch begins" in words
         broker = restarted(brokers)
         pass_through("new", 10)
-        httpx.post(stream, content="new", headers=text).raise_for_status()
-        assert httpx.get(stream, params={"offset": lost_offset}).status_code == 410
-        assert httpx.get(stream, params={"offset": kept_offset}).text == "new"
+        httpx2.post(stream, content="new", headers=text).raise_for_status()
+        assert httpx2.get(stream, params={"offset": lost_offset}).status_code == 410
+        assert httpx2.get(stream, params={"offset": kept_offset}).text == "new"
         assert register(url_of(broker), "C") > lost_id
         broker.stop()
         restarted(brokers)

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from confluent_kafka import Producer
 from tests.integration.cluster.asking import PARTITIONS, http
@@ -42,7 +42,9 @@ def test_every_broker_names_an_open_transaction(etcd: Etcd, tmp_path: Path) -> N
                 (index, 2, "billing-1") for index in range(PARTITIONS)
             ]
         assert len({(one["began_ms"], one["timeout_ms"]) for transactions in found for one in transactions}) == 1
-        metrics = [Exposition(httpx.get(f"http://127.0.0.1:{port}/metrics", timeout=40).text) for port in brokers.ports]
+        metrics = [
+            Exposition(httpx2.get(f"http://127.0.0.1:{port}/metrics", timeout=40).text) for port in brokers.ports
+        ]
         name = "logmq_open_transaction_start_time_seconds"
         assert sum(len(one.series(name, transactional_id="billing-1")) for one in metrics) == PARTITIONS
         producer.commit_transaction(60)
@@ -61,9 +63,9 @@ def test_offsets_are_complete_during_a_rolling_restart(etcd: Etcd, tmp_path: Pat
 
     def watch(port: int) -> set[tuple[int, int]]:
         seen = set()
-        with httpx.Client(base_url=f"http://127.0.0.1:{port}", timeout=40) as client:
+        with httpx2.Client(base_url=f"http://127.0.0.1:{port}", timeout=40) as client:
             while not done.wait(0.005):
-                with suppress(httpx.HTTPError):
+                with suppress(httpx2.HTTPError):
                     offsets = client.get("/groups/g/offsets").raise_for_status().json()["offsets"]
                     (line,) = client.get("/groups").raise_for_status().json()["groups"]
                     seen.add((len(offsets), line["lag_records"]))

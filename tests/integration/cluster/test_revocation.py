@@ -6,7 +6,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from confluent_kafka import Producer
 from tests.integration.broker import environment
@@ -38,7 +38,7 @@ def test_requests_wait_for_etcd_and_are_then_judged_by_the_new_rules(etcd: Etcd,
 
         def post(value: str) -> int:
             body = {"records": [{"value": value}]}
-            return httpx.post(url, json=body, auth=("bob", PASSWORD), timeout=30).status_code
+            return httpx2.post(url, json=body, auth=("bob", PASSWORD), timeout=30).status_code
 
         with broker.client(timeout_s=30) as bob, broker.client(timeout_s=30) as root, ThreadPoolExecutor() as pool:
             assert bob.ask(f"AUTH bob {PASSWORD}".encode()) == root.ask(f"AUTH root {PASSWORD}".encode()) == b"OK"
@@ -59,7 +59,7 @@ def test_requests_wait_for_etcd_and_are_then_judged_by_the_new_rules(etcd: Etcd,
 
             assert root.line().startswith(b"OK")
             kafka.flush(1)
-            records = httpx.get(url, auth=("root", PASSWORD)).json()["records"]
+            records = httpx2.get(url, auth=("root", PASSWORD)).json()["records"]
             assert [record["value"] for record in records] == ["before"] * 3 + ["allowed"]
             assert bob.line().startswith(b"ERR NOT_AUTHENTICATED")
             assert posting.result() == 401
@@ -80,9 +80,9 @@ def test_waiting_requests_end_with_the_lease_and_the_broker_rejoins(etcd: Etcd, 
             proxy.freeze()
             time.sleep(SECURITY_AGE_MAX_S)
             root.send(b"PRODUCE t held\n")
-            assert httpx.get(url, auth=("root", PASSWORD), timeout=30).status_code == 503
+            assert httpx2.get(url, auth=("root", PASSWORD), timeout=30).status_code == 503
             time.sleep(2)  # the lease was renewed at another moment than the rules were confirmed
         proxy.mend()
         await_rejoin(broker)
-        assert httpx.get(f"{url}/t", auth=("root", PASSWORD), timeout=30).status_code == 404
+        assert httpx2.get(f"{url}/t", auth=("root", PASSWORD), timeout=30).status_code == 404
         assert "Traceback" not in broker.output.text

@@ -5,7 +5,7 @@ from collections import defaultdict
 from itertools import pairwise
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.migrating import Place, place  # noqa: F401 - a fixture
@@ -50,7 +50,7 @@ def test_ticks_are_sent_once_while_leaders_are_killed(etcd: Etcd, tmp_path: Path
         for port in brokers.ports:
             with logmq.Client(f"127.0.0.1:{port}") as log:
                 assert [one.name for one in log.topic("t").schedules()] == sorted(NAMES)
-            listed = httpx.get(f"http://127.0.0.1:{port}/schedules?messages=true", trust_env=False).json()
+            listed = httpx2.get(f"http://127.0.0.1:{port}/schedules?messages=true", trust_env=False).json()
             assert {one["message"]["value"] for one in listed["schedules"]} == {"x"}
         with logmq.Client(brokers.servers) as log:
             log.delete_topic("t")

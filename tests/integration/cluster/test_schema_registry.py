@@ -3,7 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.cluster.brokers import Brokers
 from tests.integration.cluster.migrating import Place, place  # noqa: F401 - a fixture
@@ -45,7 +45,7 @@ def test_every_broker_serves_the_registry_while_its_leaders_are_killed(etcd: Etc
             assert record("A") in ask(url, f"GET /subjects/alias{number}/versions/1?format=resolved")["schema"]
             assert len(ask(url, f"GET /schemas?aliases=true&subjectPrefix=alias{number}")) == 1
             ask(url, "DELETE /mode?recursive=true")
-            refused = httpx.delete(f"{url}/subjects/A", trust_env=False)
+            refused = httpx2.delete(f"{url}/subjects/A", trust_env=False)
             assert (refused.status_code, refused.json()["error_code"]) == (422, 42206)
             assert ask(url, f"DELETE /subjects/R{number}") == [1]
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from uuid import uuid4
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import BrokerProcess
 from tests.integration.cluster.brokers import Brokers, await_rejoin
@@ -52,7 +52,7 @@ def test_etcd_is_killed_and_comes_back(brokers: Brokers, own_etcd: Etcd) -> None
 
 def readiness(broker: BrokerProcess) -> tuple[int, object]:
     """The status of `/readyz`, and the field `status` of its body."""
-    answer = httpx.get(f"http://127.0.0.1:{broker.port}/readyz")
+    answer = httpx2.get(f"http://127.0.0.1:{broker.port}/readyz")
     return answer.status_code, answer.json()["status"]
 
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
-import httpx
+import httpx2
 import pytest
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -199,15 +199,15 @@ def test_durable_streams_ask_who_their_client_is_wherever_they_are(etcd: Etcd, t
         ann, bob = ((user, f"password of {user}") for user in ("ann", "bob"))
         first, second = brokers.ports
         text = {"content-type": "text/plain"}
-        assert httpx.put(url.format(first), auth=ann, headers=text, content=b"one").status_code == 201
-        closing = httpx.post(url.format(second), auth=ann, headers={**text, "stream-closed": "true"}, content=b"two")
+        assert httpx2.put(url.format(first), auth=ann, headers=text, content=b"one").status_code == 201
+        closing = httpx2.post(url.format(second), auth=ann, headers={**text, "stream-closed": "true"}, content=b"two")
         assert closing.status_code == 204
         for port in brokers.ports:
-            read = httpx.get(url.format(port), params={"offset": "-1", "live": "sse"}, auth=ann)
+            read = httpx2.get(url.format(port), params={"offset": "-1", "live": "sse"}, auth=ann)
             assert "data:onetwo" in read.text and '"streamClosed":true' in read.text
-            assert httpx.get(url.format(port), auth=bob).status_code == 403
-            assert httpx.get(url.format(port)).status_code == 401
-            assert httpx.delete(url.format(port), auth=bob).status_code == 403
+            assert httpx2.get(url.format(port), auth=bob).status_code == 403
+            assert httpx2.get(url.format(port)).status_code == 401
+            assert httpx2.delete(url.format(port), auth=bob).status_code == 403
 
 
 # -- while brokers go --------------------------------------------------------------------------------------------------

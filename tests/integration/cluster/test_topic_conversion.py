@@ -4,7 +4,7 @@ import threading
 from collections import defaultdict
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from confluent_kafka import Consumer, Message, Producer
 from tests.integration.cluster.asking import answers
@@ -67,4 +67,4 @@ def test_clients_do_not_notice(etcd: Etcd, tmp_path: Path, protocol: str) -> Non
         for port, topic in ((second, "orders"), (second, "unused"), (first, "unused")):
             records = [{"key": f"k{number}", "value": "v"} for number in range(30)]
             url = f"http://127.0.0.1:{port}/topics/{topic}/records"
-            httpx.post(url, json={"records": records}, timeout=60).raise_for_status()
+            httpx2.post(url, json={"records": records}, timeout=60).raise_for_status()

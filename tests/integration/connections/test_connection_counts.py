@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
 import celery
-import httpx
+import httpx2
 import pytest
 import sqlalchemy as sa
 from tests.integration.broker import environment
@@ -34,8 +34,8 @@ def mq(broker) -> Iterator[logmq.Client]:
         yield client
 
 
-def get(broker, path: str, **options) -> httpx.Response:
-    return httpx.get(f"http://{broker.address}{path}", verify=False, timeout=60, **options)
+def get(broker, path: str, **options) -> httpx2.Response:
+    return httpx2.get(f"http://{broker.address}{path}", verify=False, timeout=60, **options)
 
 
 def check_count(broker, count_max: int) -> None:

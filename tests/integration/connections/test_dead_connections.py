@@ -19,7 +19,7 @@ from pathlib import Path
 from random import Random
 
 import celery
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import BrokerProcess, environment
 from tests.integration.cluster.networks import Networks
@@ -244,7 +244,7 @@ def test_all_lines_of_a_pipe_have_the_time_of_the_broker(logmq_own_broker, flags
     first, second = topic.read()
     assert 0 < second.timestamp_ms - first.timestamp_ms < 3_600_000
     assert [message.value for message in topic.read(start=second.timestamp)] == [b"b"]
-    page = httpx.get(f"http://{logmq_own_broker.address}/topics/t/records?offset=1", verify=False).json()
+    page = httpx2.get(f"http://{logmq_own_broker.address}/topics/t/records?offset=1", verify=False).json()
     assert page["records"][0]["timestamp_ms"] == second.timestamp_ms
 
 

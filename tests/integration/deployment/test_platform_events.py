@@ -10,7 +10,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import BrokerProcess, environment
 from tests.integration.cluster.on_postgresql import url_of
@@ -159,7 +159,7 @@ def test_the_audit_log_has_what_a_trusted_proxy_appends_and_rules_do_not(tmp_pat
             root.add_acl(parse_rule("allow User:ada all topic:* 127.0.0.1"))
 
         url = f"http://127.0.0.1:{broker.port}/topics"
-        httpx.post(url, json={"name": "by-http"}, auth=("ada", PASSWORD), headers={"X-Forwarded-For": forwarded})
+        httpx2.post(url, json={"name": "by-http"}, auth=("ada", PASSWORD), headers={"X-Forwarded-For": forwarded})
         with tunnel_for(broker, forwarded) as tunnel:
             ask(tunnel, f"AUTH ada {PASSWORD}\n".encode())
             ask(tunnel, b"CREATE by-tunnel\n")
@@ -179,7 +179,7 @@ def test_behind_a_trusted_proxy_each_client_has_its_own_limits(tmp_path):
         with pytest.raises(InvalidStatus, match="503"):
             stack.enter_context(tunnel_for(broker, "203.0.113.1"))
 
-        http = stack.enter_context(httpx.Client(base_url=f"http://127.0.0.1:{broker.port}", timeout=60))
+        http = stack.enter_context(httpx2.Client(base_url=f"http://127.0.0.1:{broker.port}", timeout=60))
 
         def guess(_):
             return http.get("/topics", headers={"X-Forwarded-For": "203.0.113.3", "Authorization": "Bearer x"})
@@ -216,11 +216,11 @@ def test_brokers_that_start_together_have_the_declared_topics(instances):
 @pytest.mark.parametrize("end", ["logout", "rotation"])
 def test_a_console_login_holds_and_ends_on_all_brokers(instances, end):
     first, second, _ = instances
-    with httpx.Client(timeout=60) as browser:
+    with httpx2.Client(timeout=60) as browser:
         browser.post(f"{first}/login", json={"user": "root", "password": PASSWORD}).raise_for_status()
         stolen = {"Cookie": "{}={}".format(*next(iter(browser.cookies.items())))}
         until(lambda: browser.get(f"{second}/topics").is_success)
-        assert httpx.get(f"{second}/topics", headers={"Cookie": stolen["Cookie"] + "x"}).status_code == 401
+        assert httpx2.get(f"{second}/topics", headers={"Cookie": stolen["Cookie"] + "x"}).status_code == 401
 
         with browser.stream("GET", f"{second}/topics/a/stream") as stream:
             assert stream.is_success

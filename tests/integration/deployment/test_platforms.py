@@ -13,7 +13,7 @@ from contextlib import ExitStack, contextmanager
 from itertools import pairwise
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 import yaml
 from tests.integration.broker import BrokerProcess, environment
@@ -243,7 +243,7 @@ def test_a_job_runs_once_through_routine_changes(servers, tmp_path, has_private_
         check_worker(worker)
 
         trusted = ssl.create_default_context(cafile=router.ca)
-        browser = stack.enter_context(httpx.Client(base_url=f"https://127.0.0.1:{router.port}", verify=trusted))
+        browser = stack.enter_context(httpx2.Client(base_url=f"https://127.0.0.1:{router.port}", verify=trusted))
         browser.post("/login", json={"user": "root", "password": PASSWORD}, timeout=60).raise_for_status()
         if has_private_network:
             platform.start()
@@ -296,7 +296,7 @@ def test_the_scalers_queries_and_the_probe(servers, tmp_path):
     database_url = f"postgres://app@/app?host={servers.address}"
 
     def metrics() -> str:
-        return httpx.get(f"http://127.0.0.1:{port}/metrics", auth=("root", PASSWORD), timeout=60).text
+        return httpx2.get(f"http://127.0.0.1:{port}/metrics", auth=("root", PASSWORD), timeout=60).text
 
     def passes_probe() -> bool:
         return subprocess.call(container["livenessProbe"]["exec"]["command"], stderr=subprocess.DEVNULL) == 0

@@ -66,7 +66,7 @@ def test_the_worker_as_a_process(tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(480)
 def test_programs_of_earlier_releases(tmp_path: Path) -> None:
-    for package in ("httpx", "httpcore", "certifi"):
+    for package in ("httpx2", "httpcore2", "truststore"):
         (tmp_path / package).symlink_to(Path(find_spec(package).origin).parent)
     assert run_django_tests(PROJECT, "promises", tmp_path) > 0
 

@@ -7,7 +7,7 @@ that spells out its region, and two waiting ones.
 import json
 from datetime import UTC, datetime, timedelta
 
-import httpx
+import httpx2
 import pytest
 from pydantic import BaseModel
 from tests.integration.archives import client_of
@@ -64,4 +64,4 @@ def test_a_log_is_still_known_to_have_been_compacted(source, tmp_path):
         with LineClient(log.port) as operator:  # so that no setting hints at it
             assert operator.ask(b"ALTER prices cleanup.policy=default").strip() == b"OK"
         # A request counts only for a moment, and the next one continues.
-        until(lambda: httpx.get(f"http://127.0.0.1:{log.port}/topics/prices").json()["record_count"] == 3)
+        until(lambda: httpx2.get(f"http://127.0.0.1:{log.port}/topics/prices").json()["record_count"] == 3)

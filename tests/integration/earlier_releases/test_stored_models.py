@@ -9,7 +9,7 @@ import json
 from datetime import UTC, datetime
 from uuid import UUID, uuid4
 
-import httpx
+import httpx2
 import pytest
 import sqlalchemy as sa
 from pydantic import BaseModel, Field
@@ -119,7 +119,7 @@ def test_events_and_celerys_secrets_are_kept(log, tmp_path):
     assert accounts.send(-30, key="ada", if_last=withdrawn).offset == 2
 
     # An ordinary call, one with a secret, one whose callback has a secret, and one that only its sender could judge.
-    answer = httpx.get(f"http://127.0.0.1:{log.port}/groups/shop/queues/shop.queue.celery/jobs?state=ready")
+    answer = httpx2.get(f"http://127.0.0.1:{log.port}/groups/shop/queues/shop.queue.celery/jobs?state=ready")
     assert [job.get("masked", False) for job in answer.json()["jobs"]] == [False, True, True, True]
     assert "hunter2" not in answer.text
     assert [len(log.search_jobs(text, group="shop")) for text in ("bob", "hunter2")] == [1, 0]

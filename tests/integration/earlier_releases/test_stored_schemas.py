@@ -4,7 +4,7 @@ import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.archives import ARCHIVES
 
@@ -40,7 +40,7 @@ def test_the_stored_schedule_and_schemas_open_whole(log: logmq.testing.Broker) -
     """The permanently deleted schema had the id 4, which is not given out again."""
     (schedule,) = log.topic("reports").schedules()
     assert (schedule.name, schedule.cron, schedule.timezone) == ("yearly", "0 3 1 1 *", "Europe/Berlin")
-    with httpx.Client(base_url=log.registry_url, trust_env=False) as registry:
+    with httpx2.Client(base_url=log.registry_url, trust_env=False) as registry:
         assert registry.get("/subjects").json() == ["orders-value"]
         assert registry.get("/config/orders-value").json()["compatibilityLevel"] == "FULL"
         texts = [registry.get(f"/schemas/ids/{id}").json().get("schema") for id in range(1, 5)]

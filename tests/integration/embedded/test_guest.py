@@ -11,7 +11,7 @@ from pathlib import Path
 from textwrap import dedent
 
 import freezegun
-import httpx
+import httpx2
 import pytest
 import time_machine
 import uvicorn
@@ -63,7 +63,7 @@ def test_the_programs_uvicorn_keeps_its_logs(caplog: pytest.LogCaptureFixture) -
     caplog.set_level(logging.INFO)
     with logmq.Broker() as broker:
         broker.create_topic("orders")
-        httpx.get(f"http://{broker.address}/topics", timeout=60).raise_for_status()
+        httpx2.get(f"http://{broker.address}/topics", timeout=60).raise_for_status()
         with connect(f"ws://{broker.address}/topics/orders/stream", open_timeout=60):
             pass
     access.info("a request")
@@ -359,7 +359,7 @@ def test_a_frozen_date_does_not_reach_the_broker(tool: str) -> None:
         with frozen("2001-01-01"):
             by_librdkafka(broker, "orders", "fresh")
             records = {"records": [{"value": "fresh", "timestamp_ms": int(time.time() * 1000)}]}
-            httpx.post(f"http://{broker.address}/topics/dated/records", json=records, timeout=60).raise_for_status()
+            httpx2.post(f"http://{broker.address}/topics/dated/records", json=records, timeout=60).raise_for_status()
         with frozen("2099-01-01"):
             broker.topic("by-handle").send(b"x")
             look_for_expired_messages(broker, "probe")

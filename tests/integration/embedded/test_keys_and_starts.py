@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from threading import Event, Thread
 
-import httpx
+import httpx2
 import pytest
 from confluent_kafka import Producer
 
@@ -94,7 +94,7 @@ def read_one_as_text(broker: logmq.Broker, start: int | str) -> list[bytes | Non
 
 
 def read_over_http(broker: logmq.Broker, start: int | str) -> list[bytes | None]:
-    answer = httpx.get(f"http://{broker.address}/topics/orders/records", params={"offset": start})
+    answer = httpx2.get(f"http://{broker.address}/topics/orders/records", params={"offset": start})
     return [record["value"].encode() for record in answer.raise_for_status().json()["records"]]
 
 
@@ -132,5 +132,5 @@ def test_earliest_moves_with_the_start_of_the_log(expiring: logmq.Broker, reader
 @pytest.mark.parametrize("reader", READERS)
 def test_an_offset_that_is_deleted_meanwhile_is_an_error(expiring: logmq.Broker, reader: Reader) -> None:
     """The reader asked for that message, so it has to learn that it is gone."""
-    with pytest.raises((logmq.OffsetOutOfRange, httpx.HTTPStatusError), match=r"no longer kept|416"):
+    with pytest.raises((logmq.OffsetOutOfRange, httpx2.HTTPStatusError), match=r"no longer kept|416"):
         reader(expiring, 0)

@@ -12,7 +12,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import BrokerProcess
 from tests.support.waiting import until
@@ -45,8 +45,8 @@ def broker(tmp_path: Path) -> Iterator[BrokerProcess]:
         yield started
 
 
-def ask(broker: BrokerProcess, method: str, path: str, **given: Any) -> httpx.Response:
-    return httpx.request(method, f"http://127.0.0.1:{broker.port}{path}", timeout=40, trust_env=False, **given)
+def ask(broker: BrokerProcess, method: str, path: str, **given: Any) -> httpx2.Response:
+    return httpx2.request(method, f"http://127.0.0.1:{broker.port}{path}", timeout=40, trust_env=False, **given)
 
 
 def test_recursive_and_wide_json_schemas(broker: BrokerProcess) -> None:

@@ -5,7 +5,7 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import BrokerProcess
 from tests.integration.kafka.clients import CLIENTS, CODECS, Client
@@ -30,8 +30,8 @@ def kafka(client_kind: Client, broker: BrokerProcess) -> Iterator[Driver]:
 
 
 @pytest.fixture(scope="module")
-def http(broker: BrokerProcess) -> Iterator[httpx.Client]:
-    with httpx.Client(base_url=f"http://127.0.0.1:{broker.port}", timeout=30) as client:
+def http(broker: BrokerProcess) -> Iterator[httpx2.Client]:
+    with httpx2.Client(base_url=f"http://127.0.0.1:{broker.port}", timeout=30) as client:
         yield client
 
 
@@ -40,14 +40,14 @@ def name(topic: bytes) -> str:
     return topic.decode()
 
 
-def produce(http: httpx.Client, topic: str, *records: Any) -> list[int]:
+def produce(http: httpx2.Client, topic: str, *records: Any) -> list[int]:
     """The offsets of records in JSON."""
     answer = http.post(f"/topics/{topic}/records", json={"records": records})
     assert answer.status_code == 200, answer.text
     return [place["offset"] for place in answer.json()["offsets"]]
 
 
-def read(http: httpx.Client, topic: str, **query: Any) -> list[dict[str, Any]]:
+def read(http: httpx2.Client, topic: str, **query: Any) -> list[dict[str, Any]]:
     answer = http.get(f"/topics/{topic}/records", params={"count": 10_000, **query})
     assert answer.status_code == 200, answer.text
     found: list[dict[str, Any]] = answer.json()["records"]
@@ -61,7 +61,7 @@ def in_base64(data: bytes) -> dict[str, str]:
 # -- HTTP to the others ----------------------------------------------------------------------------------------------
 
 
-def test_kafka_client_reads_records_produced_over_http(kafka: Driver, http: httpx.Client, name: str) -> None:
+def test_kafka_client_reads_records_produced_over_http(kafka: Driver, http: httpx2.Client, name: str) -> None:
     """Keys, values, headers and timestamps arrive unchanged, including nulls and binary data."""
     offsets = produce(
         http,
@@ -85,7 +85,7 @@ def test_kafka_client_reads_records_produced_over_http(kafka: Driver, http: http
     assert [message.offset for message in found] == offsets
 
 
-def test_a_kafka_client_reads_lines_and_bytes(kafka: Driver, http: httpx.Client, name: str) -> None:
+def test_a_kafka_client_reads_lines_and_bytes(kafka: Driver, http: httpx2.Client, name: str) -> None:
     """A long body of JSON lines becomes many batches, in order. A raw body keeps its content type as a header."""
     lines = "".join(json.dumps({"value": f"{number} {'x' * 500}", "key": str(number)}) + "\n" for number in range(5000))
     answer = http.post(f"/topics/{name}/records", content=lines, headers={"content-type": "application/x-ndjson"})
@@ -98,7 +98,7 @@ def test_a_kafka_client_reads_lines_and_bytes(kafka: Driver, http: httpx.Client,
     assert image.content() == Message(BINARY, b"k", (("content-type", b"image/png"),))
 
 
-def test_http_partitions_keys_like_kafka_clients(kafka: Driver, http: httpx.Client, name: str) -> None:
+def test_http_partitions_keys_like_kafka_clients(kafka: Driver, http: httpx2.Client, name: str) -> None:
     """All records of a key are in one partition, whichever protocol produced them."""
     assert http.post("/topics", json={"name": name, "partitions": 7}).status_code == 201
     keys = [f"key-{number}" for number in range(50)]
@@ -113,7 +113,7 @@ def test_http_partitions_keys_like_kafka_clients(kafka: Driver, http: httpx.Clie
     assert {key: chooser(key.encode(), list(range(7)), list(range(7))) for key in keys} == places
 
 
-def test_text_client_reads_records_produced_over_http(broker: BrokerProcess, http: httpx.Client, name: str) -> None:
+def test_text_client_reads_records_produced_over_http(broker: BrokerProcess, http: httpx2.Client, name: str) -> None:
     """It reads the values by record offset, and can add its own."""
     produce(http, name, {"value": "one", "key": "k"}, {"value": {"a": 1}})
     with broker.client() as client:
@@ -123,7 +123,7 @@ def test_text_client_reads_records_produced_over_http(broker: BrokerProcess, htt
     assert [record["value"] for record in read(http, name)] == ["one", '{"a":1}', "from nc"]
 
 
-def test_http_writes_to_a_plain_topic(broker: BrokerProcess, kafka: Driver, http: httpx.Client, name: str) -> None:
+def test_http_writes_to_a_plain_topic(broker: BrokerProcess, kafka: Driver, http: httpx2.Client, name: str) -> None:
     """Values are stored as frames, in exactly the documented format."""
     broker.ask(b"PRODUCE %s from-nc" % name.encode())
     assert produce(http, name, {"value": "one"}, {"value": in_base64(b"\x00\n")}) == [11, 18]
@@ -144,7 +144,7 @@ def test_http_writes_to_a_plain_topic(broker: BrokerProcess, kafka: Driver, http
 
 
 def test_kafka_client_reads_records_produced_through_the_rest_proxy(
-    kafka: Driver, http: httpx.Client, name: str
+    kafka: Driver, http: httpx2.Client, name: str
 ) -> None:
     """With v2 and v3; the cluster id is looked up as REST Proxy clients do it."""
     cluster_id = http.get("/v3/clusters").json()["data"][0]["cluster_id"]
@@ -164,7 +164,7 @@ def test_kafka_client_reads_records_produced_through_the_rest_proxy(
 
 
 @pytest.mark.parametrize("codec", CODECS)
-def test_http_reads_records_of_a_kafka_client(kafka: Driver, http: httpx.Client, name: str, codec: str) -> None:
+def test_http_reads_records_of_a_kafka_client(kafka: Driver, http: httpx2.Client, name: str, codec: str) -> None:
     """Compressed or not: keys, headers, times and null values; offsets in the middle of a batch."""
     messages = [
         Message(b"text", b"k", (("a", b"1"), ("n", None), ("b", BINARY)), timestamp_ms=NOW_MS),
@@ -190,7 +190,7 @@ def test_http_reads_records_of_a_kafka_client(kafka: Driver, http: httpx.Client,
 
 
 def test_http_reads_messages_of_a_text_client(
-    broker: BrokerProcess, kafka: Driver, http: httpx.Client, name: str
+    broker: BrokerProcess, kafka: Driver, http: httpx2.Client, name: str
 ) -> None:
     """They have byte offsets and no keys or timestamps, also if Kafka clients have added some."""
     broker.ask(b"PRODUCE %s first" % name.encode(), b'PRODUCE %s {"a": 1}' % name.encode())

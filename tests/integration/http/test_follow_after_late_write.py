@@ -2,7 +2,7 @@
 
 from datetime import timedelta
 
-import httpx
+import httpx2
 from tests.simulation.product.test_boundaries import OLD_HOME
 from tests.simulation.product.test_key_order import MOVING
 
@@ -11,7 +11,7 @@ from logmq.testing import Broker
 
 def test_after_is_checked_unless_the_follower_cannot_say_what_it_has_seen():
     """A request without a User-Agent is checked like any other."""
-    with Broker() as broker, httpx.Client(trust_env=False) as client:
+    with Broker() as broker, httpx2.Client(trust_env=False) as client:
         broker.create_topic("t", 2, settings={"key.hash": "murmur2"})
         topic = broker.topic("t", int)
         topic.send(0, key=MOVING)
@@ -24,6 +24,6 @@ def test_after_is_checked_unless_the_follower_cannot_say_what_it_has_seen():
         def status(rest=""):
             tag = f"{last.partition}-{last.offset}-{last.timestamp_ms}"
             url = f"http://{broker.address}/topics/t/keys/{MOVING}/records?position=earliest&after={tag}{rest}"
-            return client.send(httpx.Request("GET", url)).status_code
+            return client.send(httpx2.Request("GET", url)).status_code
 
         assert (status(), status("&check_after=false")) == (412, 200)

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Any
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import BrokerProcess
 from tests.support.waiting import attempts
@@ -16,8 +16,8 @@ PLAIN_SIZE = 4 + len(b"value-00")
 
 
 @pytest.fixture
-def http(broker: BrokerProcess) -> Iterator[httpx.Client]:
-    with httpx.Client(base_url=f"http://127.0.0.1:{broker.port}") as client:
+def http(broker: BrokerProcess) -> Iterator[httpx2.Client]:
+    with httpx2.Client(base_url=f"http://127.0.0.1:{broker.port}") as client:
         yield client
 
 
@@ -50,7 +50,7 @@ def read(consumer: Any, count: int) -> list[tuple[str, int, bytes]]:
 
 
 def test_lag_and_reset_of_a_group_with_a_real_member(
-    broker: BrokerProcess, http: httpx.Client, topic: bytes, protocol: str
+    broker: BrokerProcess, http: httpx2.Client, topic: bytes, protocol: str
 ) -> None:
     """A member's partitions and lag are shown, in records and in bytes; it is reset once its member has left."""
     group, batch, plain = f"group-{topic.decode()}", f"batch-{topic.decode()}", f"plain-{topic.decode()}"

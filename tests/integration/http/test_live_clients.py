@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import KIB, MIB, BrokerProcess
 from tests.integration.http.raw_client import HOST, RawClient
@@ -26,12 +26,12 @@ CLOSE = b"\x88\x0a\x03\xf0too slow"
 """A close frame with the code 1008 (RFC 6455, 5.5.1)."""
 
 
-def client_of(broker: BrokerProcess) -> httpx.AsyncClient:
-    limits = httpx.Limits(max_connections=None)
-    return httpx.AsyncClient(base_url=f"http://127.0.0.1:{broker.port}", timeout=20, limits=limits)
+def client_of(broker: BrokerProcess) -> httpx2.AsyncClient:
+    limits = httpx2.Limits(max_connections=None)
+    return httpx2.AsyncClient(base_url=f"http://127.0.0.1:{broker.port}", timeout=20, limits=limits)
 
 
-async def follow(client: httpx.AsyncClient, topic: str, last_id: str = "", **query: Any) -> AsyncIterator[Event]:
+async def follow(client: httpx2.AsyncClient, topic: str, last_id: str = "", **query: Any) -> AsyncIterator[Event]:
     """Events as they come; the id of the last one leads on, as in EventSource."""
     headers = {"Last-Event-ID": last_id} if last_id else {}
     async with client.stream("GET", STREAM.format(topic), params=query, headers=headers) as answer:
@@ -91,7 +91,7 @@ async def test_fifty_subscribers_get_all_events(broker: BrokerProcess, topic: by
     """The same events, whether a subscriber was there before or joined in the middle."""
     produce(broker, topic, range(1))
 
-    async def subscriber(client: httpx.AsyncClient, number: int) -> list[Event]:
+    async def subscriber(client: httpx2.AsyncClient, number: int) -> list[Event]:
         await asyncio.sleep(number * 0.01)
         received = []
         async for event in follow(client, topic.decode(), offset="earliest"):
@@ -319,7 +319,7 @@ def test_websocket_that_does_not_read_is_closed(tmp_path: Path) -> None:
 def test_a_client_that_is_still_sending_gets_the_close_code(broker: BrokerProcess, before: bytes, code: int) -> None:
     """The broker discards the rest of a 40 MiB frame instead of resetting the connection, and sends no more records."""
     records = f"http://127.0.0.1:{broker.port}/topics/refused-frames/records"
-    httpx.post(records, content=b"creates the topic").raise_for_status()
+    httpx2.post(records, content=b"creates the topic").raise_for_status()
     client = ClientProtocol(parse_uri("ws://localhost/topics/refused-frames/stream"))
     client.send_request(client.connect())
 
@@ -329,7 +329,7 @@ def test_a_client_that_is_still_sending_gets_the_close_code(broker: BrokerProces
         size = 40 * MIB
         connection.sendall(before + b"\x82\xff" + size.to_bytes(8, "big") + bytes(4))  # a header and its mask
         connection.sendall(bytes(size))
-        httpx.post(records, content=b"too late").raise_for_status()
+        httpx2.post(records, content=b"too late").raise_for_status()
         while data := connection.recv(KIB):
             assert b"too late" not in data
             client.receive_data(data)

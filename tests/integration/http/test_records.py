@@ -5,7 +5,7 @@ import signal
 from collections.abc import Iterator
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import MIB, BrokerProcess
 from tests.integration.http.raw_client import RawClient
@@ -15,8 +15,8 @@ LINE = b'{"value": "%s"}\n' % (b"x" * 1000)
 
 
 @pytest.fixture
-def http(broker: BrokerProcess) -> Iterator[httpx.Client]:
-    with httpx.Client(base_url=f"http://127.0.0.1:{broker.port}", timeout=60) as client:
+def http(broker: BrokerProcess) -> Iterator[httpx2.Client]:
+    with httpx2.Client(base_url=f"http://127.0.0.1:{broker.port}", timeout=60) as client:
         yield client
 
 
@@ -25,7 +25,7 @@ def name(topic: bytes) -> str:
     return topic.decode()
 
 
-def high_watermark(http: httpx.Client, topic: str) -> int:
+def high_watermark(http: httpx2.Client, topic: str) -> int:
     answer = http.get(f"/topics/{topic}/records", params={"offset": "latest"})
     return int(answer.json()["last_stable_offset"]) if answer.status_code == 200 else 0
 
@@ -46,20 +46,20 @@ def test_acknowledged_records_survive_kill_9(tmp_path: Path) -> None:
     """The broker is killed right after the responses, for each type of body."""
     with BrokerProcess(tmp_path / "data") as broker:
         url = f"http://127.0.0.1:{broker.port}/topics/t/records"
-        with httpx.Client(timeout=60) as http:
+        with httpx2.Client(timeout=60) as http:
             assert http.post(url, json={"records": [{"value": n} for n in range(500)]}).status_code == 200
             lines = {"content-type": "application/x-ndjson"}
             assert http.post(url, content=LINE * 500, headers=lines).status_code == 200
             assert http.post(url, content=b"raw").status_code == 200
         broker.kill()
     with BrokerProcess(tmp_path / "data") as broker:
-        page = httpx.get(f"http://127.0.0.1:{broker.port}/topics/t/records?offset=-2", timeout=60).json()
+        page = httpx2.get(f"http://127.0.0.1:{broker.port}/topics/t/records?offset=-2", timeout=60).json()
         assert page["last_stable_offset"] == 1001
         assert [record["value"] for record in page["records"]] == ["x" * 1000, "raw"]
 
 
 @pytest.mark.slow
-def test_streaming_body_uses_bounded_memory(broker: BrokerProcess, http: httpx.Client, name: str) -> None:
+def test_streaming_body_uses_bounded_memory(broker: BrokerProcess, http: httpx2.Client, name: str) -> None:
     """100 MB of lines in one request."""
     http.post(f"/topics/{name}/records", content=LINE, headers={"content-type": "application/x-ndjson"})
     piece = LINE * 1000
@@ -75,7 +75,7 @@ def test_streaming_body_uses_bounded_memory(broker: BrokerProcess, http: httpx.C
     assert mark.growth_bytes() < 40 * MIB
 
 
-def test_lines_are_durable_while_the_request_goes_on(broker: BrokerProcess, http: httpx.Client, name: str) -> None:
+def test_lines_are_durable_while_the_request_goes_on(broker: BrokerProcess, http: httpx2.Client, name: str) -> None:
     """If a log file is piped into the broker, its lines are stored as they arrive."""
     with RawClient(broker.port) as client:
         client.send(lines_request(name))
@@ -86,7 +86,7 @@ def test_lines_are_durable_while_the_request_goes_on(broker: BrokerProcess, http
         assert json.loads(client.answer().body)["count"] == 3
 
 
-def test_disconnecting_in_the_middle_of_a_line(broker: BrokerProcess, http: httpx.Client, name: str) -> None:
+def test_disconnecting_in_the_middle_of_a_line(broker: BrokerProcess, http: httpx2.Client, name: str) -> None:
     """Committed lines stay, the partial line is not stored, and no error is logged."""
     before = broker.output.text
     with RawClient(broker.port) as client:
@@ -111,17 +111,17 @@ def test_a_long_poll_ends_when_the_broker_stops(tmp_path: Path) -> None:
     """It gets an empty response, and the stop does not wait for its timeout."""
     with BrokerProcess(tmp_path / "data", "--drain-timeout-ms=90s") as broker, RawClient(broker.port) as poll:
         url = f"http://127.0.0.1:{broker.port}/topics/t/records"
-        httpx.post(url, json={"value": "x"}, timeout=60)
+        httpx2.post(url, json={"value": "x"}, timeout=60)
         poll.send(b"GET /topics/t/records?offset=latest&timeout_ms=200000 HTTP/1.1\r\nHost: localhost\r\n\r\n")
         for _ in range(3):  # whoever comes later is answered, so that the poll has been read by now
-            assert httpx.get(url, timeout=60).status_code == 200
+            assert httpx2.get(url, timeout=60).status_code == 200
         broker.signal(signal.SIGTERM)
         answer = poll.answer()
         broker.stop()  # gives up long before the drain timeout
     assert (answer.status, json.loads(answer.body)["records"]) == (200, [])
 
 
-def test_a_long_poll_gets_the_record_of_a_text_client(broker: BrokerProcess, http: httpx.Client, name: str) -> None:
+def test_a_long_poll_gets_the_record_of_a_text_client(broker: BrokerProcess, http: httpx2.Client, name: str) -> None:
     """That the record wakes it is proved in virtual time, in `tests/simulation/product/test_long_polls.py`."""
     broker.ask(b"PRODUCE %s first" % name.encode())
     target = f"/topics/{name}/records?offset={high_watermark(http, name)}&timeout_ms=60000"
@@ -133,7 +133,7 @@ def test_a_long_poll_gets_the_record_of_a_text_client(broker: BrokerProcess, htt
         assert json.loads(client.answer().body)["records"][0]["value"] == "second"
 
 
-def test_search_finds_the_needle_in_many_megabytes(broker: BrokerProcess, http: httpx.Client, name: str) -> None:
+def test_search_finds_the_needle_in_many_megabytes(broker: BrokerProcess, http: httpx2.Client, name: str) -> None:
     """It reports its progress, and other clients are served meanwhile."""
     records = [{"value": "x" * 1000} for _ in range(5000)]
     for _ in range(4):

@@ -4,7 +4,7 @@ import resource
 from collections.abc import Iterator
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import MIB, BrokerProcess
 
@@ -13,9 +13,9 @@ LARGE = "x" * (MIB // 2)
 
 
 @pytest.fixture
-def client(tmp_path: Path) -> Iterator[httpx.Client]:
+def client(tmp_path: Path) -> Iterator[httpx2.Client]:
     """A client of a broker that can no longer write to partition 1 of the topic `orders`."""
-    with BrokerProcess(tmp_path) as broker, httpx.Client(base_url=f"http://127.0.0.1:{broker.port}") as client:
+    with BrokerProcess(tmp_path) as broker, httpx2.Client(base_url=f"http://127.0.0.1:{broker.port}") as client:
         client.timeout = 60
         client.post("/topics", json={"name": "orders", "partitions": 2}).raise_for_status()
         client.put("/groups/billing/offsets", json={"offsets": [offset(0)]}).raise_for_status()
@@ -30,12 +30,12 @@ def offset(value: int) -> dict[str, object]:
     return {"topic": "orders", "partition": 0, "offset": value}
 
 
-def first_partition(client: httpx.Client) -> list[str]:
+def first_partition(client: httpx2.Client) -> list[str]:
     answer = client.get("/topics/orders/records", params={"partition": 0, "offset": "earliest"})
     return [record["value"] for record in answer.json()["records"]]
 
 
-def test_a_transaction_stores_nothing_if_one_partition_is_refused(client: httpx.Client) -> None:
+def test_a_transaction_stores_nothing_if_one_partition_is_refused(client: httpx2.Client) -> None:
     """Neither the record of the other partition nor the group's offset, although there is room for both."""
     records = [{"topic": "orders", "partition": index, "value": "both"} for index in (0, 1)]
     offsets = [{"group": "billing", **offset(1)}]

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Callable
 
-import httpx
+import httpx2
 import pytest
 from websockets.sync.client import connect
 
@@ -16,7 +16,7 @@ Post = Callable[[str], dict]
 def post(request: pytest.FixtureRequest, logmq_broker: Broker, logmq_topic: str) -> Post:
     """Sends the fields of a record in each of the ways that there are; returns the answer."""
     root, path = f"http://{logmq_broker.address}", f"/topics/{logmq_topic}"
-    httpx.post(f"{root}{path}/records", json={"value": "first"}, verify=False).raise_for_status()
+    httpx2.post(f"{root}{path}/records", json={"value": "first"}, verify=False).raise_for_status()
 
     def post(fields: str) -> dict:
         if request.param == "websocket":
@@ -29,7 +29,7 @@ def post(request: pytest.FixtureRequest, logmq_broker: Broker, logmq_topic: str)
             "transaction": ("/transactions", "json", f'{{"records": [{{"topic": "{logmq_topic}", {fields}}}]}}'),
         }[request.param]
         headers = {"content-type": f"application/{kind}"}
-        return httpx.post(root + target, content=body, headers=headers, verify=False).json()
+        return httpx2.post(root + target, content=body, headers=headers, verify=False).json()
 
     return post
 
@@ -44,7 +44,7 @@ def test_whole_numbers_may_have_a_decimal_point(post: Post, logmq_broker: Broker
     """pandas writes them so. A fraction is still refused."""
     assert "detail" not in post('"value": 1, "timestamp_ms": 1767225600000.0, "partition": 0.0, "offset": 7.0')
     assert "multiple of 1" in json.dumps(post('"value": 2, "timestamp_ms": 1767225600000.5'))
-    stored = httpx.get(f"http://{logmq_broker.address}/topics/{logmq_topic}/records", verify=False).json()["records"]
+    stored = httpx2.get(f"http://{logmq_broker.address}/topics/{logmq_topic}/records", verify=False).json()["records"]
     assert [(each["value"], each["timestamp_ms"]) for each in stored[1:]] == [("1", 1_767_225_600_000)]
 
 
@@ -57,4 +57,4 @@ def test_a_timestamp_in_seconds_is_refused_unless_it_was_exported(post: Post) ->
 def test_a_timestamp_in_seconds_as_a_parameter_is_refused(logmq_broker: Broker, logmq_topic: str) -> None:
     """Here the body is the value."""
     url = f"http://{logmq_broker.address}/topics/{logmq_topic}/records?timestamp_ms=1767225600"
-    assert "1970-01-21" in httpx.post(url, content="one").json()["detail"]
+    assert "1970-01-21" in httpx2.post(url, content="one").json()["detail"]

@@ -4,7 +4,7 @@ import base64
 import logging
 from socket import create_connection
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import BrokerProcess
 from tests.integration.python.programs import add_root
@@ -46,7 +46,7 @@ def ask(socket, request):
 
 
 def get(broker, path, headers):
-    return httpx.get(f"http://127.0.0.1:{broker.port}{path}", headers=headers, trust_env=False, timeout=60)
+    return httpx2.get(f"http://127.0.0.1:{broker.port}{path}", headers=headers, trust_env=False, timeout=60)
 
 
 def test_tunnels_are_off_by_default(broker):

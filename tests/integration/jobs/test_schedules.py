@@ -12,7 +12,7 @@ from types import SimpleNamespace
 from typing import Any
 from zoneinfo import ZoneInfo
 
-import httpx
+import httpx2
 import pytest
 from tests.integration import broker as processes
 from tests.integration.users_stage import PASSWORD, Stage, directory_with_root, stage  # noqa: F401 - fixtures
@@ -36,8 +36,8 @@ def broker(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Broker]:
 
 
 @pytest.fixture
-def http(broker: Broker) -> Iterator[httpx.Client]:
-    with httpx.Client(base_url=f"http://{broker.address}", trust_env=False, verify=False) as client:
+def http(broker: Broker) -> Iterator[httpx2.Client]:
+    with httpx2.Client(base_url=f"http://{broker.address}", trust_env=False, verify=False) as client:
         yield client
 
 
@@ -194,7 +194,7 @@ def test_a_tick_in_the_outbox_is_stored_once_by_the_next_leader(broker: Broker, 
     assert tick_times(broker.topic("t")) == [first_ms, first_ms + HOUR_S * 1000]
 
 
-def test_ticks_that_do_not_fit_one_batch_are_all_sent(broker: Broker, http: httpx.Client) -> None:
+def test_ticks_that_do_not_fit_one_batch_are_all_sent(broker: Broker, http: httpx2.Client) -> None:
     broker.create_topic("t", 2, {"max.message.bytes": 1024})
     names = [f"s{number:02}" for number in range(20)]
     for name in names:
@@ -237,7 +237,7 @@ def test_a_schedule_that_outlives_its_topic_does_not_write_to_the_next_one(broke
 
 
 @pytest.mark.parametrize("broker", [{"schedules_max": 2}], indirect=True)
-def test_invalid_schedules_are_refused(broker: Broker, http: httpx.Client) -> None:
+def test_invalid_schedules_are_refused(broker: Broker, http: httpx2.Client) -> None:
     topic = broker.topic("t")
     for name, options in [("a/b", {"every": 1}), ("s", {"every": 0.5}), ("s", {"cron": "0 25 * * *"}), ("s", {})]:
         with pytest.raises(logmq.InvalidSchedule):
@@ -276,14 +276,14 @@ def test_invalid_schedules_are_refused(broker: Broker, http: httpx.Client) -> No
     ],
 )
 def test_an_invalid_schedule_is_explained_and_creates_no_topic(
-    broker: Broker, http: httpx.Client, body: dict[str, Any], code: str, words: str
+    broker: Broker, http: httpx2.Client, body: dict[str, Any], code: str, words: str
 ) -> None:
     response = http.put("/topics/t/schedules/s", json=body)
     assert (response.json().get("code"), broker.topics()) == (code, [])
     assert words in response.text and "max.message.bytes" not in response.text
 
 
-def test_a_null_value_is_a_tombstone(broker: Broker, http: httpx.Client) -> None:
+def test_a_null_value_is_a_tombstone(broker: Broker, http: httpx2.Client) -> None:
     http.put("/topics/t/schedules/a", json=HOURLY | {"value": None}).raise_for_status()
     broker.topic("t").schedule("b", None, every=HOUR_S)
     broker.move_time(HOUR_S)
@@ -313,7 +313,7 @@ async def test_the_async_client_has_the_same_calls(broker: Broker) -> None:
         assert await topic.schedules() == []
 
 
-def test_a_schedule_can_have_a_priority(broker: Broker, http: httpx.Client) -> None:
+def test_a_schedule_can_have_a_priority(broker: Broker, http: httpx2.Client) -> None:
     topic = broker.topic("t")
     topic.send(b"backlog")
     topic.schedule("a", b"python", every=HOUR_S, priority=1)
@@ -428,7 +428,7 @@ def test_one_user_cannot_use_up_the_shared_size_limit(stage: Stage) -> None:  # 
     stage.log.create_topic("t")
     stage.allow("write topic:t")
     large = HOURLY | {"value": "x" * 64_000}
-    with httpx.Client(base_url=stage.http.base_url, trust_env=False, auth=("ada", PASSWORD)) as ada:
+    with httpx2.Client(base_url=stage.http.base_url, trust_env=False, auth=("ada", PASSWORD)) as ada:
         answers = [ada.put(f"/topics/t/schedules/s{number}", json=large).json() for number in range(13)]
     assert [one.get("code") for one in answers] == [None] * 12 + ["TOO_MANY_SCHEDULES"]
     assert "1 MiB for the schedules of User:ada, who is not a superuser" in str(answers[-1])

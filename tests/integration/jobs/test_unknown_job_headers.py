@@ -3,7 +3,7 @@
 import asyncio
 from contextlib import closing, contextmanager
 
-import httpx
+import httpx2
 import pytest
 from confluent_kafka import KafkaError, Producer
 
@@ -39,7 +39,7 @@ def test_every_protocol_refuses_the_message(tmp_path):
                 log.topic("t").schedule("tick", b"x", every=3600, headers=HEADERS)
 
         record = {"value": "x", "headers": HEADERS}
-        answer = httpx.post(f"http://{broker.address}/topics/t/records", json={"records": [record]}, trust_env=False)
+        answer = httpx2.post(f"http://{broker.address}/topics/t/records", json={"records": [record]}, trust_env=False)
         assert (answer.status_code, answer.json()["code"]) == (400, "INVALID_JOB_HEADER")
 
         errors = []
@@ -69,7 +69,7 @@ def test_a_stored_job_runs_is_retried_and_is_run_again():
         mq.work(timeout=0)
 
         job = f"groups/tasks/queues/tasks.queue.default/jobs/{receipt.partition}-{receipt.offset}"
-        httpx.post(f"http://{broker.address}/{job}/rerun", trust_env=False).raise_for_status()
+        httpx2.post(f"http://{broker.address}/{job}/rerun", trust_env=False).raise_for_status()
         mq.work(timeout=0)
         assert len(runs) == 3
 
@@ -80,7 +80,7 @@ def test_a_stored_schedule_ticks_and_runs_by_hand():
         with accepting_any_name():
             topic.schedule("tick", b"x", every=3600, headers=HEADERS)
         broker.move_time(3600)
-        httpx.post(f"http://{broker.address}/topics/t/schedules/tick/run", trust_env=False).raise_for_status()
+        httpx2.post(f"http://{broker.address}/topics/t/schedules/tick/run", trust_env=False).raise_for_status()
         assert [one.headers[MISSPELT] for one in topic.read()] == ["a", "a"]
 
 

@@ -3,7 +3,7 @@
 from contextlib import closing
 from typing import Any
 
-import httpx
+import httpx2
 from confluent_kafka import Producer
 from tests.integration.broker import logmq
 from tests.support.waiting import attempts
@@ -18,7 +18,7 @@ class Table:
 
     def __init__(self, port: int) -> None:
         self.server = f"127.0.0.1:{port}"
-        self.http = httpx.Client(base_url=f"http://{self.server}", timeout=30, trust_env=False)
+        self.http = httpx2.Client(base_url=f"http://{self.server}", timeout=30, trust_env=False)
         self.http.post(
             "/topics", json={"name": "table", "partitions": 6, "format": "batch", "settings": _SETTINGS}
         ).raise_for_status()

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from contextlib import closing
 
-import httpx
+import httpx2
 import pytest
 from confluent_kafka import Consumer, KafkaError, TopicPartition
 from confluent_kafka.admin import AdminClient
@@ -79,7 +79,7 @@ def test_the_rest_of_a_batch_is_not_taken_for_frames(
     """Offset 8 is where a plain topic would show a first message of five bytes."""
     mq.create_topic(topic_name, 1, {"message.timestamp.type": timestamp_type})
     url = f"http://127.0.0.1:{broker.port}/topics/{topic_name}/records"
-    httpx.post(url, json={"records": [{"value": "hello"}] * count}, verify=False).raise_for_status()
+    httpx2.post(url, json={"records": [{"value": "hello"}] * count}, verify=False).raise_for_status()
     delete_before(broker, topic_name, 8)
     assert [message.offset for message in mq.topic(topic_name).read()] == list(range(8, count))
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from confluent_kafka.admin import AdminClient
 from tests.integration.broker import BrokerProcess
@@ -26,7 +26,7 @@ RETENTION = "--retention-check-interval-ms=100ms"
 @contextmanager
 def clients_of(port: int, python: logmq.Client | None = None, *, is_cluster: bool = False) -> Iterator[Server]:
     address = f"127.0.0.1:{port}"
-    with httpx.Client(base_url=f"http://{address}", timeout=60, verify=False) as http, logmq.Client(address) as client:
+    with httpx2.Client(base_url=f"http://{address}", timeout=60, verify=False) as http, logmq.Client(address) as client:
         server = Server(port, http, python or client, AdminClient({"bootstrap.servers": address}), is_cluster)
         yield server
         del server.kafka  # it has no `close`, and would go on connecting

@@ -10,7 +10,7 @@ are kept, and 1 has the latest of all.
 import time
 from dataclasses import dataclass
 
-import httpx
+import httpx2
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
 from tests.support.waiting import until
@@ -46,7 +46,7 @@ class Server:
     """The clients of one broker."""
 
     port: int
-    http: httpx.Client
+    http: httpx2.Client
     python: logmq.Client
     kafka: AdminClient
     is_cluster: bool

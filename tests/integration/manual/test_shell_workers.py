@@ -6,7 +6,7 @@ import signal
 import subprocess
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import BrokerProcess
 from tests.support.waiting import until
@@ -30,7 +30,7 @@ def test_a_worker_retries_a_job_and_finishes_it(tmp_path: Path, page: str, sent:
     (tmp_path / "send.sh").chmod(0o755)
     with (
         BrokerProcess(tmp_path / "data", "--sync=never") as broker,
-        httpx.Client(base_url=f"http://127.0.0.1:{broker.port}", timeout=30) as client,
+        httpx2.Client(base_url=f"http://127.0.0.1:{broker.port}", timeout=30) as client,
     ):
         client.patch("/groups/mailers/settings", json={"settings": {"queue.backoff.ms": 0}}).raise_for_status()
         client.post("/topics/emails/records", json={"value": " two\nlines"}).raise_for_status()

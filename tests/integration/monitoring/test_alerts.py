@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import celery
-import httpx
+import httpx2
 import pytest
 import yaml
 from tests.integration.celery.conftest import close_clients  # noqa: F401
@@ -35,7 +35,7 @@ class Scrapes:
         self._scrapes: list[dict[str, float]] = []
 
     def add(self) -> None:
-        families = Exposition(httpx.get(self._url, verify=False).text).families
+        families = Exposition(httpx2.get(self._url, verify=False).text).families
         samples = [sample for family in families for sample in family.samples if sample.name.startswith(OF_WORK)]
         self._scrapes.append({_series(sample): sample.value for sample in samples if "le" not in sample.labels})
 

@@ -5,7 +5,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 
-import httpx
+import httpx2
 import pytest
 import sqlalchemy as sa
 import yaml
@@ -38,8 +38,8 @@ def prometheus(directory, target: str, *, is_hurried: bool):
 
     def firing() -> set[tuple[str, str]]:
         alerts = []
-        with suppress(httpx.HTTPError):  # it is still starting
-            response = httpx.get(f"http://{address}/api/v1/alerts", verify=False)
+        with suppress(httpx2.HTTPError):  # it is still starting
+            response = httpx2.get(f"http://{address}/api/v1/alerts", verify=False)
             alerts = response.raise_for_status().json()["data"]["alerts"]
         labels = [alert["labels"] for alert in alerts if alert["state"] == "firing"]
         return {(one["consumergroup"], one["alertname"]) for one in labels if "consumergroup" in one}

@@ -3,7 +3,7 @@
 import json
 from datetime import timedelta
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.outbox.shop import Shop, relay_batch
 from tests.support.exposition import Exposition
@@ -47,7 +47,7 @@ def the_outbox(shop) -> logmq.OutboxInfo:
 
 
 def metrics_of(broker) -> Exposition:
-    return Exposition(httpx.get(f"http://{broker.address}/metrics", verify=False).text)
+    return Exposition(httpx2.get(f"http://{broker.address}/metrics", verify=False).text)
 
 
 def order(shop, what):
@@ -144,7 +144,9 @@ def test_a_refused_job_runs_once_the_cause_is_gone(shop):
     order(shop, TOO_LARGE)
     shop.work()
     settings = {"settings": {"max.message.bytes": "4MiB"}}
-    httpx.patch(f"http://{shop.log.address}/topics/tasks.queue.default", json=settings, verify=False).raise_for_status()
+    httpx2.patch(
+        f"http://{shop.log.address}/topics/tasks.queue.default", json=settings, verify=False
+    ).raise_for_status()
     shop.log.move_time(31)
     assert (len(shop.work()), the_outbox(shop).refused) == (1, 0)
 
@@ -173,7 +175,7 @@ def test_an_operator_cancels_refused_rows_through_a_relay(shop, task_command):
 
 
 def test_outboxes_are_limited(logmq_own_broker):
-    with httpx.Client(base_url=f"http://{logmq_own_broker.address}/groups/shop/outboxes/", verify=False) as client:
+    with httpx2.Client(base_url=f"http://{logmq_own_broker.address}/groups/shop/outboxes/", verify=False) as client:
         assert client.put('a"b', json={}).status_code == 400
         statuses = [client.put(str(number), json={}).status_code for number in range(OUTBOXES_PER_GROUP_MAX + 1)]
     assert statuses == [200] * OUTBOXES_PER_GROUP_MAX + [400]
@@ -213,5 +215,5 @@ def test_every_command_points_to_the_application(logmq_own_broker, task_command)
         assert "application tasks has no job" in task_command("job", job.uuid, code=1)
 
         take = f"http://{logmq_own_broker.address}/groups/shop/queues/shop.queue.default/take?lock_ms=600000"
-        assert httpx.post(take, json={}, verify=False).json()["jobs"]
+        assert httpx2.post(take, json={}, verify=False).json()["jobs"]
         assert f"has workers; {hint}" in task_command("workers")

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from types import SimpleNamespace
 
-import httpx
+import httpx2
 import pytest
 import sqlalchemy as sa
 from fastapi import Depends, FastAPI, HTTPException
@@ -243,7 +243,7 @@ async def test_an_async_suite_that_rolls_back(logmq_own_broker, database_url):
 
     async with engine.begin() as connection:
         await connection.run_sync(shop.metadata.create_all)
-    browser = httpx.AsyncClient(transport=httpx.ASGITransport(api), base_url="http://test")
+    browser = httpx2.AsyncClient(transport=httpx2.ASGITransport(api), base_url="http://test")
     with logmq_own_broker.attach(shop.log):
         async with engine.connect() as connection, browser:
             await connection.begin()

@@ -9,7 +9,7 @@ from itertools import islice
 from pathlib import Path
 
 import confluent_kafka
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import environment
 from tests.integration.output import Output
@@ -226,7 +226,7 @@ def test_consume_follows_a_topic_through_a_restore(
 def read_events(broker: RestorableBroker, last_id: str, last: bytes) -> tuple[list[str], str]:
     """The values and problem codes up to the record `last`, and the id with which EventSource would reconnect."""
     url, found = f"http://{broker.address}/topics/orders/stream?offset=earliest", []
-    with httpx.stream("GET", url, headers={"Last-Event-ID": last_id} if last_id else {}, timeout=30) as response:
+    with httpx2.stream("GET", url, headers={"Last-Event-ID": last_id} if last_id else {}, timeout=30) as response:
         assert response.status_code == 200
         for line in response.iter_lines():
             name, _, text = line.partition(": ")
@@ -265,15 +265,15 @@ def test_live_streams_resume_where_the_logs_diverge(
 def test_a_durable_stream_refuses_an_offset_whose_data_was_lost(broker: RestorableBroker) -> None:
     """Offsets from before the loss stay valid, and the offsets after it sort after them."""
     url, text = f"http://{broker.address}/streams/chat", {"Content-Type": "text/plain"}
-    kept = httpx.put(url, content="kept", headers=text).headers["Stream-Next-Offset"]
+    kept = httpx2.put(url, content="kept", headers=text).headers["Stream-Next-Offset"]
     broker.save()
-    lost = httpx.post(url, content="lost", headers=text).headers["Stream-Next-Offset"]
-    tag = httpx.get(url).headers["ETag"]
+    lost = httpx2.post(url, content="lost", headers=text).headers["Stream-Next-Offset"]
+    tag = httpx2.get(url).headers["ETag"]
     broker.restore()
-    assert httpx.head(url).headers["Stream-Next-Offset"] == kept
-    assert httpx.post(url, content="new", headers=text).headers["Stream-Next-Offset"] > lost > kept
-    assert httpx.get(url, params={"offset": lost}).status_code == 410
+    assert httpx2.head(url).headers["Stream-Next-Offset"] == kept
+    assert httpx2.post(url, content="new", headers=text).headers["Stream-Next-Offset"] > lost > kept
+    assert httpx2.get(url, params={"offset": lost}).status_code == 410
     fork = {"Stream-Forked-From": "/streams/chat", "Stream-Fork-Offset": lost}
-    assert httpx.put(f"{url}-fork", headers=fork).status_code == 410
-    assert httpx.get(url, params={"offset": kept}).text == "new"
-    assert httpx.get(url, headers={"If-None-Match": tag}).text == "keptnew"
+    assert httpx2.put(f"{url}-fork", headers=fork).status_code == 410
+    assert httpx2.get(url, params={"offset": kept}).text == "new"
+    assert httpx2.get(url, headers={"If-None-Match": tag}).text == "keptnew"

@@ -5,7 +5,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.output import Output
 from tests.integration.restored import RestorableBroker, restorable
@@ -63,7 +63,7 @@ def test_old_receipts_are_refused_by_http_and_the_text_protocol(broker: Restorab
             (answer,) = broker.process.ask(b"%b emails emails %b" % (action.upper().encode(), old))
             assert answer.startswith(b"ERR LOCK_LOST")
             url = f"http://{broker.address}/groups/emails/queues/emails/{action}"
-            assert httpx.post(url, json={"receipt": old.decode()}).json()["code"] == "LOCK_LOST"
+            assert httpx2.post(url, json={"receipt": old.decode()}).json()["code"] == "LOCK_LOST"
 
     check_refused()
     send(broker, b"new")

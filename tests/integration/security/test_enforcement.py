@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, ScramMechanism, UserScramCredentialDeletion
@@ -25,8 +25,8 @@ RULE = {
 PASSWORD = "correct horse"
 
 
-def post_rule(broker: Broker) -> httpx.Response:
-    return httpx.post(f"http://{broker.address}/acls", json={"rules": [RULE]}, trust_env=False, verify=False)
+def post_rule(broker: Broker) -> httpx2.Response:
+    return httpx2.post(f"http://{broker.address}/acls", json={"rules": [RULE]}, trust_env=False, verify=False)
 
 
 def test_superusers_need_a_choice(tmp_path: Path) -> None:
@@ -73,7 +73,7 @@ def test_no_protocol_deletes_the_last_superuser(tmp_path: Path) -> None:
             root.drop_user("root")
 
         url = f"http://{broker.address}/users/root"
-        answer = httpx.delete(url, auth=("root", PASSWORD), trust_env=False, verify=False)
+        answer = httpx2.delete(url, auth=("root", PASSWORD), trust_env=False, verify=False)
         assert (answer.status_code, answer.json()["code"]) == (409, "LAST_SUPERUSER")
 
         login = {"sasl.mechanism": "PLAIN", "sasl.username": "root", "sasl.password": PASSWORD}

@@ -1,6 +1,6 @@
 """The setting `initial_root_password`."""
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import BrokerProcess
 
@@ -16,7 +16,7 @@ def test_it_is_hidden_and_does_not_bring_a_deleted_root_back(tmp_path):
         return BrokerProcess(tmp_path, "--authentication=required", variables={VARIABLE: "first-secret"})
 
     with start() as broker:
-        settings = httpx.get(
+        settings = httpx2.get(
             f"http://127.0.0.1:{broker.port}/broker/settings", auth=("root", "first-secret"), timeout=60
         )
         assert VARIABLE in settings.text

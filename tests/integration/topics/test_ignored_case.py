@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -69,7 +69,7 @@ def test_the_second_name_is_refused_where_it_does_not(ignoring: Path) -> None:
         for name in ("Orders", "__Transaction_State"):
             with pytest.raises(InvalidTopicName, match="ignores case"):
                 broker.append(name, "second")
-        answer = httpx.post(f"http://{broker.address}/topics/Orders/records", content="second", timeout=60)
+        answer = httpx2.post(f"http://{broker.address}/topics/Orders/records", content="second", timeout=60)
         assert (answer.status_code, "'orders'" in answer.json()["detail"]) == (400, True)
         admin = AdminClient({"bootstrap.servers": broker.address})
         with pytest.raises(KafkaException) as refused:

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 from itertools import count
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from tests.integration.line_client import LineClient
@@ -27,8 +27,8 @@ def topic(logmq_broker: Broker, monkeypatch: pytest.MonkeyPatch) -> str:
 
 
 @pytest.fixture(scope="module")
-def http(logmq_broker: Broker) -> Iterator[httpx.Client]:
-    with httpx.Client(base_url=f"http://{logmq_broker.address}", timeout=60) as client:
+def http(logmq_broker: Broker) -> Iterator[httpx2.Client]:
+    with httpx2.Client(base_url=f"http://{logmq_broker.address}", timeout=60) as client:
         yield client
 
 
@@ -38,7 +38,7 @@ def ask(broker: Broker, *commands: str) -> list[str]:
         return client.rest().decode().splitlines()[:-1]
 
 
-def format_of(http: httpx.Client, topic: str) -> str:
+def format_of(http: httpx2.Client, topic: str) -> str:
     return http.get(f"/topics/{topic}").json()["format"]
 
 
@@ -55,9 +55,9 @@ def by_kafka(broker: Broker, topic: str, transactional: bool = False, **fields: 
         producer.commit_transaction(30)
 
 
-def by_http(broker: Broker, topic: str, **fields: object) -> httpx.Response:
+def by_http(broker: Broker, topic: str, **fields: object) -> httpx2.Response:
     records = {"records": [{"value": "v", **fields}]}
-    return httpx.post(f"http://{broker.address}/topics/{topic}/records", json=records, timeout=60)
+    return httpx2.post(f"http://{broker.address}/topics/{topic}/records", json=records, timeout=60)
 
 
 def from_now(**distance: int) -> datetime:
@@ -92,7 +92,7 @@ FIRST_MESSAGES: dict[str, tuple[Callable[[Broker, str], object], str]] = {
 
 
 @pytest.mark.parametrize("kind", FIRST_MESSAGES)
-def test_the_first_message_decides(logmq_broker: Broker, http: httpx.Client, topic: str, kind: str) -> None:
+def test_the_first_message_decides(logmq_broker: Broker, http: httpx2.Client, topic: str, kind: str) -> None:
     """If nobody chose a format. A follower that was waiting already gets the message."""
     send, format = FIRST_MESSAGES[kind]
     assert ask(logmq_broker, f"CREATE {topic}") == ["OK"]
@@ -110,7 +110,7 @@ def test_a_time_that_the_topic_does_not_allow_is_refused(logmq_broker: Broker, t
 
 
 def test_a_time_that_would_not_be_kept_leaves_the_topic_plain(
-    logmq_broker: Broker, http: httpx.Client, topic: str
+    logmq_broker: Broker, http: httpx2.Client, topic: str
 ) -> None:
     ask(logmq_broker, f"CREATE {topic} message.timestamp.type=LogAppendTime")
     by_python(logmq_broker, topic, timestamp=from_now(days=-3))
@@ -151,7 +151,7 @@ def test_two_first_messages_at_once_are_stored_or_refused_whole(logmq_broker: Br
             assert {message.offset: message.payload for message in logmq_broker.read(name)} == wanted
 
 
-def test_compaction_implies_batch(logmq_broker: Broker, http: httpx.Client, topic: str) -> None:
+def test_compaction_implies_batch(logmq_broker: Broker, http: httpx2.Client, topic: str) -> None:
     """When the topic is created, and later as long as it is unused; but never against what was chosen."""
     commands = f"CREATE {topic} cleanup.policy=compact", f"CREATE {topic}-2", f"ALTER {topic}-2 cleanup.policy=compact"
     assert ask(logmq_broker, *commands) == ["OK"] * 3
@@ -159,7 +159,7 @@ def test_compaction_implies_batch(logmq_broker: Broker, http: httpx.Client, topi
     assert "compaction needs keys" in ask(logmq_broker, f"CREATE {topic}-3 cleanup.policy=compact format=plain")[0]
 
 
-def test_groups_and_readers_continue_after_a_conversion(logmq_broker: Broker, http: httpx.Client, topic: str) -> None:
+def test_groups_and_readers_continue_after_a_conversion(logmq_broker: Broker, http: httpx2.Client, topic: str) -> None:
     """Wherever in a frame their clients commit, and without noticing another topic."""
 
     def consumer(group: str) -> Consumer:

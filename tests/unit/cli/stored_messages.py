@@ -1,6 +1,6 @@
 """A broker with messages for `logmq consume`."""
 
-import httpx
+import httpx2
 import pytest
 
 from logmq.testing import Broker
@@ -15,4 +15,4 @@ def server(logmq_broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
 def store(broker: Broker, topic: str, count: int, value: str = "x", partition: int = 0) -> None:
     records = [{"value": value, "partition": partition}] * count
     url = f"http://{broker.address}/topics/{topic}/records"
-    httpx.post(url, json={"records": records}, verify=False).raise_for_status()
+    httpx2.post(url, json={"records": records}, verify=False).raise_for_status()

@@ -12,7 +12,7 @@ import tracemalloc
 from collections.abc import Callable
 from contextlib import suppress
 
-import httpx
+import httpx2
 import pytest
 from tests.unit.cli import stored_messages
 from tests.unit.cli.logmq_command import logmq
@@ -121,7 +121,7 @@ def test_records_are_the_same_if_the_leaders_cannot_be_reached(
         {"key": {"base64": "/w=="}, "value": None, "partition": 1, "headers": [{"name": "h", "value": None}] * 2},
         {"key": "", "value": {"base64": "AP8="}, "partition": 0, "timestamp_ms": 5},
     ]
-    httpx.post(f"http://{logmq_broker.address}/topics/tunnelled/records", json={"records": records}).raise_for_status()
+    httpx2.post(f"http://{logmq_broker.address}/topics/tunnelled/records", json={"records": records}).raise_for_status()
     capsys.readouterr()
     assert logmq("consume", "tunnelled", "--format", "json") == 0
     direct = capsys.readouterr().out

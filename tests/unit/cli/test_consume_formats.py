@@ -5,7 +5,7 @@ import io
 import json
 import sys
 
-import httpx
+import httpx2
 import pytest
 from tests.unit.cli.logmq_command import logmq
 
@@ -174,7 +174,7 @@ def test_matches_are_printed_whole(logmq_broker: Broker, logmq_topic: str, capfd
     records = [{"key": f"k{n}", "value": ("hit" if n % 7 == 0 else "no") + "x" * 10 * (n % 1000)} for n in range(3000)]
     for start in range(0, 3000, 1000):
         body = {"records": [{**record, "partition": 0} for record in records[start : start + 1000]]}
-        httpx.post(
+        httpx2.post(
             f"http://{logmq_broker.address}/topics/{logmq_topic}/records", json=body, timeout=60
         ).raise_for_status()
     command = ("consume", logmq_topic, "--server", logmq_broker.address, "--grep", "^hit", "--format", "%o %k %S;")

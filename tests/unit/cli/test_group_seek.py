@@ -4,7 +4,7 @@ import time
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta, timezone
 
-import httpx
+import httpx2
 import pytest
 from tests.unit.cli.logmq_command import logmq
 
@@ -17,9 +17,9 @@ ZONE = timezone(timedelta(hours=9))
 
 
 @pytest.fixture
-def http(logmq_broker: Broker, monkeypatch: pytest.MonkeyPatch) -> Iterator[httpx.Client]:
+def http(logmq_broker: Broker, monkeypatch: pytest.MonkeyPatch) -> Iterator[httpx2.Client]:
     """A client of the broker that commands use. The local time is nine hours ahead of UTC."""
-    with monkeypatch.context() as patch, httpx.Client(base_url=f"http://{logmq_broker.address}") as client:
+    with monkeypatch.context() as patch, httpx2.Client(base_url=f"http://{logmq_broker.address}") as client:
         patch.setenv("LOGMQ_SERVER", logmq_broker.address)
         patch.setenv("TZ", "JST-9")
         time.tzset()
@@ -28,7 +28,7 @@ def http(logmq_broker: Broker, monkeypatch: pytest.MonkeyPatch) -> Iterator[http
 
 
 @pytest.fixture
-def yesterday(http: httpx.Client, logmq_topic: str) -> str:
+def yesterday(http: httpx2.Client, logmq_topic: str) -> str:
     """Yesterday's date. Partition 0 has a message for each of its hours, and partition 1 only for the first three."""
     start = datetime.now(ZONE).replace(hour=0, minute=0, second=0, microsecond=0) - timedelta(days=1)
     records = [
@@ -41,7 +41,7 @@ def yesterday(http: httpx.Client, logmq_topic: str) -> str:
     return f"{start:%Y-%m-%d}"
 
 
-def offsets(http: httpx.Client, group: str) -> list[int]:
+def offsets(http: httpx2.Client, group: str) -> list[int]:
     return [each["offset"] for each in http.get(f"/groups/{group}/offsets").json()["offsets"]]
 
 
@@ -60,7 +60,7 @@ def offsets(http: httpx.Client, group: str) -> list[int]:
     ],
 )
 def test_seek_finds_a_time_in_every_partition(
-    http: httpx.Client, logmq_topic: str, yesterday: str, position: str, expected: list[int]
+    http: httpx2.Client, logmq_topic: str, yesterday: str, position: str, expected: list[int]
 ) -> None:
     """The group need not exist. A time without a zone is local."""
     assert logmq("group", "seek", logmq_topic, logmq_topic, "--", position.format(yesterday)) == 0
@@ -68,7 +68,7 @@ def test_seek_finds_a_time_in_every_partition(
 
 
 def test_seek_replays_a_queue_and_says_how_it_read_the_time(
-    http: httpx.Client, logmq_topic: str, yesterday: str, capsys: pytest.CaptureFixture[str]
+    http: httpx2.Client, logmq_topic: str, yesterday: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     queue = f"/groups/{logmq_topic}/queues/{logmq_topic}"
     http.put(queue).raise_for_status()
@@ -81,7 +81,7 @@ def test_seek_replays_a_queue_and_says_how_it_read_the_time(
 
 
 @pytest.mark.usefixtures("yesterday")
-def test_seek_refuses_a_time_in_the_future(http: httpx.Client, logmq_topic: str) -> None:
+def test_seek_refuses_a_time_in_the_future(http: httpx2.Client, logmq_topic: str) -> None:
     """It would skip every message."""
     assert logmq("group", "seek", logmq_topic, logmq_topic, "earliest") == 0
     assert logmq("group", "seek", logmq_topic, logmq_topic, (datetime.now(UTC) + timedelta(hours=1)).isoformat()) == 2

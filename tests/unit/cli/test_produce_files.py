@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from tests.unit.cli.logmq_command import logmq
 
@@ -35,7 +35,7 @@ class Shell:
 
     def stored(self, field: str = "value") -> list:
         """A field of each record."""
-        answer = httpx.get(f"http://{self.address}/topics/{self.topic}/records", params={"count": 5000}, verify=False)
+        answer = httpx2.get(f"http://{self.address}/topics/{self.topic}/records", params={"count": 5000}, verify=False)
         return [record[field] for record in answer.json().get("records", [])]
 
 
@@ -320,7 +320,7 @@ PICTURE = b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR\xff\n\xfe\n"
 
 def stored_bytes(shell: Shell) -> list[bytes]:
     url = f"http://{shell.address}/topics/{shell.topic}/records"
-    return [httpx.get(f"{url}/{offset}", verify=False).content for offset in range(len(shell.stored()))]
+    return [httpx2.get(f"{url}/{offset}", verify=False).content for offset in range(len(shell.stored()))]
 
 
 @pytest.mark.parametrize("content", [PICTURE, b"PK\x03\x04\n", b"", b" \r\n", "a\nb\n".encode("utf-16"), b"[\n{}]"])

@@ -10,7 +10,7 @@ from http import HTTPStatus
 from pathlib import Path
 from urllib.parse import quote, unquote, urlsplit
 
-import httpcore
+import httpcore2
 
 from logmq.limits import REGISTRY_TIME_MAX_S, SCHEMA_SIZE_MAX
 from logmq.payloads.budget import UndecodablePayload
@@ -59,11 +59,11 @@ class Site:
                 return await self._fetch(path)
         except TimeoutError:
             raise RegistryUnreachable(f"{self.name} did not answer within {REGISTRY_TIME_MAX_S:g} seconds") from None
-        except httpcore.RemoteProtocolError as error:
+        except httpcore2.RemoteProtocolError as error:
             raise RegistryUnreachable(
                 f"{self.name} does not speak HTTP, or closed the connection early: {error}"
             ) from None
-        except (httpcore.NetworkError, OSError) as error:
+        except (httpcore2.NetworkError, OSError) as error:
             raise RegistryUnreachable(f"{self.name} cannot be reached: {_first_cause(error)}") from None
 
     async def _fetch(self, path: str) -> bytes:
@@ -71,9 +71,9 @@ class Site:
         if self._scheme == "https":
             context = await asyncio.to_thread(ssl.create_default_context, cafile=self._ca)
         target = quote(self._path, safe="/%:@!$&'()*+,;=") + path
-        url = httpcore.URL(scheme=self._scheme, host=self._host.encode("idna"), port=self._port, target=target)
+        url = httpcore2.URL(scheme=self._scheme, host=self._host.encode("idna"), port=self._port, target=target)
         async with (
-            httpcore.AsyncConnectionPool(context) as pool,
+            httpcore2.AsyncConnectionPool(context) as pool,
             pool.stream("GET", url, headers=self._headers) as answer,
         ):
             self._check(answer.status, path)

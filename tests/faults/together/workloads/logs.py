@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 
 import confluent_kafka
-import httpx
+import httpx2
 from tests.faults.history import Message, Partition, Reading, message_of, payload_of
 from tests.faults.kafka_load import PRODUCER_KINDS, Member, Producer, Reader, poll
 from tests.faults.together.deployment import PATIENCE_S, RETRY_STATUSES
@@ -222,7 +222,7 @@ class Logs(Workload):
         while True:
             url = self.stage.url(f"/topics/{TOPIC}/stream?offset=earliest")
             with (
-                suppress(httpx.TransportError),
+                suppress(httpx2.TransportError),
                 self.stage.http.stream("GET", url, headers=headers, timeout=2) as response,
             ):
                 assert response.status_code in {200, *RETRY_STATUSES}, response.read()
@@ -257,7 +257,7 @@ class Logs(Workload):
         return self.stage.over_text(consume)
 
 
-def _events(response: httpx.Response) -> Iterator[list[dict[str, str]]]:
+def _events(response: httpx2.Response) -> Iterator[list[dict[str, str]]]:
     """The fields of the Server-Sent Events that each piece of a response completes."""
     rest = ""
     for text in response.iter_text():

@@ -13,7 +13,7 @@ from contextlib import asynccontextmanager, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-import httpx
+import httpx2
 from asgiref.sync import async_to_sync, sync_to_async
 from django.core.management import CommandError, call_command
 from django.tasks import task
@@ -35,7 +35,7 @@ if __name__ == "__main__":
     execute_from_command_line()
 """
 
-client = httpx.AsyncClient(trust_env=False, verify=False, timeout=WAIT_S)
+client = httpx2.AsyncClient(trust_env=False, verify=False, timeout=WAIT_S)
 together = threading.Barrier(4, timeout=WAIT_S)
 one_at_a_time = asyncio.Semaphore()
 both_have_started = asyncio.Barrier(2)

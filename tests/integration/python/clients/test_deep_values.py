@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from functools import partial
 
-import httpx
+import httpx2
 import pydantic
 import pytest
 from tests.unit.cli.logmq_command import logmq as command
@@ -42,7 +42,7 @@ def mq(logmq_broker, name):
 
 @pytest.fixture
 def http(logmq_broker):
-    with httpx.Client(base_url=f"http://{logmq_broker.address}", verify=False) as client:
+    with httpx2.Client(base_url=f"http://{logmq_broker.address}", verify=False) as client:
         yield client
 
 

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing, suppress
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import BrokerProcess
 from tests.integration.python.load import check_under_faults
@@ -239,7 +239,7 @@ def test_reading_continues_after_messages_that_were_deleted(
     topic = faulty.topic(name)
     topic.send_many([b"a", b"b"])
     faulty.seek_group(name, name, 1)
-    httpx.delete(f"http://{faulty.address}/topics/{name}/records", trust_env=False).raise_for_status()
+    httpx2.delete(f"http://{faulty.address}/topics/{name}/records", trust_env=False).raise_for_status()
     topic.send(b"c")
     with caplog.at_level(logging.WARNING, "logmq.client"):
         assert [message.value for message in topic.subscribe(name, timeout=0)] == [b"c"]

@@ -12,7 +12,7 @@ import threading
 from importlib.util import find_spec
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import BrokerProcess, environment, run
 from tests.integration.python.programs import add_root, output_of, program
@@ -235,7 +235,7 @@ def test_members_show_their_host_and_process(broker: logmq.Broker, name: str) ->
     broker.topic(name).send(b"")
     with broker.topic(name).subscribe(name) as messages:
         next(messages)
-        (member,) = httpx.get(f"http://{broker.address}/groups/{name}", trust_env=False).json()["members"]
+        (member,) = httpx2.get(f"http://{broker.address}/groups/{name}", trust_env=False).json()["members"]
     assert member["client_id"] == f"{socket.gethostname()}:{os.getpid()}"
 
 

@@ -7,7 +7,7 @@ import socket
 from contextlib import ExitStack
 from http.client import HTTPResponse
 
-import httpx
+import httpx2
 import pytest
 
 import logmq
@@ -54,7 +54,7 @@ def test_a_client_accepts_a_broker_of_the_next_number(broker, monkeypatch, call)
 
 def test_clients_without_a_number_are_always_served(broker, monkeypatch):
     monkeypatch.setattr(SoleMember, "protocol", PROTOCOL + 2)
-    assert httpx.get(f"http://{broker.address}/topics/t", verify=False).status_code == 200
+    assert httpx2.get(f"http://{broker.address}/topics/t", verify=False).status_code == 200
 
     host, port = broker.address.split(":")
     with socket.create_connection((host, int(port)), 60) as connection, connection.makefile("rb") as answers:
@@ -65,7 +65,7 @@ def test_clients_without_a_number_are_always_served(broker, monkeypatch):
 def test_the_number_is_not_among_the_parameters_of_an_http_call(broker):
     broker.topic("t").send_many([b"a", b"b"])
     url = f"http://{broker.address}/topics/t/records?logmq_protocol={PROTOCOL}&count=1"
-    assert len(httpx.get(url, verify=False).json()["records"]) == 1
+    assert len(httpx2.get(url, verify=False).json()["records"]) == 1
 
 
 OF_0_14 = ["Host: 127.0.0.1", "Accept: application/json", "Content-Type: application/json", "Content-Length: 0"]

@@ -13,7 +13,7 @@ from typing import Any
 
 import aiokafka
 import confluent_kafka
-import httpx
+import httpx2
 import pytest
 from opentelemetry import baggage, context, trace
 from opentelemetry.instrumentation.aiokafka import AIOKafkaInstrumentor
@@ -142,7 +142,7 @@ def test_plain_topics_get_their_messages_in_order(broker: logmq.Broker, log: Any
 def test_an_unused_plain_topic_stays_plain_until_it_is_converted(
     broker: logmq.Broker, log: Any, name: str, traces: Traces
 ) -> None:
-    httpx.post(
+    httpx2.post(
         f"http://{broker.address}/topics", json={"name": name, "format": "plain"}, trust_env=False
     ).raise_for_status()
     topic = log.topic(name)

@@ -4,7 +4,7 @@ import pickle
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 
-import httpx
+import httpx2
 import pytest
 
 import logmq
@@ -63,7 +63,7 @@ def test_several_messages_are_stored_together_or_not_at_all(log, name):
 
 @pytest.mark.parametrize("format", ["plain", "batch"])
 def test_the_end_of_a_partition_can_be_the_condition(broker, log, name, format):
-    httpx.post(
+    httpx2.post(
         f"http://{broker.address}/topics", json={"name": name, "format": format}, verify=False
     ).raise_for_status()
     topic = log.topic(name, str)

@@ -9,7 +9,7 @@ import threading
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import environment
 from tests.needs import ROOT
@@ -69,7 +69,7 @@ def site(running):
     with (
         socket.create_server(("127.0.0.1", 0)) as listener,
         running("uvicorn", "documents.web:app", "--fd", str(listener.fileno()), pass_fds=[listener.fileno()]),
-        httpx.Client(base_url=f"http://127.0.0.1:{listener.getsockname()[1]}", timeout=90) as client,
+        httpx2.Client(base_url=f"http://127.0.0.1:{listener.getsockname()[1]}", timeout=90) as client,
     ):
         yield client
 

@@ -2,7 +2,7 @@
 
 import json
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.python.failures.test_task_failures import _complete_counts, shell, suggested  # noqa: F401
 
@@ -88,7 +88,7 @@ def test_a_task_and_a_handler_that_mostly_fail_are_named_also_after_a_restart(sh
     assert len(mq.search_jobs(group="billing", task=group.task, failure=group.id, retrying=True)) == 5
     assert [task.retried for task in mq.list_tasks()] == [6]
 
-    with httpx.Client(base_url=f"http://{broker.address}", verify=False) as http:
+    with httpx2.Client(base_url=f"http://{broker.address}", verify=False) as http:
         assert [queue["failing_tasks"] for queue in http.get("/queues").json()["queues"]] == [
             [{"task": group.task, "attempts": 5, "failed": 5}],
             [{"task": "shop.load", "attempts": 6, "failed": 6}],

@@ -1,6 +1,6 @@
 """A job that is run again or retried has old arguments, so it never takes the place of a newer call."""
 
-import httpx
+import httpx2
 import pytest
 
 TOPIC = "tasks.queue.default"
@@ -33,7 +33,9 @@ class Documents:
         return job
 
     def run_again(self, job):
-        httpx.post(f"http://{self.broker.address}/groups/tasks/queues/{TOPIC}/jobs/{job.uuid}/rerun").raise_for_status()
+        httpx2.post(
+            f"http://{self.broker.address}/groups/tasks/queues/{TOPIC}/jobs/{job.uuid}/rerun"
+        ).raise_for_status()
 
     def retry(self, job):
         assert self.queue.retry(job.uuid) == 1

@@ -4,7 +4,7 @@ import asyncio
 import logging
 import sys
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import run
 from tests.integration.python.programs import script
@@ -270,7 +270,7 @@ def test_failed_batches_reach_sentry_the_metrics_and_the_tools(mq, numbers, tmp_
     assert [line for line in output.splitlines() if line.startswith("sentry")] == ["sentry KeyError upsert"]
     assert output.count("Traceback") == 1
 
-    metrics = httpx.get(f"http://{mq.address}/metrics", verify=False).text
+    metrics = httpx2.get(f"http://{mq.address}/metrics", verify=False).text
     assert 'logmq_queue_failed_batches_total{consumergroup="sum",topic="numbers"} 3' in metrics
     assert 'logmq_queue_retries_total{consumergroup="sum",topic="numbers"} 0' in metrics
     _, output = run([sys.executable, "-m", "logmq", "task", "failures", "--group", "sum"], variables=variables)

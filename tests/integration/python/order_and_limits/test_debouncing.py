@@ -3,7 +3,7 @@
 import json
 from datetime import UTC, datetime, timedelta
 
-import httpx
+import httpx2
 import pytest
 
 import logmq
@@ -171,14 +171,14 @@ def test_a_job_that_is_run_again_does_not_wait_and_leaves_the_burst_alone(broker
     done = index.enqueue("a")
     after(4)
     index.enqueue("a")
-    httpx.post(f"http://{broker.address}/groups/tasks/queues/{TOPIC}/jobs/{done.uuid}/rerun").raise_for_status()
+    httpx2.post(f"http://{broker.address}/groups/tasks/queues/{TOPIC}/jobs/{done.uuid}/rerun").raise_for_status()
     assert len(after(0)) == 2
     assert len(after(4)) == 3
 
 
 def post(broker, value, headers):
     record = {"value": value, "headers": headers}
-    httpx.post(f"http://{broker.address}/topics/{TOPIC}/records", json={"records": [record]}).raise_for_status()
+    httpx2.post(f"http://{broker.address}/topics/{TOPIC}/records", json={"records": [record]}).raise_for_status()
 
 
 def produce(broker, value, headers):

@@ -4,7 +4,7 @@ import json
 import sys
 
 import click
-import httpx
+import httpx2
 import pytest
 from pydantic import SecretStr
 from tests.integration.users_stage import PASSWORD, directory_with_root, stage  # noqa: F401 - fixtures
@@ -41,7 +41,7 @@ def broker(logmq_own_broker):
 
 @pytest.fixture
 def get(broker):
-    with httpx.Client(base_url=f"http://{broker.address}", verify=False) as client:
+    with httpx2.Client(base_url=f"http://{broker.address}", verify=False) as client:
         yield lambda path, **query: client.get(path, params=query).raise_for_status()
 
 

@@ -9,7 +9,7 @@ from itertools import islice
 from random import Random
 
 import confluent_kafka
-import httpx
+import httpx2
 import pytest
 from tests.integration.python.logs import opened
 from tests.support.waiting import until
@@ -53,7 +53,7 @@ def send_by_every_protocol(address, name):
     with socket.create_connection(tuple(address.split(":"))) as link:
         link.sendall(f"PRODUCE {name} {TEXT}\n".encode())
         assert link.recv(100).startswith(b"OK")
-    with httpx.Client(base_url=f"http://{address}", verify=False, timeout=60) as http:
+    with httpx2.Client(base_url=f"http://{address}", verify=False, timeout=60) as http:
         http.post(f"/topics/{name}/records", json={"value": TEXT}).raise_for_status()
         http.post("/transactions", json={"records": [{"topic": name, "value": TEXT}]}).raise_for_status()
 
@@ -161,7 +161,7 @@ def test_every_reader_gets_a_batch_that_expands_to_20_mb(broker, name):
     assert produce(broker, name, encode(records, Compression.ZSTD)) == 0
     for read in (offsets_from_python, offsets_from_embedded, offsets_from_follow, offsets_from_consume):
         assert read(broker, name) == list(range(50))
-    with httpx.Client(base_url=f"http://{broker.address}", verify=False, timeout=60) as http:
+    with httpx2.Client(base_url=f"http://{broker.address}", verify=False, timeout=60) as http:
         page = http.get(f"/topics/{name}/records", params={"offset": 48}).raise_for_status().json()
     assert [one["offset"] for one in page["records"]] == [48, 49]
 
@@ -245,7 +245,7 @@ def test_a_compacted_topic_checks_and_finds_keys(broker, name):
 
 
 def test_a_plain_topic_accepts_the_setting_with_a_warning(broker, name, caplog):
-    with httpx.Client(base_url=f"http://{broker.address}", verify=False) as http:
+    with httpx2.Client(base_url=f"http://{broker.address}", verify=False) as http:
         http.post("/topics", json={"name": name, "format": "plain"}).raise_for_status()
         with logmq.Client(broker.address, compression="zstd") as log:
             log.alter_topic(name, settings=ZSTD)

@@ -3,7 +3,7 @@
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 
-import httpx
+import httpx2
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewPartitions
@@ -127,7 +127,7 @@ def test_an_etag_does_not_overlook_a_write_that_has_lingered_through_a_growth(br
     broker.alter_topic(name, 2)
     broker.topic(name, int).send(2, key=key, timestamp=datetime.now(UTC) + timedelta(milliseconds=1))
 
-    with httpx.Client(base_url=f"http://{broker.address}/topics/{name}", verify=False, timeout=60) as http:
+    with httpx2.Client(base_url=f"http://{broker.address}/topics/{name}", verify=False, timeout=60) as http:
 
         def send_if(read):
             return http.post("/records", json={"key": key, "value": "3"}, headers={"If-Match": read.headers["ETag"]})

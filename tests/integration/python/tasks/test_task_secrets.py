@@ -10,7 +10,7 @@ from typing import Any
 from uuid import uuid4
 
 import celery
-import httpx
+import httpx2
 import msgspec
 import pytest
 from celery.contrib.migrate import republish
@@ -94,7 +94,7 @@ def task_of(broker, kind, name="log_in", **options):
 
 
 def get(broker, path, **parameters):
-    return httpx.get(f"http://{broker.address}{path}", params=parameters, verify=False).raise_for_status()
+    return httpx2.get(f"http://{broker.address}{path}", params=parameters, verify=False).raise_for_status()
 
 
 def views_of(broker, capsys, group, topic, state):

@@ -2,7 +2,7 @@
 
 import json
 
-import httpx
+import httpx2
 import pytest
 from tests.unit.cli.logmq_command import logmq as command
 
@@ -39,7 +39,7 @@ def new_tree(mq, divide):
 
 def test_http_shows_retries_and_cancels_a_tree(mq, new_tree):
     root, done, _, _ = new_tree()
-    with httpx.Client(base_url=f"http://{mq.address}/groups/tasks", verify=False, timeout=90) as http:
+    with httpx2.Client(base_url=f"http://{mq.address}/groups/tasks", verify=False, timeout=90) as http:
         assert http.get(f"/trees/{root}").json() == {
             "root": root, "state": "running", "total": 4, "pending": 1, "running": 0, "done": 2, "failed": 1,
             "cancelled": 0, "expired": 0, "exact": True, "waits_for": None, "ended_ms": None,
@@ -139,7 +139,7 @@ def test_changes_can_select_the_members(mq, new_tree, output_of):
 def test_the_copy_of_a_root_starts_a_tree_and_that_of_a_member_is_in_none(mq, new_tree):
     root, done, _, _ = new_tree()
     url = f"http://{mq.address}/groups/tasks/queues/tasks.queue.default/jobs/{{}}/rerun"
-    new_root, copy = [httpx.post(url.format(uuid), verify=False, timeout=90).json()["uuid"] for uuid in (root, done)]
+    new_root, copy = [httpx2.post(url.format(uuid), verify=False, timeout=90).json()["uuid"] for uuid in (root, done)]
     mq.work(timeout=0)
     assert [mq.tree(uuid).status().total for uuid in (root, new_root)] == [4, 4]
     assert mq.job(copy).status().tree is None

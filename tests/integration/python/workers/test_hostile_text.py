@@ -8,7 +8,7 @@ import sys
 from contextlib import suppress
 from urllib.parse import quote
 
-import httpx
+import httpx2
 import pytest
 from tests.integration.broker import environment, run
 from tests.unit.cli.logmq_command import logmq as command
@@ -124,7 +124,7 @@ def test_the_errors_of_a_command_do_not_control_the_terminal(logmq_own_broker):
 def test_the_views_of_the_command_line(logmq_own_broker, capsys):
     broker = logmq_own_broker
     broker.topic("names").send(HOSTILE.encode())
-    httpx.put(f"http://{broker.address}/groups/{quote(HOSTILE)}/queues/names", verify=False).raise_for_status()
+    httpx2.put(f"http://{broker.address}/groups/{quote(HOSTILE)}/queues/names", verify=False).raise_for_status()
 
     @broker.task(name="greet", max_attempts=1)
     def greet(name: str):

@@ -10,7 +10,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any
 
-import httpx
+import httpx2
 import pytest
 import sqlalchemy  # noqa: F401 - so that errors also pass through the blocks for databases
 from tests.integration.python.programs import output_of
@@ -29,7 +29,7 @@ def test_the_reason_has_the_handlers_frames_and_the_causes(broker: Broker, name:
     def fetch() -> None:
         with socket.socket() as refusing:
             refusing.bind(("127.0.0.1", 0))
-            httpx.get(f"http://127.0.0.1:{refusing.getsockname()[1]}", trust_env=False, verify=False)
+            httpx2.get(f"http://127.0.0.1:{refusing.getsockname()[1]}", trust_env=False, verify=False)
 
     def deliver(_: object) -> None:
         fetch()
@@ -37,7 +37,7 @@ def test_the_reason_has_the_handlers_frames_and_the_causes(broker: Broker, name:
     topic, queue = filled(broker, name, b"a", max_attempts=1)
     topic.work(deliver, name, timeout=0)
     reason = queue.list_jobs("failed")[0].error
-    for part in ("in deliver", "in fetch", "\nhttpcore.ConnectError", "direct cause", "\nhttpx.ConnectError"):
+    for part in ("in deliver", "in fetch", "\nhttpcore2.ConnectError", "direct cause", "\nhttpx2.ConnectError"):
         assert part in reason
 
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, cast
 
-import httpx
+import httpx2
 from msgspec.structs import replace
 from tests.support.clocks import SplitClock
 from tests.support.exposition import Exposition
@@ -28,14 +28,14 @@ class HttpStage:
     broker: HeldBroker
     clock: SplitClock
     context: HttpContext
-    client: httpx.AsyncClient
+    client: httpx2.AsyncClient
 
     @property
     def session(self) -> Session:
         """Of a client that need not say who it is."""
         return self.context.security.session("http", "127.0.0.1")
 
-    async def post(self, topic: str, body: Any, **given: Any) -> httpx.Response:
+    async def post(self, topic: str, body: Any, **given: Any) -> httpx2.Response:
         """Produce: an object or list as JSON, bytes as they are."""
         content = {"content": body} if isinstance(body, bytes) or hasattr(body, "__aiter__") else {"json": body}
         return await self.client.post(f"/topics/{topic}/records", **content, **given)
@@ -54,8 +54,8 @@ async def http_stage(directory: Path, **settings: Any) -> AsyncIterator[HttpStag
     async with stage(directory, config) as made:
         await made.broker.start_schedules(made.security)
         context = HttpContext(cast(BrokerCore, made.broker), made.security, config, made.clock)
-        transport = httpx.ASGITransport(app=cast(Any, make_app(context)))
-        async with httpx.AsyncClient(transport=transport, base_url="http://localhost") as client:
+        transport = httpx2.ASGITransport(app=cast(Any, make_app(context)))
+        async with httpx2.AsyncClient(transport=transport, base_url="http://localhost") as client:
             yield HttpStage(made.broker, made.clock, context, client)
         await made.broker.stop()
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, cast
 
-import httpx
+import httpx2
 from tests.support.security import required_security
 from tests.unit.protocols.http.http_session import Client, running
 from tests.unit.protocols.kafka.kafka_session import stage
@@ -27,10 +27,10 @@ class Site:
     context: HttpContext
     app: Any
 
-    def client(self, name: str) -> httpx.AsyncClient:
+    def client(self, name: str) -> httpx2.AsyncClient:
         """Somebody who has shown a certificate."""
-        transport = httpx.ASGITransport(app=self._seen_as(name))
-        return httpx.AsyncClient(transport=transport, base_url="http://localhost")
+        transport = httpx2.ASGITransport(app=self._seen_as(name))
+        return httpx2.AsyncClient(transport=transport, base_url="http://localhost")
 
     def _seen_as(self, name: str) -> Any:
         async def app(scope: Any, receive: Any, send: Any) -> None:

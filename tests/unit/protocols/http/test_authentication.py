@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
-import httpx
+import httpx2
 import pytest
 from tests.unit.protocols.http.http_session import HttpStage, http_stage
 
@@ -26,7 +26,7 @@ async def http(tmp_path: Path) -> AsyncIterator[HttpStage]:
         yield made
 
 
-async def log_in(http: HttpStage, password: str = PASSWORD, **given: Any) -> httpx.Response:
+async def log_in(http: HttpStage, password: str = PASSWORD, **given: Any) -> httpx2.Response:
     return await http.client.post("/login", json={"user": "alice", "password": password}, **{"headers": OWN, **given})
 
 

@@ -4,7 +4,7 @@ from contextlib import asynccontextmanager
 from random import Random
 from typing import Any, cast
 
-import httpx
+import httpx2
 import pytest
 from tests.contract.stores import Bench, append
 from tests.simulation.cluster.world import Faults, Link, LinkObjects, World
@@ -41,7 +41,7 @@ async def client_of(store: ClusterStore, leadership: Leadership):
     meta = ClusterMeta(leadership.kv, leadership.incarnation, leadership.alive, config, SYSTEM_CLOCK)
     async with core_on(meta, store, config, SYSTEM_CLOCK) as core:
         app = cast(Any, make_app(HttpContext(core.broker, core.security, config, SYSTEM_CLOCK)))
-        async with httpx.AsyncClient(transport=httpx.ASGITransport(app=app), base_url="http://localhost") as client:
+        async with httpx2.AsyncClient(transport=httpx2.ASGITransport(app=app), base_url="http://localhost") as client:
             yield client
 
 

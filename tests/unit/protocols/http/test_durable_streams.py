@@ -7,7 +7,7 @@ import json
 from pathlib import Path
 from typing import Any, cast
 
-import httpx
+import httpx2
 import pytest
 from tests.support.waiting import eventually
 from tests.unit.protocols.http.http_session import HttpStage, http_stage
@@ -29,23 +29,23 @@ def produced_by(id: str, epoch: int, seq: int) -> dict[str, str]:
     return {"Producer-Id": id, "Producer-Epoch": str(epoch), "Producer-Seq": str(seq)}
 
 
-async def put(http: HttpStage, name: str, headers: dict[str, str], body: bytes = b"") -> httpx.Response:
+async def put(http: HttpStage, name: str, headers: dict[str, str], body: bytes = b"") -> httpx2.Response:
     return await http.client.put(f"/streams/{name}", headers=headers, content=body)
 
 
-async def post(http: HttpStage, name: str, headers: dict[str, str], body: bytes = b"") -> httpx.Response:
+async def post(http: HttpStage, name: str, headers: dict[str, str], body: bytes = b"") -> httpx2.Response:
     return await http.client.post(f"/streams/{name}", headers=headers, content=body)
 
 
-async def get(http: HttpStage, name: str, **query: Any) -> httpx.Response:
+async def get(http: HttpStage, name: str, **query: Any) -> httpx2.Response:
     return await http.client.get(f"/streams/{name}", params=query)
 
 
 def begin_anew(http: HttpStage) -> HttpStage:
     """The same broker, with an HTTP side that knows nothing yet: what it finds is what was stored."""
     del http.broker.streams
-    transport = httpx.ASGITransport(app=cast(Any, make_app(http.context)))
-    client = httpx.AsyncClient(transport=transport, base_url="http://localhost")
+    transport = httpx2.ASGITransport(app=cast(Any, make_app(http.context)))
+    client = httpx2.AsyncClient(transport=transport, base_url="http://localhost")
     return HttpStage(http.broker, http.clock, http.context, client)
 
 

@@ -5,7 +5,7 @@ import logging
 from pathlib import Path
 from typing import Any
 
-import httpx
+import httpx2
 import pytest
 from tests.unit.protocols.http.http_session import Client, HttpStage, running
 from tests.unit.protocols.http.queue_calls import QUEUE, counts, joined_share, listed, move, send, take, tell, values
@@ -15,7 +15,7 @@ from logmq.protocols.http.app import make_app
 from logmq.protocols.http.handlers import queues as handlers
 
 
-async def workers_are(client: httpx.AsyncClient, count: int) -> None:
+async def workers_are(client: httpx2.AsyncClient, count: int) -> None:
     async with asyncio.timeout(30):
         while (await client.get(QUEUE)).json().get("worker_count") != count:  # noqa: ASYNC110
             await asyncio.sleep(0.001)

@@ -4,7 +4,7 @@ import json
 import logging
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 from tests.support.waiting import eventually
 from tests.unit.protocols.http.http_session import HttpStage
@@ -19,7 +19,7 @@ UUID = new_uuid(1_700_000_000_000)
 CALL = '{"task":"login","args":[1.10,"hunter2"],"id":"%s","secrets":[["args",1]],"names":["rate","password"]}'
 
 
-async def ended_job(client: httpx.AsyncClient, verb: str = "done", value: str = CALL % UUID, **fields: object) -> str:
+async def ended_job(client: httpx2.AsyncClient, verb: str = "done", value: str = CALL % UUID, **fields: object) -> str:
     """Enqueue a job, let a worker end it, and return its id."""
     assert (await client.post(f"/topics/{TOPIC}/records", json={"records": [{"value": value, **fields}]})).is_success
     (job,) = (await client.post(f"{QUEUE}/take", params={"worker": "w"})).json()["jobs"]
@@ -27,7 +27,7 @@ async def ended_job(client: httpx.AsyncClient, verb: str = "done", value: str = 
     return job["id"]
 
 
-async def last_message(client: httpx.AsyncClient) -> dict:
+async def last_message(client: httpx2.AsyncClient) -> dict:
     return (await client.get(f"/topics/{TOPIC}/records", params={"offset": "earliest"})).json()["records"][-1]
 
 

@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-import httpx
+import httpx2
 import pytest
 from tests.support.moved_time import skipping
 from tests.support.waiting import eventually, turns
@@ -20,7 +20,7 @@ BINARY_V2 = {"content-type": "application/vnd.kafka.binary.v2+json"}
 V3 = "/v3/clusters/any/topics/t/records"
 
 
-async def produce_v2(http: HttpStage, path: str, body: Any, headers: dict[str, str] = JSON_V2) -> httpx.Response:
+async def produce_v2(http: HttpStage, path: str, body: Any, headers: dict[str, str] = JSON_V2) -> httpx2.Response:
     content = body if isinstance(body, bytes) else json.dumps(body).encode()
     return await http.client.post(path, content=content, headers=headers)
 

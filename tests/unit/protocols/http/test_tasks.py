@@ -5,7 +5,7 @@ import logging
 from pathlib import Path
 from typing import Any
 
-import httpx
+import httpx2
 import pytest
 from tests.support.exposition import Exposition
 from tests.support.waiting import eventually
@@ -21,17 +21,17 @@ def path_of(queue: str) -> str:
     return f"/groups/tasks/queues/tasks.queue.{queue}"
 
 
-async def enqueue(client: httpx.AsyncClient, queue: str, task: str, *args: object, **fields: object) -> None:
+async def enqueue(client: httpx2.AsyncClient, queue: str, task: str, *args: object, **fields: object) -> None:
     record = {"value": {"task": task, "args": args}, **fields}
     assert (await client.post(f"/topics/tasks.queue.{queue}/records", json={"records": [record]})).is_success
     assert (await client.put(path_of(queue))).is_success
 
 
-async def take(client: httpx.AsyncClient, queue: str, worker: str = "w") -> str:
+async def take(client: httpx2.AsyncClient, queue: str, worker: str = "w") -> str:
     return (await client.post(f"{path_of(queue)}/take", params={"worker": worker})).json()["jobs"][0]["receipt"]
 
 
-async def search(client: httpx.AsyncClient, **query: Any) -> list[tuple[str, str, str]]:
+async def search(client: httpx2.AsyncClient, **query: Any) -> list[tuple[str, str, str]]:
     jobs = (await client.get("/jobs", params=query)).json()["jobs"]
     return [(job["queue"], job["arguments"], job["state"]) for job in jobs]
 
@@ -224,7 +224,7 @@ async def test_a_schedule_runs_now_and_keeps_its_next_tick(tmp_path: Path) -> No
         assert (await root.get("/schedules")).json()["schedules"] == [schedule]
 
 
-async def listed(client: httpx.AsyncClient) -> dict[str, tuple[list[str], Any]]:
+async def listed(client: httpx2.AsyncClient) -> dict[str, tuple[list[str], Any]]:
     """The queues and the schedule of each task."""
     return {one["task"]: (one["queues"], one["schedule"]) for one in (await client.get("/tasks")).json()["tasks"]}
 

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-import httpx
+import httpx2
 from tests.support.waiting import eventually
 from tests.unit.protocols.http.http_session import HttpStage
 from tests.unit.protocols.http.secured_site import opened
@@ -10,15 +10,15 @@ from tests.unit.protocols.http.secured_site import opened
 from logmq.broker.queue_topics import results_topic
 
 
-async def roles(client: httpx.AsyncClient) -> dict[str, str | None]:
+async def roles(client: httpx2.AsyncClient) -> dict[str, str | None]:
     return {topic["name"]: topic["role"] for topic in (await client.get("/topics?roles=true")).json()["topics"]}
 
 
-async def create(client: httpx.AsyncClient, name: str, settings: dict[str, str] | None = None) -> None:
+async def create(client: httpx2.AsyncClient, name: str, settings: dict[str, str] | None = None) -> None:
     assert (await client.post("/topics", json={"name": name, "settings": settings or {}})).is_success
 
 
-async def finish_and_fail(client: httpx.AsyncClient, group: str, topic: str) -> None:
+async def finish_and_fail(client: httpx2.AsyncClient, group: str, topic: str) -> None:
     """One job of the queue returns a result, and another fails."""
     queue = f"/groups/{group}/queues/{topic}"
     assert (await client.post(f"/topics/{topic}/records", json={"records": [{"value": {"task": "a"}}] * 2})).is_success

@@ -8,7 +8,7 @@ from typing import Any
 from unittest.mock import patch
 from urllib.parse import quote
 
-import httpx
+import httpx2
 from tests.unit.protocols.http.http_session import HttpStage, http_stage
 
 from logmq.schemas import operations
@@ -31,10 +31,10 @@ def holding(name: str, other: str) -> dict[str, Any]:
 class Api:
     """Sends calls such as `GET /subjects`."""
 
-    def __init__(self, client: httpx.AsyncClient) -> None:
+    def __init__(self, client: httpx2.AsyncClient) -> None:
         self.client = client
 
-    async def send(self, call: str, body: Any = None) -> httpx.Response:
+    async def send(self, call: str, body: Any = None) -> httpx2.Response:
         method, path = call.split()
         return await self.client.request(method, path, json=body)
 

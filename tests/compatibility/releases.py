@@ -25,7 +25,13 @@ def listed_releases() -> list[Release]:
 
 def last_release(temporary: pytest.TempPathFactory) -> dict[str, str]:
     """The environment variables with which a process runs the last release."""
-    return {"PYTHONPATH": str(sources_of(listed_releases()[0].commit, temporary.getbasetemp()))}
+    return release(listed_releases()[0].number, temporary)
+
+
+def release(number: str, temporary: pytest.TempPathFactory) -> dict[str, str]:
+    """The environment variables with which a process runs the release with this number."""
+    commit = next(one.commit for one in listed_releases() if one.number == number)
+    return {"PYTHONPATH": str(sources_of(commit, temporary.getbasetemp()))}
 
 
 @cache  # compiling them takes seconds, so all tests of a process share one copy

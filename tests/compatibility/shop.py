@@ -38,6 +38,18 @@ def count(end: int) -> int:
     return reached
 
 
+@mq.task(name="visit")
+def visit(page: int) -> None:
+    """The pages 0, 1 and 2 link to each other."""
+    for link in range(3):
+        visit.using(dedup_id=str(link)).enqueue(link)
+
+
+@mq.task(name="export", limit=logmq.Limit("share", key=lambda call: call.arguments["tenant"], max_in_progress=2))
+def export(tenant: str) -> str:
+    return tenant
+
+
 def tour() -> None:
     first = double.enqueue(1)
     print("result:", first.result(WAIT_S), first.status().state)
@@ -55,10 +67,15 @@ def tour() -> None:
     later = double.using(delay=3600).enqueue(5)
     child = double.using(after=later).enqueue(6)
     queue = mq.queue("shop", "shop.queue.default")
-    print("states:", later.status().state, child.status().state, queue.info().delayed, queue.info().dead)
-    print("listed:", [[job.state for job in queue.list_jobs(state)] for state in ("delayed", "dead")])
+    print("states:", later.status().state, child.status().state, queue.info().delayed, queue.info().failed)
+    print("listed:", [[job.state for job in queue.list_jobs(state)] for state in ("delayed", "waiting", "failed")])
     print("ended:", queue.wait(first.id, WAIT_S).state, queue.wait(failed.id, WAIT_S).state)
     print("cancelled:", child.cancel(), queue.cancel_all("delayed"), later.status().state)
+
+    print("trees:", *use_trees())
+    print("places:", *use_limits())
+    mq.create_topic("sarama", 4, {"key.hash": "fnv1a"})
+    print("fnv1a:", mq.topic("sarama").send(b"x", key="ada").partition)
 
     mq.create_topic("prices", 2, {"cleanup.policy": "compact"})
     prices = mq.topic("prices", int)
@@ -67,11 +84,27 @@ def tour() -> None:
     print("events:", prices.get("tea").value, [one.value for one in prices.subscribe(group="readers", timeout=0)])
 
 
+def use_trees() -> list[object]:
+    """The state and size of a tree that has ended, and the state of a tree that is cancelled."""
+    ended = mq.tree(visit.using(tree=True).enqueue(0)).wait(WAIT_S)
+    cancelled = mq.tree(double.using(tree=True, delay=3600).enqueue(7))
+    cancelled.cancel()
+    return [ended.state, ended.total, cancelled.wait(WAIT_S).state]
+
+
+def use_limits() -> list[object]:
+    """The results of jobs that share a limit, which is overridden."""
+    mq.override_limit("share", max_in_progress=1)
+    return [job.result(WAIT_S) for job in mq.enqueue_many(export.bind(tenant) for tenant in ("acme", "acme", "globex"))]
+
+
 def trade() -> None:
     orders = mq.topic("orders", int)
     for number in itertools.count():
         orders.send(number, key="all")
         assert double.using(exclusive="key", rate_per_key=1000).enqueue(number).result(WAIT_S) == 2 * number
+        assert use_trees() == ["done", 4, "cancelled"]
+        assert use_limits() == ["acme", "acme", "globex"]
         print("traded", number, flush=True)
         has_input_ended = select.select([sys.stdin], [], [], 0.05)[0]
         if has_input_ended:

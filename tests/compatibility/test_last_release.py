@@ -19,10 +19,13 @@ limits: 6
 debounce: 8
 bookmarks: 4
 failed: failed ['fail']
-states: delayed waiting 2 1
-listed: [['delayed', 'delayed'], ['dead']]
-ended: finished dead
+states: delayed waiting 1 1
+listed: [['delayed'], ['waiting'], ['failed']]
+ended: done failed
 cancelled: True 1 cancelled
+trees: done 4 cancelled
+places: acme acme globex
+fnv1a: 3
 events: 2 [1, 2]
 """
 

@@ -1,9 +1,9 @@
-"""Today's defaults for events apply to what the last release has stored, and its exports can be imported."""
+"""Today's defaults for events apply to what release 0.14.1 has stored, and its exports can be imported."""
 
 import sys
 
 import pytest
-from tests.compatibility.releases import last_release
+from tests.compatibility.releases import release
 from tests.integration.broker import BrokerProcess, run
 from tests.integration.kafka import share_worker
 from tests.oracle.sharing import play_sharing
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("git-history")]
 
 @pytest.fixture
 def old(tmp_path_factory):
-    return last_release(tmp_path_factory)
+    return release("0.14.1", tmp_path_factory)
 
 
 def python(variables, broker, *arguments: str) -> str:
@@ -104,9 +104,3 @@ def test_an_event_that_it_has_skipped_is_retried_only_with_a_confirmation(old, t
         code, printed = run([sys.executable, *retry], variables={"LOGMQ_SERVER": f"127.0.0.1:{broker.port}"})
         assert (code, "overtaken by job 0-1" in printed, "--out-of-order" in printed) == (1, True, True), printed
         assert "1 job" in python({}, broker, *retry, "--out-of-order")
-
-
-def test_its_worker_still_gives_up_on_an_event_at_todays_broker(old, tmp_path):
-    with BrokerProcess(tmp_path / "data") as broker, logmq.Client(f"127.0.0.1:{broker.port}") as mq:
-        python(old, broker, "-c", SKIPPING)
-        assert [job.id for job in mq.queue("addresses", "moves").list_jobs("failed")] == ["0-0"]

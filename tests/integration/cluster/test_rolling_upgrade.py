@@ -108,12 +108,11 @@ def assert_both_releases_work_together(brokers: Brokers, old: dict[str, str]) ->
         assert not accepts_todays_client(asked)
         assert_all_do_what_one_is_asked(asked, brokers.ports, f"by-{asked}")
         assert_jobs_are_found(asked)
-        assert_states_are_exchanged(asked, is_old=asked != brokers.ports[0])
+        assert_states_are_exchanged(asked)
         for variables in ({}, old):
             code, words = command(variables, "cluster", "status", f"--server=127.0.0.1:{asked}")
             assert code == 0 and all(f"127.0.0.1:{port}" in words for port in brokers.ports), words
 
-    # For the first schedule and the first schema, the last release asks all brokers whether they know these.
     last = brokers.ports[-1]
     http(last, "PUT", "/topics/orders/schedules/yearly", {"cron": "@yearly", "value": "0"})
     assert http(last, "POST", "/subjects/orders-value/versions", {"schema": '"int"'})["id"] == 1
@@ -137,9 +136,8 @@ def assert_jobs_are_found(asked: int) -> None:
         assert found_jobs(asked, f"group={group}&release=1") == []
 
 
-def assert_states_are_exchanged(asked: int, *, is_old: bool) -> None:
-    """A broker has its own words for the jobs of a queue, whoever coordinates it. Searches still have the old words."""
-    failed = "dead" if is_old else "failed"
+def assert_states_are_exchanged(asked: int) -> None:
+    """Every broker shows and changes the jobs of a queue, whichever broker coordinates that queue."""
     record = {"value": '{"task": "t"}', "headers": [{"name": "logmq-job-dedup-id", "value": "once"}]}
     for group in (f"states-{asked}-{number}" for number in range(8)):
         topic = f"{group}.queue.default"
@@ -148,10 +146,10 @@ def assert_states_are_exchanged(asked: int, *, is_old: bool) -> None:
         (job,) = http(asked, "POST", f"{queue}/take?timeout_ms=30000")["jobs"]
         http(asked, "POST", f"{queue}/reject", {"receipts": [job["receipt"]]})
 
-        assert http(asked, "GET", queue)[failed] == 1
-        assert [one["state"] for one in http(asked, "GET", f"{queue}/jobs?state={failed}")["jobs"]] == [failed]
-        assert sorted(one["state"] for one in found_jobs(asked, f"group={group}")) == ["failed", "finished"]
-        assert http(asked, "POST", f"{queue}/jobs/cancel", {"states": [failed]}) == {"count": 1}
+        assert http(asked, "GET", queue)["failed"] == 1
+        assert [one["state"] for one in http(asked, "GET", f"{queue}/jobs?state=failed")["jobs"]] == ["failed"]
+        assert sorted(one["state"] for one in found_jobs(asked, f"group={group}")) == ["duplicate", "failed"]
+        assert http(asked, "POST", f"{queue}/jobs/cancel", {"states": ["failed"]}) == {"count": 1}
 
 
 def assert_all_do_what_one_is_asked(asked: int, ports: Sequence[int], name: str) -> None:

@@ -165,7 +165,7 @@ class OldBroker(Rig):
         self.clock.ms += ms
         await self.broker.groups.of("any").expire()
         await self.broker.queues.tidy()
-        await self.broker.queues._holds.update_all()
+        await self.broker.queues._release_points.holds.update_all()
         await self.store.maintain()
         work = self.store._maintenance
         await asyncio.gather(*filter(None, [work._checkpoint_task, work.compaction.task, *work.erasure.tasks.values()]))

@@ -12,7 +12,7 @@ from tests.simulation.product.simulation import Simulation, on_both_engines, on_
 
 import logmq
 from logmq.broker.producer_ids import ProducerIds
-from logmq.broker.queues.operations.queues import Queues
+from logmq.broker.queues.operations.reports import QueueReports
 from logmq.client import connect
 from logmq.client.address import Address
 from logmq.client.errors import ConnectionLost
@@ -264,8 +264,8 @@ async def test_a_wrong_guess_does_not_delay_a_slow_read(simulation: Simulation, 
 
     mq = simulation.client(timeout=5)
     await mq.queue("g", "t").create()
-    report = Queues.reports
-    monkeypatch.setattr(Queues, "reports", report_slowly)
+    report = QueueReports._reports
+    monkeypatch.setattr(QueueReports, "_reports", report_slowly)
 
     began_s = simulation.now_s
     await mq.queue("g", "t").info()

@@ -6,7 +6,7 @@ import pytest
 from tests.simulation.product.simulation import on_both_engines, on_one_broker
 
 import logmq
-from logmq.broker.queues.operations import search
+from logmq.broker.queues.operations import bulk_changes
 from logmq.client.progress import progress_reports
 from logmq.wire.http.tasks import CANCEL_TASK, TaskToCancel
 
@@ -15,7 +15,7 @@ JOB_COUNT = 200
 
 @pytest.fixture(autouse=True)
 def tiny_steps(monkeypatch):
-    monkeypatch.setattr(search, "JOBS_PER_STEP", 5)
+    monkeypatch.setattr(bulk_changes, "JOBS_PER_STEP", 5)
 
 
 async def backlog(simulation, **options):

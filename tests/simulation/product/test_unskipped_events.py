@@ -118,7 +118,7 @@ async def test_retrying_an_overtaken_event_needs_a_confirmation(simulation: Simu
 
 @on_both_engines
 async def test_a_retry_that_stops_at_an_overtaken_event_says_what_it_has_done(simulation, monkeypatch) -> None:
-    monkeypatch.setattr("logmq.broker.queues.operations.search.JOBS_PER_STEP", 1)
+    monkeypatch.setattr("logmq.broker.queues.operations.bulk_changes.JOBS_PER_STEP", 1)
     queue = await send(simulation, alone="bob", old="ada", new="ada")
     await Addresses(simulation, {"alone", "old"}).run(10, max_attempts=1)
     with pytest.raises(logmq.JobOvertaken, match=r"after 1 of 2 jobs had been retried: job 0-1 .* was not retried"):

@@ -12,7 +12,7 @@ from tests.support.waiting import until
 import logmq
 from logmq.api.reading import direct_watch
 from logmq.broker.queues.lookup import by_id
-from logmq.broker.queues.operations import queues
+from logmq.broker.queues.operations import job_lookups
 from logmq.broker.queues.tools import waiting
 from logmq.testing import Broker
 
@@ -128,7 +128,7 @@ def test_the_broker_reads_a_running_job_once_and_neither_polls_nor_tidies_its_qu
     note_calls(waiting, "bring_up_to_date")
     note_calls(waiting, "message_of")
     note_calls(by_id, "message_of")
-    note_calls(queues, "ended_jobs")
+    note_calls(job_lookups, "ended_jobs")
     with signalled(lambda: bool(steps), lambda: finish(running, 42)):
         assert job.result() == 42
     assert steps == ["message_of"]

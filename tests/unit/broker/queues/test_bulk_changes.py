@@ -9,7 +9,7 @@ from tests.unit.broker.queues.test_gate import OTHER, call, numbers, prepare, ru
 
 from logmq.broker.producing.contents import Content
 from logmq.broker.queues.lookup.by_uuid import UuidLookup
-from logmq.broker.queues.operations import search
+from logmq.broker.queues.operations import bulk_changes
 from logmq.broker.queues.tools import changing, prefilter, search_logs
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.errors import UnknownJob
@@ -20,14 +20,14 @@ both_ways = pytest.mark.parametrize("is_by_task", [False, True])
 
 @pytest.fixture(autouse=True)
 def tiny_steps(monkeypatch):
-    for module in (changing, search):
+    for module in (changing, bulk_changes):
         monkeypatch.setattr(module, "JOBS_PER_STEP", 2)
 
 
 async def cancel_all(rig, is_by_task, *states, topics=(TOPIC,)):
     if is_by_task:
         wanted = JobSelection("step", [*states, "waiting"] if "delayed" in states else [*states])
-        return await rig.broker.queues.search.change(GROUP, topics, wanted, is_retry=False)
+        return await rig.broker.queues.bulk_changes.change(GROUP, topics, wanted, is_retry=False)
     return await rig.broker.queues.cancel(GROUP, TOPIC, None, set(map(JobState, states)))
 
 
@@ -158,13 +158,13 @@ async def test_many_uuids_take_one_lookup(rig, monkeypatch):
 
 @on_one_broker
 async def test_a_change_neither_describes_its_matches_nor_scans_for_what_is_common(rig, monkeypatch):
-    monkeypatch.setattr(search, "JOBS_PER_STEP", 500)
+    monkeypatch.setattr(bulk_changes, "JOBS_PER_STEP", 500)
     await prepare(rig)
     await rig.send(*[b'{"task": "step", "kwargs": {"tenant": 7}}'] * 1000)
     described = record_calls(monkeypatch, search_logs, "arguments_of")
     scanned = record_calls(monkeypatch, prefilter.Prefilter, "candidates")
     wanted = JobSelection(None, ["ready"], argument="tenant=7")
-    assert await rig.broker.queues.search.change(GROUP, [TOPIC], wanted, is_retry=False) == 1000
+    assert await rig.broker.queues.bulk_changes.change(GROUP, [TOPIC], wanted, is_retry=False) == 1000
     assert (described, scanned) == ([], [])
 
 
@@ -174,12 +174,12 @@ async def test_cancelling_after_a_dry_run_reads_no_job_again(rig, monkeypatch):
     await rig.broker.queues.open(GROUP, TOPIC)
     await rig.send(*map(call, range(9)))
     wanted = JobSelection(None, ["ready"])
-    seen = await rig.broker.queues.search.preview(GROUP, [TOPIC], wanted, ["failed"])
+    seen = await rig.broker.queues.bulk_changes.preview(GROUP, [TOPIC], wanted, ["failed"])
     await rig.send(call(9))
     await rig.take()
 
     searched = record_calls(monkeypatch, search_logs.SearchedLog, "search_block")
-    assert await rig.broker.queues.search.change(GROUP, [TOPIC], wanted, seen.preview, is_retry=False) == 8
+    assert await rig.broker.queues.bulk_changes.change(GROUP, [TOPIC], wanted, seen.preview, is_retry=False) == 8
     assert (searched, await rig.counts()) == ([], (1, 0, 1, 0))
 
 
@@ -188,11 +188,11 @@ async def test_the_matches_of_a_dry_run_do_not_stand_for_the_jobs_of_a_new_topic
     await prepare(rig)
     await rig.send(*map(call, range(3)))
     wanted = JobSelection("step", ["ready"])
-    seen = await rig.broker.queues.search.preview(GROUP, [TOPIC], wanted)
+    seen = await rig.broker.queues.bulk_changes.preview(GROUP, [TOPIC], wanted)
 
     await rig.broker.drop_topic(TOPIC)
     await asyncio.sleep(2)
     await rig.create()
     await rig.broker.queues.open(GROUP, TOPIC)
     await rig.send(*[b'{"task": "other"}'] * 3)
-    assert await rig.broker.queues.search.change(GROUP, [TOPIC], wanted, seen.preview, is_retry=False) == 0
+    assert await rig.broker.queues.bulk_changes.change(GROUP, [TOPIC], wanted, seen.preview, is_retry=False) == 0

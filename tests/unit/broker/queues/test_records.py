@@ -292,7 +292,7 @@ async def test_only_the_queues_of_tasks_keep_records_by_default(rig: Rig) -> Non
 @on_one_broker
 async def test_other_messages_in_a_queue_of_tasks_get_no_records(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """Celery has a queue for the replies to each client, and one for each listener to its events."""
-    monkeypatch.setattr("logmq.broker.queues.operations.queues.is_task_queue", lambda *_: True)
+    monkeypatch.setattr("logmq.broker.queues.operations.settings.is_task_queue", lambda *_: True)
     await rig.create(TOPIC)
     await rig.broker.queues.open(GROUP, TOPIC)
     for value, has_records in [(b'{"type": "worker-heartbeat"}', False), (b'{"task": "shop.mail"}', True)]:

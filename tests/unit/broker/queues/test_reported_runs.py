@@ -9,8 +9,9 @@ from tests.unit.broker.queues.rig import GROUP, TOPIC, Job, Rig, on_both_engines
 
 from logmq.broker.producing.contents import Content
 from logmq.broker.queues.storing.stored_ends import Enqueued
+from logmq.broker.queues.tools.selection import JobSelection
 from logmq.model import TopicPartition
-from logmq.wire.jobs import JobFilter, JobId, JobReceipt, JobReport, JobState, Outcome, Run, RunOutcome, RunReport
+from logmq.wire.jobs import JobId, JobReceipt, JobReport, JobState, Outcome, Run, RunOutcome, RunReport
 
 WORKER_NOW_MS = 50_000
 
@@ -54,7 +55,7 @@ async def searched(rig: Rig, *states: str) -> dict[str, str]:
     jobs = []
     cursor = ""
     while cursor is not None:
-        page = await rig.broker.queues.search.page(GROUP, [TOPIC], JobFilter(states=states), cursor, 1)
+        page = await rig.broker.queues.search.page(GROUP, [TOPIC], JobSelection(states=states), cursor, 1)
         jobs += page.jobs
         cursor = page.next
     found = {job.id: job.state for job in jobs}

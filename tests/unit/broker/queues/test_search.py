@@ -27,7 +27,7 @@ from logmq.model import Format
 from logmq.records.records import BatchRecord
 from logmq.wire.http.tasks import FoundJob
 from logmq.wire.job_records import new_uuid
-from logmq.wire.jobs import OTHER_TASKS, JobFilter, Outcome
+from logmq.wire.jobs import OTHER_TASKS, Outcome
 
 
 async def set_up(rig: Rig, **settings: object) -> None:
@@ -47,7 +47,7 @@ async def pages(rig: Rig, count_max: int = 50, **wanted: object) -> list[list[Fo
     found = []
     cursor = ""
     while cursor is not None:
-        page = await rig.broker.queues.search.page(GROUP, [TOPIC], JobFilter(**wanted), cursor, count_max)
+        page = await rig.broker.queues.search.page(GROUP, [TOPIC], JobSelection(**wanted), cursor, count_max)
         found.append(page.jobs)
         cursor = page.next
     return found
@@ -141,7 +141,10 @@ async def test_a_job_that_has_failed_and_was_retried_is_found_only_as_it_is_now(
     await enqueue(rig, *range(40), task="other")
     await rig.ack(*await rig.take(40))
     assert (
-        await rig.broker.queues.search.change(GROUP, [TOPIC], JobSelection("shop.mail", ["failed"]), is_retry=True) == 1
+        await rig.broker.queues.bulk_changes.change(
+            GROUP, [TOPIC], JobSelection("shop.mail", ["failed"]), is_retry=True
+        )
+        == 1
     )
     assert await found(rig, task="shop.mail") == [("again", "ready")]
 
@@ -162,7 +165,7 @@ async def test_a_page_ends_after_its_share_of_work_and_the_next_continues(
     *empty, last = await pages(rig, words=["needle"])
     assert (len(empty) > 2, any(empty), len(last)) == (True, False, 1)
     with pytest.raises(InvalidJobRequest, match="cursor"):
-        await rig.broker.queues.search.page(GROUP, [TOPIC], JobFilter(), "nonsense", 1)
+        await rig.broker.queues.search.page(GROUP, [TOPIC], JobSelection(), "nonsense", 1)
 
 
 @pytest.mark.parametrize("moved_after", [0, 1, 3, 5, None])
@@ -186,7 +189,7 @@ async def test_jobs_that_have_just_ended_are_found_once_whenever_their_records_a
             lock_of_moves(rig).release()
             moved_after = None
             await asyncio.sleep(1)
-        page = await rig.broker.queues.search.page(GROUP, [TOPIC], JobFilter(), cursor, 1)
+        page = await rig.broker.queues.search.page(GROUP, [TOPIC], JobSelection(), cursor, 1)
         jobs += [(job.id, job.state) for job in page.jobs]
         cursor = page.next
     assert jobs == [(f"0-{offset}", "done" if offset < 3 else "cancelled") for offset in reversed(range(6))]
@@ -258,7 +261,8 @@ async def test_a_backlog_that_the_queue_has_not_read_is_searched_and_cancelled(
     assert await found(rig, 7) == [(number, "ready") for number in reversed(range(60))]
     assert not rig.broker.queues.coordinators.of(GROUP).find(GROUP, TOPIC).queue.state.partitions[0].has_read(59)
     assert (
-        await rig.broker.queues.search.change(GROUP, [TOPIC], JobSelection("task10", ["ready"]), is_retry=False) == 30
+        await rig.broker.queues.bulk_changes.change(GROUP, [TOPIC], JobSelection("task10", ["ready"]), is_retry=False)
+        == 30
     )
     assert {number // 10 for number, _ in await found(rig, states=["ready"])} == {0, 2, 4}
     assert len(await found(rig, states=["cancelled"])) == 30
@@ -289,7 +293,7 @@ async def test_only_the_jobs_of_the_task_in_the_states_are_changed(rig: Rig) -> 
     await enqueue(rig, "other", task="shop.bill", delay="1h")
     (running,) = await rig.take(lock_ms=600_000)
 
-    jobs = rig.broker.queues.search
+    jobs = rig.broker.queues.bulk_changes
     assert await jobs.change(GROUP, [TOPIC], JobSelection("shop.mail", ["ready", "running"]), is_retry=False) == 2
     assert await jobs.change(GROUP, [TOPIC], JobSelection("shop.mail", ["delayed"]), is_retry=True) == 1
     await rig.ack(running)
@@ -304,13 +308,13 @@ async def test_a_job_that_moves_on_while_its_task_is_cancelled_does_not_stop_the
 ) -> None:
     await set_up(rig)
     await enqueue(rig, 1, 2, 3)
-    jobs = rig.broker.queues.search
+    jobs = rig.broker.queues.bulk_changes
     change = jobs._change
 
-    async def after_a_worker(*arguments: object) -> int:
+    async def after_a_worker(*arguments: object, **options: object) -> int:
         done, _ = await rig.take(2)
         await rig.ack(done)
-        return await change(*arguments)
+        return await change(*arguments, **options)
 
     monkeypatch.setattr(jobs, "_change", after_a_worker)
     assert await jobs.change(GROUP, [TOPIC], JobSelection("shop.mail", ["ready"]), is_retry=False) == 1

@@ -1,13 +1,21 @@
 """What protocols call. It works on any broker of a cluster, and is routed to the group's coordinator.
 
-queues.py          starts and stops the queues; the operations that inspect and change them
+queues.py          starts and stops the queues, and offers all operations
 workers.py         the operations of workers
-search.py          searches the jobs of several queues, and retries or cancels those that match
+changes.py         creates, pauses, moves and deletes queues; retries or cancels the jobs of one queue
+reports.py         the counts, the history and the busiest keys of queues
+job_lookups.py     lists jobs, finds them by id or uuid, and waits for their ends
+search.py          searches the jobs of several queues
+search_cursors.py  the cursors of those searches
+bulk_changes.py    retries or cancels the jobs that match a search
 matches.py         the jobs that a search has found for such a change
 failures.py        the failures and the activity of several queues
 trees.py           shows, cancels and retries trees of jobs
 job_watcher.py     the jobs that one client waits for
 pending_work.py    the disk space that unfinished jobs will need
+release_points.py  how far the queues of all brokers have released a topic, for retention
+settings.py        the settings in force for each queue
+local_queues.py    finds the queues that this broker coordinates
 preconditions.py   what an operation checks first
 ack_checks.py      checks the arguments of acknowledgements
 """

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from logmq.broker.queues.coordination.coordinator import QueueCoordinator
 from logmq.broker.queues.core.context import QueueContext
-from logmq.broker.queues.operations.search import existing_queues
+from logmq.broker.queues.operations.local_queues import existing_queues
 from logmq.broker.queues.records.task_names import QueuedJobs
 from logmq.broker.queues.tools.admin import bring_up_to_date, count_latest
 from logmq.broker.queues.tools.failures import list_failures, task_history

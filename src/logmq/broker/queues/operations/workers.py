@@ -77,7 +77,7 @@ class WorkerOperations:
         """Lock jobs for a worker; empty if none was ready within `wait_ms`. Missing queues are created.
 
         Cancel the call if the client goes away: it then holds no jobs.
-        Raises: InvalidJobRequest, UnknownPartition, and as `Queues.open`.
+        Raises: InvalidJobRequest, UnknownPartition, and as `QueueChanges.open`.
         """
         topics = check_take(request).topics
         if not (self.coordinators.is_open and self._registry.of_group(group).keys() >= topics.keys()):

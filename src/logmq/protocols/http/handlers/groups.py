@@ -258,7 +258,7 @@ async def reset_offsets(request: Request) -> Response:
 
 
 async def _seek(request: Request, name: str, offsets: Mapping[TopicPartition, int]) -> None:
-    """Move the queues of a share group, one after the other. Raises: GroupHasMembers, and as `Queues.seek`."""
+    """Move the queues of a share group, one after the other. Raises: GroupHasMembers, and as `QueueChanges.seek`."""
     context = context_of(request)
     _check_idle((await context.broker.group_admin.report(name)).overview)
     by_index: dict[str, dict[int, int]] = {}

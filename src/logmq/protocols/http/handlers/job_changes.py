@@ -16,7 +16,7 @@ from typing import Any
 from starlette.requests import Request
 from starlette.responses import Response
 
-from logmq.broker.queues.operations.search import ChangeProgress
+from logmq.broker.queues.operations.bulk_changes import ChangeProgress
 from logmq.errors import LogMQError
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import problem_of

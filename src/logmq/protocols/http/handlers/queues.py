@@ -119,7 +119,7 @@ async def delete_queue(request: Request) -> Response:
 
 
 async def delete_idle_queue(context: HttpContext, group: str, topic: str) -> None:
-    """Delete a queue, unless a Kafka member of its group works on it. Raises: GroupHasMembers, as `Queues.delete`."""
+    """Delete a queue, unless a Kafka member of its group works on it. Raises: GroupHasMembers, UnknownQueue."""
     members = (await context.broker.group_admin.report(group)).readers
     if any(partition.topic == topic for member in members for partition in member.partitions):
         raise GroupHasMembers(group)

@@ -13,8 +13,8 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from logmq.broker.groups.offsets import check_group_name
+from logmq.broker.queues.operations.bulk_changes import BulkChanges, ChangeProgress
 from logmq.broker.queues.operations.failures import TasksWithJobs
-from logmq.broker.queues.operations.search import ChangeProgress, JobSearch
 from logmq.broker.queues.records.task_names import QueuedJobs
 from logmq.broker.queues.tools.failures import task_history
 from logmq.broker.queues.tools.selection import JobSelection
@@ -280,7 +280,7 @@ async def _change(request: Request, body: TaskToRetry | TaskToCancel, action: st
     progress = ChangeProgress()
 
     async def run() -> ChangedJobs:
-        changed = await _changed(context_of(request).broker.queues.search, body, topics, progress)
+        changed = await _changed(context_of(request).broker.queues.bulk_changes, body, topics, progress)
         audit_change(request, action)
         return changed
 
@@ -288,7 +288,7 @@ async def _change(request: Request, body: TaskToRetry | TaskToCancel, action: st
 
 
 async def _changed(
-    search: JobSearch, body: TaskToRetry | TaskToCancel, topics: list[str], progress: ChangeProgress
+    changes: BulkChanges, body: TaskToRetry | TaskToCancel, topics: list[str], progress: ChangeProgress
 ) -> ChangedJobs:
     """Change or count the jobs that match in the queues for `topics`."""
     if not topics:
@@ -296,9 +296,9 @@ async def _changed(
     wanted = _selection(body, body.chosen_states())
     if body.dry_run:
         is_retry = isinstance(body, TaskToRetry)
-        return await search.preview(body.group, topics, wanted, body.also_count, is_retry=is_retry, progress=progress)
+        return await changes.preview(body.group, topics, wanted, body.also_count, is_retry=is_retry, progress=progress)
 
-    change = partial(search.change, body.group, topics, wanted, body.preview, progress=progress)
+    change = partial(changes.change, body.group, topics, wanted, body.preview, progress=progress)
     if isinstance(body, TaskToRetry):
         return ChangedJobs(await change(is_retry=True, is_fresh=body.fresh, is_out_of_order=body.out_of_order))
     return ChangedJobs(await change(is_retry=False))

@@ -1,0 +1,257 @@
+"""Creates, pauses, moves and deletes queues, and retries or cancels the jobs of one queue."""
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+
+from logmq.broker.queues.coordination.coordinator import QueueCoordinator
+from logmq.broker.queues.core.context import QueueContext
+from logmq.broker.queues.operations.preconditions import Preconditions
+from logmq.broker.tables.coordinators import Coordinators
+from logmq.broker.tables.routing import routed
+from logmq.errors import InvalidJobRequest, UnknownGroup
+from logmq.model import TopicMetadata, TopicPartition
+from logmq.runtime.turns import uninterrupted
+from logmq.wire.jobs import (
+    NOT_READY,
+    NOT_RUNNING,
+    JobId,
+    JobState,
+)
+
+
+class QueueChanges:
+    """Works for every group of a cluster, on any broker. Not thread-safe. Callers check the client's rights.
+
+    The methods that take a group also raise InvalidGroupName, NotCoordinator, CoordinatorLoading and Unavailable.
+    """
+
+    def __init__(
+        self, coordinators: Coordinators[QueueCoordinator], preconditions: Preconditions, context: QueueContext
+    ) -> None:
+        self.coordinators = coordinators
+        self._preconditions = preconditions
+        self._context = context
+        self._logs = context.logs
+        self._registry = context.registry
+
+    # -- queues --------------------------------------------------------------------------------------------------------
+
+    async def open(self, group: str, topic: str, *, is_kafka: bool = False) -> None:
+        """Create a group's queue for a topic, unless it exists. From then on, no job of the topic is missed.
+
+        Durability: when it returns. Raises: UnknownTopic, InternalTopic, GroupInUse, TooManyQueues, DiskFull.
+        """
+        await self._preconditions.prepare(group, [topic])
+        await self._open(group, topic, is_kafka)
+
+    @routed("queues.open")
+    async def _open(self, group: str, topic: str, is_kafka: bool) -> None:
+        """On the group's coordinator, create the queue for a topic unless it exists."""
+        await self.coordinators.of(group).open(group, topic, is_kafka=is_kafka)
+
+    @routed("queues.lift_limit")
+    async def lift_limit(self, group: str, topic: str) -> None:
+        """Let a queue hold its topic back for as long as it needs. Durability: when it returns. Raises: DiskFull."""
+        await self.coordinators.of(group).lift_limit(group, topic)
+
+    async def start_at_loss(self, group: str, topic: TopicMetadata) -> None:
+        """Recreate a Kafka group's queue that the broker has lost, starting at the offsets where data was lost.
+
+        A new queue that started at `latest` would skip the jobs sent since then. This does nothing if the group does
+        not start at `latest`, or if no data was ever lost. It raises the errors of `seek`.
+        """
+        epochs = self._logs.epochs
+        if not epochs.loss.epoch or self._context.settings_of(group, "").start != "latest":
+            return
+
+        offsets = {}
+        for index in range(topic.partition_count):
+            end = epochs.end_of(epochs.loss.epoch - 1, topic, index)
+            if end is not None:
+                offsets[index] = end.offset
+        if offsets:
+            await self.seek(group, topic.name, offsets, is_kafka=True)
+
+    async def set_paused(self, group: str, topic: str, is_paused: bool) -> None:
+        """Stop handing out a queue's jobs, or start again.
+
+        Durability: when it returns. Raises: UnknownGroup, UnknownQueue, UnknownTopic, DiskFull.
+        """
+        await self._preconditions.check_exists(group)
+        await self._set_paused(group, topic, is_paused)
+
+    @routed("queues.set_paused")
+    async def _set_paused(self, group: str, topic: str, is_paused: bool) -> None:
+        """On the group's coordinator, pause or resume a queue. Cancelling the caller does not stop this."""
+        await uninterrupted(self.coordinators.of(group).set_paused(group, topic, is_paused))
+
+    async def override_limits(self, group: str, changes: Mapping[str, str | None]) -> None:
+        """Change those settings of a group that override limits, and return when its queues use them.
+
+        Durability: when it returns. Raises: as `GroupSettings.alter`.
+        """
+        await self._context.group_settings.alter(group, changes)
+        with suppress(UnknownGroup):  # its first queue will find them
+            await self._preconditions.check_exists(group)
+            await self._adopt_settings(group)
+
+    @routed("queues.adopt_settings")
+    async def _adopt_settings(self, group: str) -> None:
+        """On the group's coordinator, let the group's queues use the settings that another broker may have stored."""
+        if not self._logs.alone:
+            await self._logs.topics.refresh()
+            await self._context.group_settings.reload()
+        for one in self.coordinators.of(group).of_group(group):
+            one.queue.advance()
+
+    async def seek(self, group: str, topic: str, offsets: Mapping[int, int], *, is_kafka: bool = False) -> None:
+        """Let a queue continue at these offsets, by partition: earlier messages count as done, later ones as new.
+
+        A missing queue is created. Durability: when it returns.
+        Raises: GroupHasMembers (jobs are running or workers waiting), UnknownPartition, OffsetOutOfRange; as `open`.
+        """
+        await self._preconditions.prepare(group, [topic])
+        await self._logs.sync_acknowledged(TopicPartition(topic, index) for index in offsets)
+        await self._seek(group, topic, dict(offsets), is_kafka)
+
+    @routed("queues.seek", once=True)
+    async def _seek(self, group: str, topic: str, offsets: dict[int, int], is_kafka: bool) -> None:
+        """On the group's coordinator, move a queue to these offsets. Cancelling the caller does not stop this."""
+        await uninterrupted(self.coordinators.of(group).seek(group, topic, offsets, is_kafka=is_kafka))
+
+    async def delete(self, group: str, topic: str | None = None) -> None:
+        """Delete a group's queue for one topic, or all its queues. Dead letters stay in their topic.
+
+        Durability: when it returns. Raises: UnknownGroup, UnknownQueue, UnknownTopic, GroupHasMembers.
+        """
+        await self._preconditions.check_exists(group)
+        await self._delete(group, topic)
+        if not self._logs.alone:
+            await self._logs.topics.refresh()
+            await self._registry.reload()
+
+    @routed("queues.delete", once=True)
+    async def _delete(self, group: str, topic: str | None) -> None:
+        """On the group's coordinator, delete one queue or all queues. Cancelling the caller does not stop this."""
+        await uninterrupted(self.coordinators.of(group).delete(group, topic))
+
+    # -- jobs ----------------------------------------------------------------------------------------------------------
+
+    async def retry(
+        self,
+        group: str,
+        topic: str,
+        ids: Sequence[JobId] | None,
+        states: Sequence[JobState] = NOT_READY,
+        request_id: str = "",
+        other_topics: Sequence[str] = (),
+        *,
+        is_fresh: bool = False,
+        are_waiting: bool | None = None,
+        is_out_of_order: bool = False,
+    ) -> int:
+        """Make dead or delayed jobs ready now, for this group only. Returns the number of those jobs.
+
+        With `ids`, either all of those jobs are retried or none is. With None, all jobs in `states` are retried. A dead
+        job starts again with its first attempt. With `is_fresh`, the jobs lose their bookmarks. The id of a merged call
+        stands for its original, which may be in the queue for one of `other_topics`. A call that repeats the
+        `request_id` of a successful call gets that call's result. Among the delayed jobs, `are_waiting` selects either
+        those that wait for a key or a parent, or the others. Only with `is_out_of_order` may a dead job follow later
+        jobs of its key.
+
+        Durability: when it returns.
+
+        Raises: UnknownGroup, UnknownQueue, UnknownTopic, UnknownJob, JobFinished, WrongJobState, JobOvertaken,
+        InvalidJobRequest.
+        """
+        _check_states(states, NOT_READY, "retried")
+        await self._preconditions.check_exists(group)
+        return await self._retry(
+            group,
+            topic,
+            ids=None if ids is None else list(ids),
+            states=list(states),
+            request_id=request_id,
+            other_topics=tuple(other_topics),
+            is_fresh=is_fresh,
+            are_waiting=are_waiting,
+            is_out_of_order=is_out_of_order,
+        )
+
+    @routed("queues.retry", once=True)
+    async def _retry(
+        self,
+        group: str,
+        topic: str,
+        ids: list[JobId] | None,
+        states: list[JobState],
+        request_id: str = "",
+        other_topics: tuple[str, ...] = (),
+        is_fresh: bool = False,
+        are_waiting: bool | None = None,
+        is_out_of_order: bool = False,
+    ) -> int:
+        """On the group's coordinator, make dead or delayed jobs ready, and return their number."""
+        coordinator = self.coordinators.of(group)
+        return await coordinator.retry(
+            group,
+            topic,
+            ids,
+            set(states),
+            request_id,
+            other_topics=other_topics,
+            is_fresh=is_fresh,
+            are_waiting=are_waiting,
+            is_out_of_order=is_out_of_order,
+        )
+
+    async def cancel(
+        self,
+        group: str,
+        topic: str,
+        ids: Sequence[JobId] | None,
+        states: Sequence[JobState] = NOT_RUNNING,
+        request_id: str = "",
+        *,
+        are_waiting: bool | None = None,
+    ) -> int:
+        """Drop jobs, for this group only. Returns how many there were.
+
+        With `ids`, the `states` may include RUNNING. Such a job is dropped when its attempt ends, in whichever way.
+
+        Arguments, durability and errors are those of `retry` and `open`: a missing queue is created, so that a job can
+        be cancelled before the first worker starts. Dead letters stay in their topic.
+        """
+        allowed = NOT_RUNNING if ids is None else list(JobState)
+        _check_states(states, allowed, "cancelled")
+        await self._preconditions.prepare(group, [topic])
+        return await self._cancel(
+            group,
+            topic,
+            ids=None if ids is None else list(ids),
+            states=list(states),
+            request_id=request_id,
+            are_waiting=are_waiting,
+        )
+
+    @routed("queues.cancel", once=True)
+    async def _cancel(
+        self,
+        group: str,
+        topic: str,
+        ids: list[JobId] | None,
+        states: list[JobState],
+        request_id: str = "",
+        are_waiting: bool | None = None,
+    ) -> int:
+        """On the group's coordinator, drop the jobs with these ids or in these states, and return their number."""
+        return await self.coordinators.of(group).cancel(
+            group, topic, ids, set(states), request_id, are_waiting=are_waiting
+        )
+
+
+def _check_states(states: Sequence[JobState], allowed: Sequence[JobState], action: str) -> None:
+    """Raise InvalidJobRequest if `states` is empty, or has a state that is not in `allowed`."""
+    if not states or not set(states) <= set(allowed):
+        words = " or ".join(state.word for state in allowed)
+        raise InvalidJobRequest(f"only jobs that are {words} can be {action}")

@@ -17,13 +17,13 @@ BENCH_ARGS ?=
 
 # The tests of a file run in order in one process, so they can share an expensive fixture. Files run in the order of their names:
 # those of few slow tests come before the many unit tests, which fill the gaps at the end. tests/selection.py defines the parts.
-PYTEST := $(BIN)/python -m pytest -ptests.logger_snapshots -n auto --dist loadfile --no-loadscope-reorder --durations 10
+PYTEST := $(BIN)/python -m pytest -ptests.logger_snapshots -ptests.timing -n auto --dist loadfile --no-loadscope-reorder --durations 10
 # A test that hangs in C code does not notice its timeout, which is 600 s at most for short tests. This ends the run.
 WATCHDOG := -o faulthandler_timeout=660 -o faulthandler_exit_on_timeout=true --max-worker-restart 0
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help serve test test-extra test-release test-costs test-long lock lint lint-style lint-form lint-types lint-layers lint-names format docs docs-serve bench console dist clean
+.PHONY: help serve test test-extra test-processes test-release test-long lock lint lint-style lint-form lint-types lint-layers lint-names format docs docs-serve bench console dist clean
 
 help: ## This list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-12s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
@@ -40,7 +40,7 @@ unexport PYTHONUNBUFFERED
 test: $(VENV)/.installed-dev ## The lint and the quick tests, which need no other programs
 	@failed=; lint=$$(mktemp); \
 	nice -n 10 $(MAKE) --no-print-directory --keep-going lint >"$$lint" 2>&1 & \
-	$(PYTEST) $(WATCHDOG) --part=quick --divide $(PYTEST_ARGS) || failed=" tests"; \
+	$(PYTEST) $(WATCHDOG) --part=quick $(PYTEST_ARGS) || failed=" tests"; \
 	if wait $$!; then echo "The lint passed."; else cat "$$lint"; failed=" lint$$failed"; fi; rm "$$lint"; \
 	[ -z "$$failed" ] || { echo "Failed, see above:$$failed" >&2; exit 1; }
 
@@ -51,14 +51,17 @@ RELEASE_TARGETS := test-fresh test-lowest test-newest test-pydantic test-sample
 test-extra: $(VENV)/.installed-dev ## The rest of CI: the other short tests, optional programs, the docs
 	@$(MAKE) --no-print-directory --keep-going --jobs=1 docs $(EXTRA_TARGETS)
 
-# The browser tests fail if they have to wait for a processor.
+# These tests fail if they have to wait for a processor. Naming their files saves the time for collecting all others.
+ALONE_FILES = $(shell grep -rlE --include='test_*.py' '^@pytest.mark.alone' tests)
 test-alone: $(VENV)/.installed-dev
-	$(BIN)/python -m pytest --part=extra -m alone $(PYTEST_ARGS)
+	$(BIN)/python -m pytest --part=extra -m alone $(ALONE_FILES) $(PYTEST_ARGS)
 test-slow: $(VENV)/.installed-extra
-	$(PYTEST) $(WATCHDOG) --part=costly --part=extra -m "not alone" $(PYTEST_ARGS)
+	$(PYTEST) $(WATCHDOG) --part=extra -m "not alone" $(PYTEST_ARGS)
 
-test-costs: $(VENV)/.installed-dev ## Measure the tests, or the files in PYTEST_ARGS, and choose the quick ones again
-	$(PYTEST) -ptests.costs --part=quick --part=costly $(PYTEST_ARGS)
+# Worker processes depend most on the version of Python, so CI repeats their tests with the other version.
+PROCESS_TESTS := $(addprefix tests/integration/python/workers/,test_work_children.py test_work_processes.py test_troubled_children.py test_first_process.py)
+test-processes: $(VENV)/.installed-dev
+	$(PYTEST) $(WATCHDOG) --dist worksteal --part=extra $(PROCESS_TESTS) $(PYTEST_ARGS)
 
 test-release: $(VENV)/.installed-dev ## Before a release: fresh seeds, planted bugs, other clients and versions
 	@$(MAKE) --no-print-directory --keep-going --jobs=1 $(RELEASE_TARGETS)

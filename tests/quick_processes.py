@@ -25,8 +25,7 @@ from importlib import import_module
 from inspect import signature
 from pathlib import Path
 from pkgutil import walk_packages
-from typing import Any, ClassVar, NamedTuple, NoReturn
-from weakref import WeakSet
+from typing import Any, NamedTuple, NoReturn
 
 import logmq
 from logmq.server.connections import import_kafka
@@ -47,11 +46,9 @@ _IS_ORPHAN = b"."
 class Popen(subprocess.Popen[Any]):
     """Starts every other program, and these in unusual circumstances, like its base."""
 
-    started: ClassVar[WeakSet[Popen]] = WeakSet()
     _parameters = signature(subprocess.Popen._execute_child)  # type: ignore[attr-defined]
 
     def _execute_child(self, *given: Any) -> None:
-        Popen.started.add(self)
         asked = Popen._parameters.bind(self, *given).arguments
         variables = os.environ if asked["env"] is None else asked["env"]
         if not _is_usual(asked, variables):

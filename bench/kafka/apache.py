@@ -63,7 +63,7 @@ def libraries(version: str = VERSION) -> Path:
 def _fetched(name: str, version: str, artifacts: tuple[str, ...]) -> Path:
     for program in (_JAVA, _MAVEN):
         if shutil.which(program) is None:
-            raise FileNotFoundError(f"{program} is not installed: apt-get install openjdk-17-jre-headless maven")
+            raise FileNotFoundError(f"{program} is not installed: this peer needs Java 25 and Maven")
     directory = Path(tempfile.gettempdir()) / f"logmq-bench-{name}-{version}-{os.getuid()}"
     if not (directory / "libs").is_dir():
         directory.mkdir(mode=0o700, exist_ok=True)

@@ -240,7 +240,6 @@ PROGRAM_OF_PACKAGE = {
     "kcat": "kcat",
     "nodejs": "node",
     "npm": "npm",
-    "openjdk-17-jdk-headless": "javac",
     "maven": "mvn",
     "chromium-headless-shell": "chromium-headless-shell",
     "etcd-server": "etcd",
@@ -253,7 +252,7 @@ PROGRAM_OF_PACKAGE = {
 def ci_programs(checkout: Checkout, uid: int, missing: set[str]) -> dict[str, str]:
     """Variables under which .ci/run finds nothing but these programs."""
     path = checkout.path / "ci"
-    for name in ("bash", "dirname", "basename", "env"):
+    for name in ("bash", "dirname", "basename", "env", "mktemp", "rm"):
         found = shutil.which(name)
         assert found is not None
         path.mkdir(exist_ok=True)
@@ -261,6 +260,8 @@ def ci_programs(checkout: Checkout, uid: int, missing: set[str]) -> dict[str, st
     checkout.program(path / "id", f"#!/bin/sh\necho {uid}\n")
     checkout.program(path / "apt-get", APT)
     checkout.program(path / "make", TOOL)
+    checkout.program(path / "python3.15", "#!/bin/sh\necho /opt/python3.15\n")
+    checkout.program(path / "javac", "#!/bin/sh\necho javac 25.0.2\n")
     checkout.program(checkout.path / ".ci" / "bare", TOOL)
     for package, program in PROGRAM_OF_PACKAGE.items():
         if package not in missing:
@@ -281,19 +282,52 @@ def packages_by_call(calls: list[str]) -> list[str]:
     return [call.partition("--no-install-recommends ")[2] for call in calls if " install " in call]
 
 
+STEPS = [
+    "bare make VENV=venv test",
+    "make VENV=venv PYTHON=/opt/python3.15 test-processes",
+    "make docs",
+    "make test-alone",
+    "make test-slow PYTEST_ARGS=--part=quick",
+]
+
+
+def steps(calls: list[str]) -> list[str]:
+    """The calls of make, without the name of the temporary directory."""
+    return [re.sub(r"VENV=\S*/", "VENV=", call) for call in calls if call.startswith(("bare ", "make "))]
+
+
 @pytest.mark.needs("bash")
-def test_ci_runs_make_test(checkout: Checkout) -> None:
-    """With everything there, .ci/run calls `make test` on a bare machine, and then `make test-extra`."""
+def test_ci_runs_each_step_and_prints_its_time(checkout: Checkout) -> None:
     done = checkout.run(".ci/run", variables=ci_programs(checkout, 0, set()))
     assert done.returncode == 0, done.stderr
-    assert checkout.calls() == ["bare make test", "make test-extra"]
+    assert steps(checkout.calls()) == STEPS
+    assert re.search(r"\d+ s  passed  all other short tests\n +\d+ s  in all\n$", done.stdout)
+
+
+@pytest.mark.needs("bash")
+def test_ci_runs_only_the_target_that_it_is_given(checkout: Checkout) -> None:
+    done = checkout.run(".ci/run", "test-release", variables=ci_programs(checkout, 0, set()))
+    assert done.returncode == 0, done.stderr
+    assert steps(checkout.calls()) == ["make test-release"]
 
 
 @pytest.mark.parametrize("failing", ["bare", "make"])
 @pytest.mark.needs("bash")
-def test_ci_fails_when_either_target_fails(checkout: Checkout, failing: str) -> None:
-    variables = {**ci_programs(checkout, 0, set()), "FAIL": failing}
-    assert checkout.run(".ci/run", variables=variables).returncode == 1
+def test_ci_fails_at_its_end_if_a_step_fails(checkout: Checkout, failing: str) -> None:
+    done = checkout.run(".ci/run", variables=ci_programs(checkout, 0, set()) | {"FAIL": failing})
+    assert done.returncode == 1
+    assert "FAILED" in done.stdout
+    assert steps(checkout.calls()) == STEPS
+
+
+@pytest.mark.needs("bash")
+def test_ci_takes_java_25_from_conda_forge_if_the_machine_has_an_older_one(checkout: Checkout) -> None:
+    variables = ci_programs(checkout, 0, set()) | {"HOME": str(checkout.path)}
+    programs = Path(variables["PATH"])
+    checkout.program(programs / "javac", "#!/bin/sh\necho javac 17.0.16\n")
+    checkout.program(checkout.path / ".cache/logmq-programs/openjdk-25/bin/javac", "#!/bin/sh\necho javac 25.0.2\n")
+    checkout.program(programs / "make", "#!/bin/sh\njavac -version\n")
+    assert "javac 25.0.2" in checkout.run(".ci/run", "test-release", variables=variables).stdout
 
 
 @pytest.mark.parametrize(("action", "code"), [("true", 0), (": >stray.log", 1), ("echo more >>pyproject.toml", 1)])
@@ -318,7 +352,7 @@ def test_ci_installs_what_is_missing(checkout: Checkout) -> None:
     checkout.run(".ci/run", variables=ci_programs(checkout, 0, {"strace", "tmux"}))
     calls = checkout.calls()
     assert packages_by_call(calls) == ["strace tmux"]
-    assert calls[-1] == "make test-extra"
+    assert steps(calls) == STEPS
 
 
 @pytest.mark.needs("bash")
@@ -335,7 +369,8 @@ def test_ci_without_root_says_what_is_missing(checkout: Checkout) -> None:
     done = checkout.run(".ci/run", variables=ci_programs(checkout, 1000, {"strace"}))
     assert done.returncode == 0
     assert "strace" in done.stderr
-    assert checkout.calls() == ["bare make test", "make test-extra"]
+    assert packages_by_call(calls := checkout.calls()) == []
+    assert steps(calls) == STEPS
 
 
 @pytest.mark.needs("bash")

@@ -58,7 +58,7 @@ def check(seed: int) -> Outcome:
 @pytest.mark.parametrize(
     "seed",
     [
-        *(pytest.param(seed, marks=pytest.mark.quick) for seed in range(_QUICK_COUNT)),
+        *range(_QUICK_COUNT),
         *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(_QUICK_COUNT, _CI_COUNT)),
         *(pytest.param(seed, marks=pytest.mark.slow) for seed in BATCH_SEEDS[:_CI_BATCH_COUNT]),
         *(pytest.param(seed, marks=pytest.mark.slow) for seed in TENANT_SEEDS[:_CI_TENANT_COUNT]),

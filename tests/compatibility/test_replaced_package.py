@@ -1,4 +1,4 @@
-"""The package is replaced under a running worker, whose next children would import another version."""
+"""The package is replaced under a running worker, whose next spawned children would import another version."""
 
 import shutil
 import sys
@@ -12,7 +12,7 @@ from logmq.testing import Broker
 pytestmark = pytest.mark.slow
 
 APP = """
-import multiprocessing, pathlib, sys, logmq, logmq.version
+import multiprocessing, pathlib, logmq, logmq.version
 
 mq = logmq.Client()
 
@@ -27,8 +27,7 @@ def later() -> None:
     pass
 
 if __name__ == "__main__":
-    multiprocessing.set_start_method(sys.argv[1])
-    multiprocessing.set_forkserver_preload(sys.argv[2:])
+    multiprocessing.set_start_method("spawn")
     first, second = upgrade.enqueue(), later.enqueue()
     try:
         mq.work(processes=1, max_jobs_per_process=1, timeout=0)
@@ -38,13 +37,11 @@ if __name__ == "__main__":
 """
 
 
-@pytest.mark.parametrize("start", ["spawn", "forkserver", "forkserver logmq.version"])
-def test_a_worker_whose_child_has_another_version_stops_and_asks_for_a_restart(start, tmp_path):
-    """In the last case, the child has the old version in memory, and would load the other modules of the new one."""
+def test_a_worker_whose_child_has_another_version_stops_and_asks_for_a_restart(tmp_path):
     shutil.copytree(ROOT / "src" / "logmq", tmp_path / "installed" / "logmq")
     (tmp_path / "app.py").write_text(APP)
     with Broker() as broker:
         variables = {"PYTHONPATH": str(tmp_path / "installed"), "LOGMQ_SERVER": broker.address}
-        _, output = run([sys.executable, "app.py", *start.split()], cwd=tmp_path, variables=variables)
+        _, output = run([sys.executable, "app.py"], cwd=tmp_path, variables=variables)
     assert "has found another version; restart the worker" in output, output
     assert "jobs: upgraded ready 0" in output

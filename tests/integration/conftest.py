@@ -1,6 +1,5 @@
 """Brokers for integration tests."""
 
-import multiprocessing
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -17,15 +16,6 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
     """One broker with default settings for all tests of a file, which use topics of their own."""
     with BrokerProcess(tmp_path_factory.mktemp("broker") / "data") as broker:
         yield broker
-
-
-@pytest.fixture
-def forking() -> Iterator[None]:
-    """Worker processes are forked, so a test can declare its tasks in a function."""
-    before = multiprocessing.get_start_method(allow_none=True)
-    multiprocessing.set_start_method("fork", force=True)
-    yield
-    multiprocessing.set_start_method(before, force=True)
 
 
 @pytest.fixture

@@ -2,8 +2,10 @@
 
 import asyncio
 import logging
+import sys
 from collections.abc import Iterator
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager, nullcontext, suppress
+from importlib import import_module
 from typing import Any
 
 import django
@@ -19,10 +21,19 @@ from logmq.diagnostics.log_relay import logger as relayed_logger
 _log = relayed_logger("logmq.django")
 
 
-def set_up_django() -> None:
-    """Load the project in a child that was not forked."""
+def imported_task_modules() -> list[str]:
+    """The names of those `tasks.py` of the installed applications that this process has imported."""
+    names = [f"{app.name}.tasks" for app in apps.get_app_configs()]
+    return [name for name in names if name in sys.modules]
+
+
+def load_project(task_modules: list[str]) -> None:
+    """Load the project in a spawned child, with the modules in which it may have set the start method."""
     if not apps.ready:
         django.setup()
+    for name in task_modules:
+        with suppress(Exception):  # a job that needs the module imports it again, and is parked with the error
+            import_module(name)
 
 
 @contextmanager

@@ -1,6 +1,5 @@
 """Interrupts a child's job in a slow query. Its `finally` block uses the same connection, and then fails."""
 
-import multiprocessing
 import os
 import sys
 import threading
@@ -39,7 +38,6 @@ def interrupt():
 
 
 job = report.enqueue()
-multiprocessing.set_start_method("fork")
 if cause != "limit":
     threading.Thread(target=interrupt, daemon=True).start()
 mq.work(processes=1, time_limit=2 if cause == "limit" else None, timeout=0, stop=stop, grace_period=0)

@@ -1,6 +1,5 @@
 """Django tasks of either kind, which lose their database session, or are too slow."""
 
-import multiprocessing
 import os
 import sys
 
@@ -56,7 +55,6 @@ if scenario == "lost":
         call_command("logmq_worker", timeout=0)
     assert len(set(session_ids)) == 3, session_ids
 else:
-    multiprocessing.set_start_method("fork")
     results = [blocking.enqueue(), awaiting.enqueue(), bridging.enqueue()]
     call_command("logmq_worker", "--time-limit=2", f"--{scenario}=2", timeout=0)
     for result in results:

@@ -1,9 +1,7 @@
-"""Runs jobs in children of a program with open connections. The arguments are a start method and what it preloads."""
+"""Runs jobs in children of a program with open connections."""
 
 import gc
-import multiprocessing
 import os
-import sys
 
 import inherited
 import sqlalchemy as sa
@@ -24,19 +22,9 @@ async def look() -> None:
     gc.collect()
 
 
-@mq.task(name="keep", max_attempts=1)
-def keep() -> None:
-    assert all(way() == inherited.FIRST_IDS[name] for name, way in inherited.WAYS.items())
-    inherited.autocommit.execute(sa.insert(inherited.Row))
-
-
 if __name__ == "__main__":
-    method, *preloaded = sys.argv[1:]
-    multiprocessing.set_start_method(method)
-    multiprocessing.set_forkserver_preload(preloaded)
-    task = look if method == "fork" or preloaded else keep
-    jobs = [task.enqueue() for _ in range(2)]
-    mq.work(processes=1, max_jobs_per_process=1 if task is look else None, timeout=0)
+    jobs = [look.enqueue() for _ in range(2)]
+    mq.work(processes=1, max_jobs_per_process=1, timeout=0)
     for job in jobs:
         job.result(timeout=10)
 

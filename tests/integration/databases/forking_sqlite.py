@@ -1,6 +1,5 @@
 """A child keeps the connections to databases in memory, and opens files again."""
 
-import multiprocessing
 import os
 import sqlite3
 
@@ -36,7 +35,6 @@ def marks() -> list[int]:
 for connect in KEPT + IN_FILES:
     connect().execute("PRAGMA temp.user_version = 1")
 
-multiprocessing.set_start_method("fork")
 job = marks.enqueue()
 mq.work(processes=1, timeout=0)
 assert job.result(timeout=10) == [1] * len(KEPT) + [0] * len(IN_FILES)

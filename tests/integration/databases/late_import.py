@@ -1,6 +1,5 @@
 """A worker process whose job is the first to import its driver."""
 
-import multiprocessing
 import os
 import sys
 from importlib import import_module
@@ -17,6 +16,5 @@ def slow() -> None:
         connection.execute(os.environ["SLOW"])
 
 
-multiprocessing.set_start_method("fork")
 slow.enqueue()
 mq.work(processes=1, timeout=0)

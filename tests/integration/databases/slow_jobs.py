@@ -1,7 +1,6 @@
 """Gives up a job in a slow query for each of some functions in clients.py, and exits."""
 
 import inspect
-import multiprocessing
 import os
 import sys
 import threading
@@ -53,7 +52,6 @@ def time_out_when_all_are_running(machine, attempt, now_s, time_out=Machine._tim
 Machine._time_out = time_out_when_all_are_running
 names = [f"with_{way}" for way in ways]
 jobs = [(awaiting if inspect.iscoroutinefunction(getattr(clients, one)) else blocking).enqueue(one) for one in names]
-multiprocessing.set_start_method("fork")
 if cause == "stop":
     threading.Thread(target=stop_when_all_are_running, daemon=True).start()
     mq.work(**{slots: len(ways)}, stop=stop, grace_period=0)

@@ -77,7 +77,6 @@ def test_a_worker_keeps_its_locks_while_only_its_open_connections_work(broker, t
     with Nginx(tmp_path, [broker.address], drain_ms=600_000) as router:
         text = f"""
             import logmq, multiprocessing, time
-            multiprocessing.set_start_method("fork")
             def sleep(job):
                 time.sleep(600)
             logmq.Client("{router.url}").topic("t").work(sleep, "g", processes=1, lock_time=6)

@@ -142,12 +142,11 @@ def results_of(mq: logmq.Client, task: str, calls: list[tuple[Any, ...]]) -> lis
 @pytest.mark.parametrize(
     ("command", "start_method", "options"),
     [
-        (["-m", "logmq", "worker", "program:mq"], "fork", {"CONN_MAX_AGE": None}),
-        (["-m", "logmq", "worker", "program:mq"], "fork", {"OPTIONS": {"pool": {"min_size": 1}}}),
-        (["-m", "logmq", "worker", "program:mq"], "forkserver", {"CONN_MAX_AGE": None}),
+        (["-m", "logmq", "worker", "program:mq"], "", {"CONN_MAX_AGE": None}),
+        (["-m", "logmq", "worker", "program:mq"], "", {"OPTIONS": {"pool": {"min_size": 1}}}),
         (WORKER, "spawn", {}),
     ],
-    ids=["fork", "pool", "forkserver", "spawn"],
+    ids=["fork", "pool", "spawn"],
 )
 def test_children_share_no_connection(
     database: dict[str, Any], tmp_path: Path, command: list[str], start_method: str, options: dict
@@ -165,7 +164,7 @@ def test_children_share_no_connection(
 def test_jobs_outlast_a_lost_connection(database: dict[str, Any], tmp_path: Path, flags: list[str]) -> None:
     """Without health checks, it takes a failed query to notice the loss, as in a request."""
     lasting = database | {"CONN_MAX_AGE": None}
-    with working([sys.executable, *WORKER, *flags], tmp_path, lasting, START_METHOD="fork") as mq:
+    with working([sys.executable, *WORKER, *flags], tmp_path, lasting) as mq:
         lost = end_session(mq, database, "session_of_process")
         with pytest.raises(logmq.TaskFailed, match="OperationalError"):
             results_of(mq, "session_of_process", [()])

@@ -160,7 +160,6 @@ ENDINGS = {
 @on_sqlite
 @pytest.mark.parametrize("options", [{}, {"processes": 1}, {"prefetch": "auto"}], ids=str)
 @pytest.mark.parametrize("ending", ENDINGS)
-@pytest.mark.usefixtures("forking")
 def test_every_outcome_names_the_outbox_that_its_run_has_used(
     logmq_own_broker, engine, named_outboxes, ending, options
 ):
@@ -192,7 +191,6 @@ def test_an_outcome_names_the_outbox_that_a_thread_of_its_run_has_used(shop, nam
     assert named_outboxes == [[NAME]]
 
 
-@pytest.mark.usefixtures("forking")
 def test_a_run_whose_process_has_died_names_all_outboxes(logmq_own_broker, named_outboxes):
     with logmq.Client(logmq_own_broker.address) as mq:
         die = mq.task(name="die", max_attempts=1)(lambda: os._exit(1))
@@ -204,7 +202,6 @@ def test_a_run_whose_process_has_died_names_all_outboxes(logmq_own_broker, named
 
 @on_sqlite
 @pytest.mark.parametrize("options", [{}, {"processes": 1}], ids=["coroutine", "process"])
-@pytest.mark.usefixtures("forking")
 def test_an_interrupted_run_names_its_outbox(logmq_own_broker, engine, named_outboxes, options):
     with logmq.Client(logmq_own_broker.address) as mq:
         shop = new_shop(mq, engine)

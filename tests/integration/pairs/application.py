@@ -15,7 +15,6 @@ if "gevent" in ADDITIONS:
     monkey.patch_all()
 
 import logging
-import multiprocessing
 from contextlib import ExitStack
 from itertools import product
 
@@ -40,7 +39,6 @@ if "testing" in ADDITIONS:
     ADDRESS = broker.address
 URL = f"logmq://{ADDRESS}"
 PROCESSES = 1 if "processes" in ADDITIONS else None
-multiprocessing.set_start_method("fork", force=True)  # no other child would get the settings of this module
 reports = mq.topic("reports", dict)
 
 ENQUEUE = {}

@@ -18,6 +18,7 @@ worker.py        * runs the tasks of an application, and its outbox relays
 attempt_log.py   * logs how each attempt has ended
 abandoned.py       deletes the schedules of queues that no task uses any more
 running.py         one attempt at a task or a handler
+places.py          where a spawned child finds a task
 failures.py        tells the middleware that a job has failed for good
 returned_jobs.py * stores a job that a task returns as its uuid
 deployments.py   * how a task waits for a worker with other code

@@ -19,11 +19,11 @@ from logmq.api.jobs.snoozing import Snooze, has_only, snooze_if_asked
 from logmq.api.task_queue import failures
 from logmq.api.task_queue.computed_keys import computed_keys, may_be_from_0_14
 from logmq.api.task_queue.current import AnyJob, TaskContext, task_context
-from logmq.api.task_queue.defined_task import definition_of
 from logmq.api.task_queue.deployments import Waits, next_delay_s, refuse
 from logmq.api.task_queue.handlers import UNWANTED, EventHandler
 from logmq.api.task_queue.messages import Call, decode, task_name_in
 from logmq.api.task_queue.middleware import TaskCall, call_in
+from logmq.api.task_queue.places import TaskPlace
 from logmq.api.task_queue.returned_jobs import encode_returned
 from logmq.api.task_queue.signature import TaskSignature
 from logmq.api.worker.databases.django.callbacks import job_variables
@@ -73,28 +73,30 @@ class TaskRunner:
         """The jobs of async tasks that are running within middleware."""
 
     def __getstate__(self) -> dict[str, Any]:
-        """Return the state for a child process that is not forked, with public tasks in place of their definitions.
+        """Return the state for a spawned child, with the place of each task's function instead of its definition.
 
-        The child imports those tasks by the names of their functions, unless it can load the whole client.
+        The child imports the tasks from those places, unless it can load the whole client.
         """
         state = vars(self).copy()
         tasks = state.pop("_tasks")
         if self._load_tasks is None:
-            state["_tasks"] = {name: one.task for name, one in tasks.items()}
+            state["_places"] = [TaskPlace.of(task) for task in tasks.values()]
         return state
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        """Restore a runner in a child process, and look up the definition of each task that the child has imported."""
+        """Restore a runner in a spawned child, and import its tasks. A deployment may have removed some of them."""
+        places = state.pop("_places", None)
         vars(self).update(state)
-        if self._load_tasks is None:
-            self._tasks = {name: definition_of(task) for name, task in state["_tasks"].items()}
+        if places is not None:
+            imported = [place.imported_task() for place in places]
+            self._tasks = {task.name: task for task in imported if task is not None}
 
     @cached_property
     def _tasks(self) -> Mapping[str, TaskDefinition]:
         """Only for a child that loads the client. A factory must not be called before that child has set itself up."""
         assert self._load_tasks is not None
         loaded = self._load_tasks()
-        return {name: loaded[name] for name in self._task_names}
+        return {name: loaded[name] for name in self._task_names if name in loaded}
 
     def _handler_of(self, attempt: Attempt) -> EventHandler | None:
         """The declared handler for the group and the topic of an attempt; None if the job calls a task."""

@@ -15,5 +15,5 @@ LOGMQ = {
     "MIDDLEWARE": ["library.middleware.Stamps"],
 }
 
-if "START_METHOD" in os.environ:
-    multiprocessing.set_start_method(os.environ["START_METHOD"], force=True)
+if os.environ.get("START_METHOD"):
+    multiprocessing.set_start_method(os.environ["START_METHOD"])

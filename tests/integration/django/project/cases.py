@@ -31,7 +31,7 @@ from logmq.django.declared import Declarations
 
 NUMBERS = itertools.count()
 DAY = timedelta(days=1)
-FORK = "import multiprocessing; multiprocessing.set_start_method('fork')"
+
 MANAGE = """
 from django.core.management import execute_from_command_line
 
@@ -598,7 +598,7 @@ class Processes(WithBroker, SimpleTestCase):
             with self.subTest(flag):
                 for task in (jobs.wait_for_gate, jobs.hang, jobs.wait_on_thread):
                     task.enqueue()
-                output = self.output_of(flag, "--time-limit=2", set_up=f"{FORK}; import local_sentry")
+                output = self.output_of(flag, "--time-limit=2", set_up="import local_sentry")
                 expected = {
                     "jobs.wait_for_gate TimeoutError ['wait_for_gate'] None",
                     "jobs.hang TimeoutError ['hang'] None",
@@ -610,7 +610,7 @@ class Processes(WithBroker, SimpleTestCase):
     def test_a_crash_does_not_lose_the_sentry_event_of_the_task_before(self):
         jobs.succeed_in.enqueue(2)
         jobs.crash_once.enqueue()
-        output = self.output_of("--processes=1", set_up=f"{FORK}; import local_sentry")
+        output = self.output_of("--processes=1", set_up="import local_sentry")
         self.assertEqual({event.split()[1] for event in events(output)}, {"ValueError", "ChildProcessError"})
 
     def test_waiting_for_the_broker_does_not_count_against_the_time_limit(self):
@@ -619,7 +619,7 @@ class Processes(WithBroker, SimpleTestCase):
             "TaskStore.save = lambda self, result: (save(self, result), time.sleep(2.5 * (result.status == 'RUNNING')))"
         )
         result = jobs.echo.enqueue()
-        self.output_of("--processes=1", "--time-limit=2", set_up=f"{FORK}; {slow_broker}")
+        self.output_of("--processes=1", "--time-limit=2", set_up=slow_broker)
         result.refresh()
         self.assertEqual((result.status, result.attempts), ("SUCCESSFUL", 1))
 
@@ -651,10 +651,10 @@ class Processes(WithBroker, SimpleTestCase):
 
     def test_children_are_recycled_replaced_and_killed(self):
         self.queue.configure(backoff=0)
-        for method in ("fork", "spawn"):
+        for method in (None, "spawn"):
             tasks = [jobs.wait_for_gate, jobs.crash_once, jobs.process_id, jobs.process_id, jobs.query_async]
             results = [task.enqueue() for task in tasks]
-            set_up = f"import multiprocessing; multiprocessing.set_start_method({method!r})"
+            set_up = f"import multiprocessing; multiprocessing.set_start_method({method!r}, force=True)"
             output = self.output_of("--processes=2", "--max-jobs-per-process=1", "--time-limit=4", set_up=set_up)
             for result in results:
                 result.refresh()

@@ -31,7 +31,8 @@ settings.TASKS["default"]["OPTIONS"]["LIFESPAN"] = os.environ.get("LIFESPAN")
 import promises  # on a busy machine, importing it in the first task would use up a short time limit
 
 if __name__ == "__main__":
-    multiprocessing.set_start_method(os.environ.get("METHOD", "fork"))
+    if os.environ.get("METHOD"):
+        multiprocessing.set_start_method(os.environ["METHOD"])
     execute_from_command_line()
 """
 
@@ -350,7 +351,7 @@ class Promises(SimpleTestCase):
         self.assertEqual([error.exception_class for error in result.errors], [TimeoutError])
 
     def test_tasks_run_within_the_lifespan_and_on_its_event_loop(self):
-        for flag, method in [("--concurrency=2", "fork"), ("--processes=1", "fork"), ("--processes=1", "spawn")]:
+        for flag, method in [("--concurrency=2", ""), ("--processes=1", ""), ("--processes=1", "spawn")]:
             with self.subTest(flag, method=method):
                 result = is_on_the_clients_loop.enqueue()
                 output = self.assert_succeed([result], flag, LIFESPAN="promises.async_lifespan", METHOD=method)

@@ -278,13 +278,14 @@ logmq.opentelemetry.LogMQInstrumentor().instrument(tracer_provider=provider)
 
 if __name__ == "__main__":
     method, address, name = sys.argv[1:]
-    multiprocessing.set_start_method(method)
+    if method:
+        multiprocessing.set_start_method(method)
     logmq.Client(address).topic(name).work(repr, name, processes=1, timeout=0)
 """
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("method", ["fork", "spawn"])
+@pytest.mark.parametrize("method", ["", "spawn"])
 def test_a_worker_process_exports_its_last_spans(broker: logmq.Broker, name: str, tmp_path: Path, method: str) -> None:
     broker.topic(name).send(b"x", headers={"traceparent": PARENT})
     program = tmp_path / "worker.py"

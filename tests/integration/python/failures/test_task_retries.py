@@ -33,7 +33,6 @@ def raising():
 
 @pytest.mark.parametrize("function", [by_hand, without_waiting, awaited, raising])
 @pytest.mark.parametrize("processes", [None, pytest.param(1, marks=pytest.mark.slow)])
-@pytest.mark.usefixtures("forking")
 def test_a_retry_follows_the_policy_of_its_task(logmq_own_broker, function, processes):
     broker = logmq_own_broker
     job = broker.task(max_attempts=2, backoff=DAY_S)(function).enqueue()
@@ -83,7 +82,6 @@ def hanging():
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("forking")
 def test_an_empty_retry_on_fails_a_job_at_the_time_limit_of_its_process(logmq_own_broker):
     job = logmq_own_broker.task(retry_on=(), time_limit=0.2, backoff=DAY_S)(hanging).enqueue()
     logmq_own_broker.work(timeout=0, processes=1)
@@ -92,7 +90,6 @@ def test_an_empty_retry_on_fails_a_job_at_the_time_limit_of_its_process(logmq_ow
 
 @pytest.mark.parametrize("function", [raising, awaited])
 @pytest.mark.parametrize("processes", [None, pytest.param(1, marks=pytest.mark.slow)])
-@pytest.mark.usefixtures("forking")
 def test_a_job_whose_only_attempt_has_lost_its_worker_fails_without_a_run(logmq_own_broker, function, processes):
     broker = logmq_own_broker
     job = broker.task(max_attempts=1)(function).enqueue()

@@ -146,7 +146,7 @@ def test_a_wrong_annotation_is_refused(mq, numbers, annotation, message):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("start_method", "fault"), [("fork", "os._exit(1)"), ("fork", "time.sleep(600)"), ("spawn", "1 / 0")]
+    ("start_method", "fault"), [(None, "os._exit(1)"), (None, "time.sleep(600)"), ("spawn", "1 / 0")]
 )
 def test_a_bad_event_is_found_in_processes(mq, numbers, tmp_path, start_method, fault):
     application = f"""

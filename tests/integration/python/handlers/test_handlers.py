@@ -181,7 +181,6 @@ def test_an_event_of_another_type_is_set_aside_if_its_handler_may_skip(mq, order
 
 
 @pytest.mark.parametrize("processes", [None, pytest.param(1, marks=pytest.mark.slow)])
-@pytest.mark.usefixtures("forking")
 def test_by_default_only_an_event_without_a_key_is_set_aside(mq, orders, processes):
     @orders.handler("billing", backoff=60)
     def bill(order: Order) -> None:
@@ -243,7 +242,7 @@ def test_mistakes_are_refused_with_their_remedy(mq, orders):
         mq.topic("refunds").handler("billing")(other)
 
 
-@pytest.mark.parametrize("start_method", ["fork", "spawn"])
+@pytest.mark.parametrize("start_method", [None, "spawn"])
 @pytest.mark.slow
 def test_the_command_runs_handlers_and_tasks_in_processes(mq, tmp_path, start_method):
     application = f"""

@@ -78,7 +78,6 @@ def job(logmq_own_broker):
 
 @pytest.mark.parametrize("slots", ["concurrency", "processes"])
 @pytest.mark.usefixtures("attached")
-@pytest.mark.usefixtures("forking")
 def test_a_loop_stops_at_its_bookmark_and_resumes_there(slots, caplog, monkeypatch):
     monkeypatch.setattr(mq, "middleware", [logmq.Middleware()])  # which decides about a last attempt early
     jobs, stop = [read.enqueue(), read_async.enqueue()], threading.Event()

@@ -282,7 +282,6 @@ def test_users_can_mock_the_async_methods_with_autospec():
 
 @pytest.mark.parametrize("processes", [None, pytest.param(1, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("is_awaited", [False, True])
-@pytest.mark.usefixtures("forking")
 def test_an_async_task_rejects_its_job_with_or_without_await(own, is_awaited, processes):
     @own.task
     async def check():

@@ -236,7 +236,7 @@ def create():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("method", "call_count"), [("fork", 1), ("spawn", 2)])
+@pytest.mark.parametrize(("method", "call_count"), [(None, 1), ("spawn", 2)])
 def test_the_worker_command_calls_a_factory_in_each_process_that_needs_it(log, tmp_path, method, call_count):
     (tmp_path / "app").mkdir()
     for name, text in APPLICATION.items():

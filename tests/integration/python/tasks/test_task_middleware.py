@@ -101,7 +101,6 @@ async def whose_async(*, session: object = logmq.PROVIDED) -> str:
 
 @IN_BOTH_EXECUTORS
 @pytest.mark.parametrize("function", [whose, whose_async])
-@pytest.mark.usefixtures("forking")
 def test_a_header_and_an_argument_reach_their_own_job_only(log, function, processes):
     log.middleware = [Tenants()]
     task = log.task(function)
@@ -325,7 +324,6 @@ async def end_async(how: str):
 
 @IN_BOTH_EXECUTORS
 @pytest.mark.parametrize("function", [end, end_async])
-@pytest.mark.usefixtures("forking")
 def test_each_final_failure_is_reported_once(log, tmp_path, function, processes):
     class Broken(logmq.Middleware):
         def failed(self, call, error):
@@ -369,7 +367,6 @@ def hang_and_raise(how: str):
     [(hang, None), (hang_async, None)]
     + [pytest.param(function, 1, marks=pytest.mark.slow) for function in (hang, hang_async, hang_and_raise)],
 )
-@pytest.mark.usefixtures("forking")
 def test_a_time_limit_is_retried_whichever_errors_retry_on_names_and_reported_once(log, tmp_path, function, processes):
     failures = Failures(tmp_path / "failures")
     log.middleware = [Tenants(), failures]

@@ -208,7 +208,7 @@ PIPES = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("method", ["fork", "spawn"])
+@pytest.mark.parametrize("method", [None, "spawn"])
 def test_the_command_runs_tasks_in_processes(logmq_own_broker, tmp_path, method):
     (tmp_path / "app.py").write_text(f"{APP}multiprocessing.set_start_method({method!r}, force=True)")
     calls = [{"task": "app.plain", "args": [1]}, {"task": "app.other", "args": ["x"]}]

@@ -23,7 +23,6 @@ def leaf(mq):
 
 
 @pytest.mark.parametrize("options", [{}, {"processes": 1}], ids=["threads", "processes"])
-@pytest.mark.usefixtures("forking")
 def test_whatever_a_member_enqueues_is_a_member(mq, options):
     with logmq.Client(mq.address) as client:
         leaf = client.task(name="leaf")(lambda: logmq.current_job().tree)

@@ -84,7 +84,6 @@ sys.setprofile(profile)
 threading.setprofile(profile)
 
 if __name__ == "__main__":
-    multiprocessing.set_start_method("fork")
     jobs = mq.enqueue_many([task.bind(number) for number in range(JOB_COUNT)])
     mq.work(stop=stop, **{"processes" if KIND == "processes" else "concurrency": 1})
     found = median_job(at_starts, "worker")

@@ -22,7 +22,6 @@ def lifespan():
 
 mq = logmq.Client()
 mq.task(name="parent")(lambda: os.getppid())
-multiprocessing.set_start_method("fork")
 mq.work(processes=1, max_jobs_per_process=1, lifespan=lifespan)
 """
 

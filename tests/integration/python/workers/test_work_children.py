@@ -22,7 +22,8 @@ linux_only = pytest.mark.skipif(sys.platform != "linux", reason="it needs /proc"
 
 ROOT = Path(__file__).parents[4]
 WAIT_S = 30
-METHODS = ["fork", "spawn", "forkserver"]
+METHODS = [None, "spawn"]
+"""The start methods that a program sets. By default it sets none, and its children are forked."""
 PRELUDE = """
 import asyncio, atexit, logging, multiprocessing, os, signal, subprocess, sys, threading, time, logmq
 from contextlib import contextmanager, suppress
@@ -49,7 +50,7 @@ def broker() -> Iterator[Broker]:
 def app(broker: Broker, name: str, tmp_path: Path) -> Callable[..., list[str]]:
     """Makes the command for a program with this text, and `main` as its main part."""
 
-    def make(text: str, main: str, method: str = "fork") -> list[str]:
+    def make(text: str, main: str, method: str | None = None) -> list[str]:
         prelude = PRELUDE.format(root=str(ROOT), method=method, address=broker.address, name=name)
         return script(tmp_path, f"{prelude}{textwrap.dedent(text)}\nif __name__ == '__main__':\n    {main}")
 
@@ -123,7 +124,7 @@ def test_no_child_inherits_what_the_relay_of_an_outbox_opens(broker: Broker, nam
         def main_AsyncClient():
             asyncio.run(run())
     """
-    main = f"multiprocessing.set_start_method('fork'); main_{client}(); say(connections)"
+    main = f"main_{client}(); say(connections)"
     assert lines_of(app(text, main)) == ["[]", "[]", "['relay']"]
 
 
@@ -260,18 +261,17 @@ def test_open_files_and_buffered_messages_are_flushed(broker: Broker, name: str,
     command = app(text, "early.write('0'); work(handle, max_jobs_per_process=1)", method)
     lines_of(command)
     directory = Path(command[-1]).parent
-    assert (directory / "early").read_text() == ("012" if method == "fork" else "120")
+    assert (directory / "early").read_text() == ("012" if method is None else "120")
     assert (directory / "late").read_text() == "12"
     assert [record.value for record in broker.topic(f"{name}.out").read()] == [b"1", b"2"]
 
 
-@pytest.mark.parametrize("method", ["fork", "forkserver"])
-def test_a_forked_child_completes_its_compressed_files(broker: Broker, name: str, app: Any, method: str) -> None:
+def test_a_forked_child_completes_its_compressed_files(broker: Broker, name: str, app: Any) -> None:
     filled(broker, name, b"1", b"2")
     text = """
         import atexit, bz2, gzip, lzma, zipfile
         inherited = gzip.open(f"inherited-{os.getpid()}", "wb")
-        atexit.register(inherited.close)  # a fork server opens one too
+        atexit.register(inherited.close)
         kept = []
         def handle(job):
             for module in (bz2, gzip, lzma):
@@ -286,7 +286,7 @@ def test_a_forked_child_completes_its_compressed_files(broker: Broker, name: str
             say(*[module.decompress(Path(module.__name__).read_bytes()) for module in (bz2, gzip, lzma)])
             say(*zipfile.ZipFile("zip").namelist(), gzip.decompress(Path(inherited.name).read_bytes()))
     """
-    assert lines_of(app(text, "main()", method)) == ["b'12' b'12' b'12'", "1 2 b'0'"]
+    assert lines_of(app(text, "main()")) == ["b'12' b'12' b'12'", "1 2 b'0'"]
 
 
 def test_a_child_whose_log_handler_hangs_after_a_failure_is_replaced(broker: Broker, name: str, app: Any) -> None:
@@ -334,15 +334,14 @@ def test_the_exit_handlers_of_a_lazy_import_run(broker: Broker, name: str, app: 
     assert sorted(lines_of(app(text, "work(handle)", method))) == ["finalizer", "handler"]
 
 
-@pytest.mark.parametrize("method", ["fork", "forkserver"])
-def test_a_forked_child_does_not_run_inherited_exit_handlers(broker: Broker, name: str, app: Any, method: str) -> None:
+def test_a_forked_child_does_not_run_inherited_exit_handlers(broker: Broker, name: str, app: Any) -> None:
     filled(broker, name, b"a", b"b")
     text = """
         atexit.register(lambda: multiprocessing.current_process().name == "logmq-worker" and say("clean-up"))
         def handle(job):
             atexit.register(say, "own")
     """
-    assert lines_of(app(text, "work(handle, max_jobs_per_process=1)", method)) == ["own"] * 2
+    assert lines_of(app(text, "work(handle, max_jobs_per_process=1)")) == ["own"] * 2
 
 
 def test_a_childs_exit_handlers_delete_only_its_own_files(broker: Broker, name: str, app: Any) -> None:
@@ -523,11 +522,8 @@ def test_a_child_that_dies_during_a_stop_is_excused_only_by_that_signal(
     assert counts(queue) == expected
 
 
-@pytest.mark.parametrize("method", ["fork", "forkserver"])
-def test_a_job_ends_although_sigterm_reaches_its_childs_parent(
-    broker: Broker, name: str, app: Any, method: str
-) -> None:
-    """That is the template or the fork server, to which systemd sends the signal too."""
+def test_a_job_ends_although_sigterm_reaches_its_childs_parent(broker: Broker, name: str, app: Any) -> None:
+    """That is the template, to which systemd sends the signal too."""
     _, queue = filled(broker, name, b"a")
     text = """
         def handle(job):
@@ -535,12 +531,12 @@ def test_a_job_ends_although_sigterm_reaches_its_childs_parent(
             os.kill(os.getppid(), signal.SIGTERM)
             time.sleep(1.5)
     """
-    lines_of(app(text, "os.environ['WORKER'] = str(os.getpid()); work(handle, timeout=None)", method))
+    lines_of(app(text, "os.environ['WORKER'] = str(os.getpid()); work(handle, timeout=None)"))
     assert counts(queue) == (0, 0, 0, 0)
 
 
 @linux_only
-@pytest.mark.parametrize("method", ["fork", "spawn"])
+@pytest.mark.parametrize("method", METHODS)
 @pytest.mark.parametrize("number", ["SIGTERM", "SIGINT"])
 def test_a_job_stops_its_worker_with_a_signal_to_its_parent(
     broker: Broker, name: str, app: Any, number: str, method: str
@@ -611,15 +607,13 @@ def test_sentry_gets_the_frames_of_a_dead_child(broker: Broker, name: str, app: 
 # -- starting ----------------------------------------------------------------------------------------------------------
 
 FAILING_STARTS = {
-    "fork": "@contextmanager\ndef lifespan():\n    fail()\n    yield",
-    **dict.fromkeys(["spawn", "forkserver"], "lifespan = None\nif __name__ != '__main__':\n    fail()"),
+    None: "@contextmanager\ndef lifespan():\n    fail()\n    yield",
+    "spawn": "lifespan = None\nif __name__ != '__main__':\n    fail()",
 }
 
 
 @pytest.mark.parametrize("method", FAILING_STARTS)
 def test_a_child_that_fails_to_start_is_tried_again(broker: Broker, name: str, app: Any, method: str) -> None:
-    if sys.version_info >= (3, 15) and method == "forkserver":
-        pytest.skip("the fork server ignores the error, and the child imports the program itself")
     _, queue = filled(broker, name, b"a", max_attempts=1)
     text = """
         def fail():
@@ -656,18 +650,7 @@ def test_a_child_that_hangs_while_it_starts_is_reported_and_replaced(broker: Bro
     assert counts(queue) == (0, 0, 0, 0)
 
 
-HANGS_BEFORE_THE_CHILD_EXISTS = {
-    "fork": "os.register_at_fork(after_in_child=hang)",
-    "forkserver": (
-        "Path('slow.py').write_text('import app; app.hang()'); multiprocessing.set_forkserver_preload(['slow'])"
-    ),
-}
-
-
-@pytest.mark.parametrize("method", HANGS_BEFORE_THE_CHILD_EXISTS)
-def test_a_worker_that_waits_for_a_fork_reports_that_and_gives_up(
-    broker: Broker, name: str, app: Any, method: str
-) -> None:
+def test_a_worker_that_waits_for_a_fork_reports_that_and_gives_up(broker: Broker, name: str, app: Any) -> None:
     _, queue = filled(broker, name, b"a")
     text = f"""{fast_stopwatch(900)}
     starting._FIRST_ROUNDS_MAX = 1
@@ -676,7 +659,7 @@ def test_a_worker_that_waits_for_a_fork_reports_that_and_gives_up(
         os._exit(0)
     atexit.register(Path("ended").touch)
     """
-    lines = lines_of(app(text, f"{HANGS_BEFORE_THE_CHILD_EXISTS[method]}; work(repr)", method), code=1)
+    lines = lines_of(app(text, "os.register_at_fork(after_in_child=hang); work(repr)"), code=1)
     assert lines[0].startswith("a worker process is still starting after")
     assert "RuntimeError: cannot start a worker process: it was not ready after 1800 s" in lines
     assert counts(queue) == (1, 0, 0, 0)

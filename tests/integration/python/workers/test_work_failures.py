@@ -183,7 +183,6 @@ SENTRY_PROGRAM = """
     sentry_sdk.init("http://key@127.0.0.1/1", transport=Printer, auto_enabling_integrations=False)
     sentry_sdk.set_tag("app", "shop")
     logging.getLogger().addHandler(logging.NullHandler())
-    multiprocessing.set_start_method("fork")
     def handle(job):
         if job.value == b"hang":
             time.sleep(600)

@@ -24,7 +24,8 @@ import logmq
 from logmq.testing import Broker
 
 WAIT_S = 30
-METHODS = ["fork", *[pytest.param(method, marks=pytest.mark.slow) for method in ("spawn", "forkserver")]]
+METHODS = [None, pytest.param("spawn", marks=pytest.mark.slow)]
+"""The start methods that a program sets. By default it sets none, and its children are forked."""
 
 
 @pytest.fixture(scope="module")
@@ -34,7 +35,7 @@ def broker() -> Iterator[Broker]:
 
 
 @pytest.fixture(autouse=True)
-def leaving_no_child(forking: None) -> Iterator[None]:
+def leaving_no_child() -> Iterator[None]:
     yield
     assert "logmq-worker" not in [child.name for child in multiprocessing.active_children()]
 
@@ -217,7 +218,7 @@ async def test_cancelling_an_async_worker_releases_its_jobs(broker: Broker, name
 
 
 @contextmanager
-def worker(broker: Broker, name: str, directory: Path, method: str = "fork") -> Iterator[subprocess.Popen[str]]:
+def worker(broker: Broker, name: str, directory: Path, method: str | None = None) -> Iterator[subprocess.Popen[str]]:
     """A worker whose jobs print their process id. Then they hang, or wait for a line of input."""
     text = f"""
         import ctypes, multiprocessing, os, subprocess, logmq
@@ -230,7 +231,7 @@ def worker(broker: Broker, name: str, directory: Path, method: str = "fork") -> 
             if job.value == b"wait":
                 os.read(0, 1)
         if __name__ == "__main__":
-            multiprocessing.set_start_method("{method}")
+            multiprocessing.set_start_method({method!r}, force=True)
             logmq.Client("{broker.address}").topic("{name}").work(handle, "{name}", processes=2)
     """
     pipes = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.PIPE)
@@ -303,7 +304,7 @@ def test_jobs_can_send_to_the_broker_in_their_parent(tmp_path: Path, method: str
             if job.value.number < 3:
                 steps.send(Step(job.value.number + 1))
         if __name__ == "__main__":
-            multiprocessing.set_start_method("{method}")
+            multiprocessing.set_start_method({method!r}, force=True)
             steps.send(Step(1))
             steps.work(handle, "group", processes=1, timeout=0, max_jobs_per_process=2)
     """
@@ -335,7 +336,6 @@ def test_a_worker_on_a_daemon_thread_ends_with_its_program_or_client(broker: Bro
     filled(broker, name, b"a")
     text = f"""
         import multiprocessing, threading, time, logmq
-        multiprocessing.set_start_method("fork", force=True)
         started = multiprocessing.Event()
         log = logmq.Client()
         def work():
@@ -353,8 +353,7 @@ def test_processes_work_under_gevent(broker: Broker, name: str) -> None:
     filled(broker, name, b"a", b"b")
     text = f"""
         from gevent import monkey; monkey.patch_all()
-        import logmq, multiprocessing
-        multiprocessing.set_start_method("fork", force=True)
+        import logmq
         topic = logmq.Client().topic("{name}", type=str)
         topic.work(lambda job: print(job.value), "{name}", processes=1, max_jobs_per_process=1, timeout=0)
     """
@@ -395,8 +394,7 @@ def test_a_job_stops_its_worker_under_gevent(broker: Broker, name: str) -> None:
     filled(broker, name, b"a")
     text = f"""
         from gevent import monkey; monkey.patch_all()
-        import logmq, multiprocessing, os, signal
-        multiprocessing.set_start_method("fork", force=True)
+        import logmq, os, signal
         logmq.Client().topic("{name}").work(lambda _: os.kill(os.getppid(), signal.SIGTERM), "{name}", processes=1)
     """
     assert "Traceback" not in output_of(text, broker)

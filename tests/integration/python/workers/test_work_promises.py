@@ -3,7 +3,6 @@
 import asyncio
 import decimal
 import logging
-import multiprocessing
 import signal
 import threading
 from collections.abc import AsyncIterator, Iterator
@@ -232,8 +231,6 @@ def test_jobs_run_within_the_lifespan_and_see_its_variables(broker: Broker, name
     options: dict[str, Any] = {"timeout": 0, "raise_errors": True}
     expected = ["up", "pool", "pool", "pool", "down"]
     if "processes" in kind:
-        if multiprocessing.get_start_method() != "fork":
-            pytest.skip("these functions cannot be pickled")
         options |= {"processes": 1, "max_jobs_per_process": 2}
         expected = ["up", "pool", "pool", "down", "up", "pool", "down"]
     pool, events = ContextVar("pool"), broker.topic(f"{name}-events", type=str)

@@ -7,15 +7,10 @@ them. Nothing is sent on an inherited connection, and the parent's sessions and 
 import gc
 import os
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 from weakref import WeakSet
-
-_START_TIME_FIELD = 19
-"""In /proc/self/stat, counted from the field after the program's name."""
 
 _engines_of_outboxes: WeakSet[Any] = WeakSet()
 _replaced_pools: set[Any] = set()
@@ -23,11 +18,8 @@ _inherited: list[object] = []
 """Some drivers end the parent's session when its connection is garbage collected in the child."""
 
 
-def abandon_inherited(*, has_fork_server: bool = False) -> None:
-    """In a worker's child: make every engine, pool, connection and session connect anew when it is next used.
-
-    The child of a fork server has imported the main module by now, and keeps the connections that this has opened.
-    """
+def abandon_inherited() -> None:
+    """In a worker's child: make every engine, pool, connection and session connect anew when it is next used."""
     if "sqlalchemy" not in sys.modules:
         return
     import sqlalchemy as sa  # noqa: PLC0415 - only if the program uses it
@@ -43,13 +35,10 @@ def abandon_inherited(*, has_fork_server: bool = False) -> None:
     # Another thread may have been in the middle of creating or changing any of these objects.
     half_done = suppress(AttributeError, sa.exc.InvalidRequestError)
 
-    now = time.time()  # noqa: TID251 - the clock by which SQLAlchemy dates its connections
-    forked_at = now - _process_age_s() if has_fork_server else now
     pools_by_entry = {}
     for entry in entries:
         with half_done:
-            if not forked_at < entry.starttime <= now:
-                pools_by_entry[entry] = entry._ConnectionRecord__pool
+            pools_by_entry[entry] = entry._ConnectionRecord__pool
 
     pools_in_memory = {pool for entry, pool in pools_by_entry.items() if _has_attached_memory(entry.dbapi_connection)}
     for engine in engines:
@@ -94,16 +83,6 @@ def _family(base: type[object]) -> Iterator[type]:
     yield base
     for subclass in base.__subclasses__():
         yield from _family(subclass)
-
-
-def _process_age_s() -> float:
-    """Rounded down; 0 if it is unknown."""
-    if sys.platform == "linux":
-        with suppress(OSError):
-            tick = int(Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()[_START_TIME_FIELD])
-            age_s = time.clock_gettime(time.CLOCK_BOOTTIME) - (tick + 1) / os.sysconf("SC_CLK_TCK")
-            return age_s if tick else 0
-    return 0
 
 
 # -- pools -------------------------------------------------------------------------------------------------------------

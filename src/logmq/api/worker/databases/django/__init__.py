@@ -15,7 +15,6 @@ from functools import cache
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from logmq.api.worker.databases import engines
 from logmq.runtime.threads import shared_property
 
 if TYPE_CHECKING:
@@ -113,25 +112,18 @@ def after_fork() -> None:
 
 
 class ChildSetUp(NamedTuple):
-    """Sets Django up in a child that is not forked from the worker, and keeps it off a fork server's connections.
+    """Sets Django up in a spawned child.
 
     That happens when it is unpickled. It has to come before the handler, whose module may import models.
     """
 
     load_program: Callable[[], object] | None
-    has_fork_server: bool
 
     def __reduce__(self) -> tuple[Any, ...]:
-        if not is_set_up():
-            return _set_up_child, (None, self.has_fork_server, None)
-        settings_module = sys.modules["django.conf"].settings.SETTINGS_MODULE
-        return _set_up_child, (self.load_program, self.has_fork_server, settings_module)
+        return _set_up_child, (self.load_program, sys.modules["django.conf"].settings.SETTINGS_MODULE)
 
 
-def _set_up_child(load_program: Callable[[], object] | None, is_forked: bool, settings_module: str | None) -> None:
-    if is_forked:  # the fork server may have loaded the program
-        after_fork()
-        engines.abandon_inherited(has_fork_server=True)
+def _set_up_child(load_program: Callable[[], object] | None, settings_module: str | None) -> None:
     if load_program is not None:
         load_program()
     if settings_module is not None and not is_set_up():

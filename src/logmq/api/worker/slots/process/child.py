@@ -9,7 +9,7 @@ import socket
 import sys
 import threading
 from collections.abc import Callable, Collection, Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 from contextvars import copy_context
 from functools import partial
 from itertools import count
@@ -36,7 +36,7 @@ from logmq.api.worker.runner import (
     result_of,
 )
 from logmq.api.worker.signals import listening_for_signals
-from logmq.api.worker.slots.process import buffers, files, forks
+from logmq.api.worker.slots.process import buffers, files, forks, start_method
 from logmq.api.worker.slots.process.interrupts import Interrupts, Pipes
 from logmq.api.worker.slots.process.memory import OwnMemory
 from logmq.api.worker.slots.process.messages import (
@@ -80,7 +80,7 @@ class ChildPlan(NamedTuple):
     raise_errors: bool
     kept: Kept
     lifespan: Lifespan
-    start_method: str
+    is_forked: bool
     parent_reports_failures: bool
     listener_keys: Collection[buffers.HandlerKey]
     connect: Callable[[], None] | None
@@ -109,7 +109,7 @@ def mark_value(job_count: int) -> str:
 
 def main(plan: ChildPlan, ends: ChildEnds) -> None:
     """Run jobs until the parent has no more, a limit is reached, or a job is interrupted."""
-    if plan.start_method != "spawn":
+    if plan.inherited_files is not None:
         gc.freeze()  # collecting what a fork has inherited would copy its pages, and run the parent's finalizers
         forks.drop_inherited_exit_handlers()
         atexit.register(_flush_at_exit, plan.inherited_files)  # the first handler runs last
@@ -131,14 +131,10 @@ def main(plan: ChildPlan, ends: ChildEnds) -> None:
             buffers.flush_all()  # now, since a thread that a job has left behind may delay the exit handlers
 
 
-def _flush_at_exit(inherited_files: files.Inherited | None) -> None:
+def _flush_at_exit(inherited_files: files.Inherited) -> None:
     """Do for a fork what the exit of the interpreter, and the handlers that it has dropped, would have done."""
     files.close_own_compressed()
-    if inherited_files is not None:
-        inherited_files.flush()
-    else:  # with a fork server, no file is the worker's, so those from before `gc.freeze` count too
-        gc.disable()
-        gc.unfreeze()
+    inherited_files.flush()
     files.flush_own()
     buffers.flush_all()  # last, since an exporter may hang
 
@@ -187,7 +183,7 @@ class Child(JobHandle):
         self._call_blocking = partial(call_handler, self._call_handler, databases.JobThreads())
         self._memory = None
         if (size_max := plan.limits.memory_size_max) is not None:
-            self._memory = OwnMemory(size_max, is_forked=plan.start_method != "spawn")
+            self._memory = OwnMemory(size_max, is_forked=plan.is_forked)
 
     # -- the life of the process -------------------------------------------------------------------------------------
 
@@ -213,12 +209,13 @@ class Child(JobHandle):
         Returns the context variables that the lifespan has set.
         """
         plan = self._plan
-        if plan.start_method == "fork":
+        if plan.is_forked:
             databases.after_fork()
         stack.callback(databases.end_thread)
         if plan.prepare is not None:
-            plan.prepare()
-        if plan.start_method == "fork":
+            with nullcontext() if plan.is_forked else start_method.left_to_program():
+                plan.prepare()
+        if plan.is_forked:
             buffers.drop_inherited_records()
         buffers.forward_records(plan.listener_keys, lambda logged: self._send(framed(logged)))
         if plan.connect is not None:

@@ -9,6 +9,7 @@ import atexit
 import multiprocessing
 import multiprocessing.util
 import os
+import warnings
 from collections.abc import Callable
 from contextlib import suppress
 from multiprocessing.process import BaseProcess
@@ -29,8 +30,13 @@ def not_inherited[C: Closing](end: C) -> C:
 def fork(run: Callable[[], int]) -> int:
     """Call `run` in a new process, which then exits at once with the returned code. Returns its id. Raises: OSError."""
     flush_output()  # or both would write it
-    if process_id := os.fork():
+    # Python warns about any fork beside threads, and the client's thread is always there. With `-W error`, Python 3.15
+    # would raise the warning after the fork, and leave a process whose id nobody knows.
+    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+        process_id = os.fork()
+    if process_id:
         return process_id
+
     code = 1
     try:
         code = run()

@@ -7,8 +7,7 @@ children, since that blocks, and since a forked process continues the thread tha
 import asyncio
 import atexit
 import logging
-import multiprocessing
-import multiprocessing.util  # its exit handler waits for children, so ours must be registered later
+import multiprocessing.util  # noqa: F401 - its exit handler waits for children, so ours must be registered later
 import os
 import pickle
 import signal
@@ -32,7 +31,7 @@ from logmq.api.worker.rules import JobRules
 from logmq.api.worker.runner import Runner, release_after_signal, reporting
 from logmq.api.worker.signals import STOPPED_CODES
 from logmq.api.worker.slots.contract import SlotOwner, SupervisedSlots
-from logmq.api.worker.slots.process import buffers, versions
+from logmq.api.worker.slots.process import buffers, start_method, versions
 from logmq.api.worker.slots.process.child import ChildPlan
 from logmq.api.worker.slots.process.interrupts import CLEAN_UP_S, RELEASE_S
 from logmq.api.worker.slots.process.messages import (
@@ -212,7 +211,7 @@ class ProcessSlots(SupervisedSlots):
             raise_errors=options.raise_errors,
             kept=options.kept,
             lifespan=options.lifespan,
-            start_method=multiprocessing.get_start_method() or "spawn",
+            is_forked=start_method.children_are_forked(),
             parent_reports_failures=observing.reports_failures(),
             listener_keys=list(self._log_handlers),
             connect=self._client.session.connect_child,
@@ -275,7 +274,7 @@ class ProcessSlots(SupervisedSlots):
 
         A child that is still importing the program has nothing to tear down.
         """
-        return child.has_loaded or self._plan.start_method == "fork"
+        return child.has_loaded or self._plan.is_forked
 
     def _check(self, child: _Child) -> None:
         """Remove a child that has exited, kill a child that should have exited, or check on a child's start."""

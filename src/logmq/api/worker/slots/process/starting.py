@@ -1,4 +1,4 @@
-"""Starts the children of a worker with the start method of `multiprocessing`, and paces the attempts if that fails."""
+"""Starts the children of a worker, by forking or by spawning, and paces the attempts if that fails."""
 
 import multiprocessing
 import os
@@ -16,7 +16,7 @@ from typing import Any, Protocol, cast
 from logmq.api.worker import databases
 from logmq.api.worker.commands import Interruption
 from logmq.api.worker.databases import django
-from logmq.api.worker.slots.process import forks, interrupts, orphans
+from logmq.api.worker.slots.process import forks, interrupts, orphans, start_method
 from logmq.api.worker.slots.process.child import PROCESS_NAME, ChildEnds, ChildPlan, main, mark_value
 from logmq.api.worker.slots.process.template import Template
 from logmq.api.worker.slots.process.versions import CheckedTarget
@@ -28,7 +28,7 @@ from logmq.runtime.threads import ThreadPool, gevent_monkey
 _log = logger("logmq.jobs")
 
 _UNKNOWN_CODE = 255
-"""What `multiprocessing` reports for the children of a fork server that has ended, even if they are running."""
+"""Stands for the exit code of a child that something else has reaped."""
 _FIRST_PAUSE_S = 0.25
 _PAUSE_MAX_S = 30.0
 _FIRST_ROUNDS_MAX = 5
@@ -116,10 +116,7 @@ class ChildProcess:
     @property
     def exit_code(self) -> int | None:
         """The child's exit code, or None while it runs. If a signal has killed it, the signal's number negated."""
-        code = self._process.exitcode
-        if code == _UNKNOWN_CODE and _is_running(self.pid):  # systemd's SIGTERM ends a fork server at once
-            return None
-        return code
+        return self._process.exitcode
 
     def begin_job(self) -> None:
         """Attribute the programs that the child starts from now on to a new job. Call this before sending the job."""
@@ -155,14 +152,17 @@ class ChildProcess:
 
 
 class Starter:
-    """Creates child processes, which end with this one. Not thread-safe. Raises: OSError."""
+    """Creates child processes, which end with this one. Not thread-safe. Raises: OSError, RuntimeError."""
 
     def __init__(self, plan: ChildPlan) -> None:
         self._plan = plan
         self._template = None
-        if plan.start_method == "fork":
+        if plan.is_forked:
             databases.before_fork()
             self._template = Template(plan)
+        else:
+            start_method.check_spawning_is_safe()
+
         self._guard = None
         if sys.executable and not getattr(sys, "frozen", False):  # otherwise there is no interpreter to run it
             try:
@@ -205,14 +205,16 @@ class Starter:
     def _new_process(self, ends: ChildEnds, check_wait: Callable[[], None]) -> _Process:
         if self._template is not None:
             return self._template.start(ends, check_wait)
-        target: Callable[[ChildPlan, ChildEnds], None] = main
-        if django.is_set_up() or self._plan.start_method == "forkserver":
-            set_up = django.ChildSetUp(self._plan.load_program, self._plan.start_method == "forkserver")
-            target = partial(_main_after, set_up)
-        checked: Any = CheckedTarget(target)  # which is callable only in the child
-        process = multiprocessing.Process(target=checked, args=(self._plan, ends), name=PROCESS_NAME)
+
+        set_up: list[object] = [start_method.Unset()]
+        if django.is_set_up():
+            set_up.append(django.ChildSetUp(self._plan.load_program))
+        target: Any = CheckedTarget(partial(_main_after, set_up))  # which is callable only in the child
+
+        context = multiprocessing.get_context("spawn")
+        process = context.Process(target=target, args=(self._plan, ends), name=PROCESS_NAME)
         _start_on_thread(process, check_wait)
-        return _Spawned(process) if self._plan.start_method == "spawn" else process
+        return _Spawned(process)
 
     async def pass_on_signals(self) -> None:
         """Act on the signals that jobs send to their parent, if that is the template. Runs until it is cancelled."""
@@ -226,14 +228,13 @@ class Starter:
         orphans.reap()
 
 
-def _main_after(_set_up: object, plan: ChildPlan, ends: ChildEnds) -> None:
+def _main_after(_set_up: list[object], plan: ChildPlan, ends: ChildEnds) -> None:
     """A process's target is unpickled before its arguments."""
     main(plan, ends)
 
 
 def _is_running(pid: int) -> bool:
-    if sys.platform == "win32":  # which has no fork server, and would kill the process
-        return False
+    """Whether a process exists. Not for Windows, where this would kill it."""
     try:
         os.kill(pid, 0)
     except OSError:
@@ -257,7 +258,7 @@ def _start(process: BaseProcess) -> None:
     """Start a child process. Raises: OSError; TypeError: its arguments cannot be pickled."""
     try:
         process.start()
-    except EOFError, ConnectionError:  # since Python 3.14.1, a fork server loads the program
+    except ConnectionError:  # it has stopped reading its arguments
         raise ChildProcessError("it has exited while it loaded the program (see its output)") from None
     except (pickle.PicklingError, AttributeError, TypeError) as error:
         advice = (

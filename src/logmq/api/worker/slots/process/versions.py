@@ -6,8 +6,6 @@ child then exits before it unpickles anything else, and its parent stops.
 A parent of any version may name `exit_if_other_version` and expect `EXIT_CODE`, so these two must stay as they are.
 """
 
-import importlib
-import os
 from collections.abc import Callable
 from operator import getitem
 from typing import Any, NamedTuple
@@ -32,11 +30,9 @@ class _VersionCheck:
 
 
 def exit_if_other_version(parent_version: str) -> None:
-    """End this child if it has loaded another version, or would load its remaining modules from one."""
-    loaded = version.__version__
-    installed = importlib.reload(version).__version__  # a fork server may have loaded a part of LogMQ long ago
-    if not loaded == installed == parent_version:
-        os._exit(EXIT_CODE)  # the child of a fork server loses the code of a SystemExit
+    """End this child if it has loaded another version."""
+    if version.__version__ != parent_version:
+        raise SystemExit(EXIT_CODE)
 
 
 def restart_error() -> RuntimeError:

@@ -5,7 +5,6 @@ SUCCESSFUL, which is then not run again. The exception is a job whose bookmark a
 """
 
 import hashlib
-import inspect
 import threading
 import traceback
 from collections.abc import Callable, Mapping
@@ -43,6 +42,7 @@ from logmq.django.backend import TaskBackend, django_time
 from logmq.django.deployments import leave_to_other_workers
 from logmq.django.messages import Call, Failure, Result, decode
 from logmq.django.options import attempts_max_of
+from logmq.values.signatures import signature_of
 from logmq.wire.job_records import task_in
 from logmq.wire.jobs import Outcome
 from logmq.wire.retries import RetryPolicy, retry_after
@@ -165,7 +165,7 @@ def _make_current(job: logmq.Job[bytes], *, is_async: bool) -> None:
 
 def _returns_none(function: Callable[..., object]) -> bool:
     """Whether a function is declared to return None. Its annotations may be strings."""
-    return inspect.signature(function).return_annotation in (None, "None")
+    return signature_of(function).return_annotation in (None, "None")
 
 
 def _failure_of(error: BaseException) -> Failure:

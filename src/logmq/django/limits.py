@@ -1,6 +1,5 @@
 """The option `TASK_LIMITS`, which gives Django's tasks a `logmq.Limit`."""
 
-import inspect
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -10,6 +9,7 @@ from logmq.api.task_queue.conditions import limit_headers
 from logmq.api.task_queue.limit import Limit
 from logmq.api.task_queue.middleware import TaskCall
 from logmq.django.messages import Call
+from logmq.values.signatures import signature_of
 
 
 def headers_of(task: Task, call: Call, limits: Mapping[str, Limit]) -> list[tuple[str, bytes | None]]:
@@ -34,7 +34,7 @@ class _CalledTask:
     def by_name(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Mapping[str, Any]:
         """The arguments of a call, including defaults. The task's context is None."""
         context = [None] if self._task.takes_context else []
-        bound = inspect.signature(self._task.func).bind_partial(*context, *args, **kwargs)
+        bound = signature_of(self._task.func).bind_partial(*context, *args, **kwargs)
         bound.apply_defaults()
         return bound.arguments
 

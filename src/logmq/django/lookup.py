@@ -1,6 +1,5 @@
 """Finds the task of a call in this process's code, which may be older or newer than that of its sender."""
 
-import inspect
 from typing import Any
 
 from django.tasks import Task
@@ -8,6 +7,7 @@ from django.tasks.exceptions import InvalidTask
 from django.utils.module_loading import import_string
 
 from logmq.django.messages import Call
+from logmq.values.signatures import signature_of
 
 
 def import_task(path: str) -> Task:
@@ -26,14 +26,14 @@ def check_arguments(task: Task, call: Call) -> None:
     context = [None] if task.takes_context else []
     try:
         # A decorator may supply some arguments of the function that it wraps.
-        inspect.signature(task.func, follow_wrapped=False).bind(*context, *call.args, **call.kwargs)
+        signature_of(task.func, follow_wrapped=False).bind(*context, *call.args, **call.kwargs)
     except TypeError as error:
         raise InvalidTask(f"the task {call.task} does not take these arguments: {error}") from None
 
 
 def positional_names(task: Task) -> list[str]:
     """The names of the parameters that a call can pass by position, as far as no decorator hides them."""
-    parameters = inspect.signature(task.func, follow_wrapped=False).parameters.values()
+    parameters = signature_of(task.func, follow_wrapped=False).parameters.values()
     names = [one.name for one in parameters if one.kind in {one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD}]
     return names[1:] if task.takes_context else names
 

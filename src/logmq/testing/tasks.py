@@ -6,12 +6,12 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any
 
 from logmq.api.task_queue.applications import group_of, queue_prefix
-from logmq.api.task_queue.conversion.annotations import signature_of
 from logmq.api.task_queue.defined_task import definition_of
 from logmq.api.task_queue.definition import TaskDefinition
 from logmq.api.task_queue.messages import decode, task_name_in
 from logmq.api.task_queue.task_client import PublicClient
 from logmq.errors import UnknownQueue, UnknownTopic
+from logmq.values.signatures import signature_of
 from logmq.wire.job_state import CountedState
 
 if TYPE_CHECKING:

@@ -2,6 +2,7 @@
 
 arguments.py  checks the arguments of the Python API
 passwords.py  checks a new password
+signatures.py reads the signature of a function
 text.py       turns bytes into text
 json_depth.py measures how deeply JSON is nested
 escaping.py   makes text harmless in a terminal or a log

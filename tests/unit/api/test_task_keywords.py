@@ -1,5 +1,7 @@
 """Tasks whose keywords are declared by `Unpack` or by `object`."""
 
+from __future__ import annotations  # a `TypedDict` then no longer knows which of its keys are required
+
 import socket
 from typing import Annotated, Generic, NotRequired, Required, TypedDict, TypeVar, Unpack
 from uuid import UUID

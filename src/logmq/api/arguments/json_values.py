@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
 from functools import partial
 from pathlib import PurePath
-from types import GenericAlias, UnionType
+from types import GenericAlias
 from typing import Any, Union, get_args, get_origin
 
 import msgspec
@@ -22,8 +22,10 @@ from logmq.values.arguments import checked, native
 type Encoder = Callable[[Any], bytes]
 type Decoder = Callable[[bytes], Any]
 
-_INVALID = (ValueError, msgspec.DecodeError)
-"""What decoders raise for a value that does not fit their type. pydantic raises a kind of ValueError."""
+UNRESOLVED = (NameError, AttributeError)
+"""What evaluating an annotation raises if it names something that does not exist at run time."""
+BEYOND_MSGSPEC = (RecursionError, *UNRESOLVED)
+"""What msgspec raises for some valid types: a recursive alias, and a `TypedDict` whose base is in another module."""
 _TYPES_OF_ANY_DICT = (dict, dict[str, Any], Any)
 """The types that leave the parts of a JSON object as they are."""
 
@@ -44,8 +46,17 @@ class UnencodableError(TypeError):
 
 
 def json_conversions(kind: Any, name: str) -> Conversions:
-    """The conversions for a type, which refuse what would lose information. Raises: TypeError."""
-    decode = json_decoder(kind, name)
+    """The conversions for a type, which refuse what would lose information.
+
+    Raises: TypeError; one of `BEYOND_MSGSPEC`, if pydantic cannot read the type either.
+    """
+    try:
+        decode = json_decoder(kind, name)
+    except BEYOND_MSGSPEC:
+        if (adapter := _complete_adapter(kind)) is None:
+            raise
+        decode = adapter.validate_json
+
     checks = ValueChecks(kind, name)
     exact_type = dict if checks.required is object else checks.required  # any class will do, and most values are dicts
     return Conversions(exact_type, checks.accepted, _encode, decode, checks.refuse_loss)
@@ -59,7 +70,7 @@ class ValueChecks:
         self._name = name
         self._takes_any_dict = kind in _TYPES_OF_ANY_DICT
         self.required = generic_origin(kind) if is_class and kind not in (Any, float) else object
-        self.members = get_args(kind) if get_origin(kind) in (Union, UnionType) else ()
+        self.members = get_args(kind) if get_origin(kind) is Union else ()
 
     def accepted(self, value: object) -> object:
         """What to encode for a value. Raises: TypeError: it has another class."""
@@ -69,7 +80,7 @@ class ValueChecks:
         """Raise `TypeError` unless decoding gives all of a value's information back."""
         try:
             decoded = decode(encoded)
-        except _INVALID as error:
+        except ValueError as error:  # the errors of both msgspec and pydantic
             raise TypeError(f"the value is not a valid {self._name}: {error}") from None
 
         try:
@@ -99,6 +110,18 @@ def _pydantic_decoder(kind: Any) -> Decoder:
     return TypeAdapter(kind).validate_json
 
 
+def _complete_adapter(kind: Any) -> Any:
+    """pydantic's adapter for a type; None if pydantic is not installed, or does not know all parts of the type."""
+    try:
+        from pydantic import TypeAdapter  # noqa: PLC0415 - it is optional
+
+        adapter = TypeAdapter(kind)
+        adapter.rebuild()  # which raises if a name is undefined
+    except Exception:  # a class's own schema may raise anything
+        return None
+    return adapter
+
+
 def json_decoder(kind: Any, name: str, pydantic_decoder: Callable[[Any], Decoder] = _pydantic_decoder) -> Decoder:
     """A function that decodes the JSON of a type. `pydantic_decoder` makes those for its models. Raises: TypeError."""
     if is_model(kind):
@@ -110,7 +133,7 @@ def json_decoder(kind: Any, name: str, pydantic_decoder: Callable[[Any], Decoder
     except TypeError:  # msgspec allows only one type of object in a union, unless they are tagged structs
         if contains(kind, is_model):
             return pydantic_decoder(kind)
-        if get_origin(kind) in (Union, UnionType):
+        if get_origin(kind) is Union:
             # Any string is a valid path, so a path would take the values of the members after it.
             members = sorted(get_args(kind), key=lambda member: contains(member, _is_path))
             return _union(list(map(new_decoder, members)))

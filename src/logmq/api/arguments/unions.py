@@ -3,7 +3,7 @@
 from dataclasses import is_dataclass
 from functools import lru_cache
 from itertools import combinations
-from types import NoneType, UnionType
+from types import NoneType
 from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
 
 from msgspec import Struct
@@ -22,7 +22,7 @@ def members_of(kind: Any) -> list[Any]:
         return members_of(kind.__value__)
     if get_origin(kind) is Annotated:
         return members_of(get_args(kind)[0])
-    if get_origin(kind) in (Union, UnionType):
+    if get_origin(kind) is Union:
         return [member for part in get_args(kind) for member in members_of(part)]
     return [NoneType if kind is None else kind]
 
@@ -33,7 +33,7 @@ def field_types(owner: type) -> dict[str, Any]:
         return {name: field.annotation for name, field in owner.model_fields.items()}
     try:
         return get_type_hints(owner)
-    except NameError, TypeError:
+    except NameError, AttributeError, TypeError:
         return {}
 
 

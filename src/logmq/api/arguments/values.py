@@ -298,7 +298,14 @@ def _conversions(topic: str, kind: Any, name: str) -> Conversions:
         return Conversions(str, lambda value: checked(value, str, "the value"), str.encode, bytes.decode)
     from logmq.api.arguments import json_values, unions  # noqa: PLC0415 - topics of bytes and text do not need them
 
-    conversions = json_values.json_conversions(kind, name)
+    try:
+        conversions = json_values.json_conversions(kind, name)
+    except json_values.UNRESOLVED as error:
+        raise TypeError(
+            f"the types within {name} of topic {topic} must exist at run time: {error}"
+        ) from None
+    except RecursionError:
+        raise TypeError(f"the type {name} of topic {topic} has a recursive alias, which needs pydantic") from None
     unions.warn_if_untagged(topic, kind)
     return conversions
 

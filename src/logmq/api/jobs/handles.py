@@ -371,7 +371,7 @@ class HeldJob(Record[T_co], eq=False, gc=True):
             return default
         try:
             return decode(saved)
-        except (ValueError, msgspec.DecodeError) as error:
+        except ValueError as error:
             raise TypeError(
                 f"the bookmark of {self._attempt} is not a valid {_name_of(type)}: {error};"
                 " deploy code that can read it, or retry the job with a fresh start (--fresh)"

@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Any, Protocol, cast
 from weakref import WeakKeyDictionary
 
-from msgspec import DecodeError
 from msgspec.msgpack import Decoder
 
 from logmq.api.kafka.fields import response_reader
@@ -70,7 +69,7 @@ def decoded[T](decoder: Decoder[T], response: bytes, address: Address) -> T:
     """Decode the response to one of LogMQ's own requests. Raises: ProtocolViolation."""
     try:
         return decoder.decode(response)
-    except (DecodeError, ValueError) as error:
+    except ValueError as error:
         raise ProtocolViolation(f"the server at {address} sent a malformed response: {error}") from None
 
 

@@ -16,11 +16,12 @@ from weakref import WeakValueDictionary
 from msgspec.structs import replace
 
 from logmq.api.admin.queues import QueueAdmin
+from logmq.api.arguments.json_values import UNRESOLVED
 from logmq.api.arguments.unions import members_of
 from logmq.api.arguments.values import Duration, ValueCodec, duration_ms, group_name
 from logmq.api.record import Record
 from logmq.api.task_queue.applications import queue_prefix
-from logmq.api.task_queue.conversion.annotations import resolved, signature_of
+from logmq.api.task_queue.conversion.annotations import resolved
 from logmq.api.task_queue.definition import Definition
 from logmq.api.task_queue.options import TaskArguments, task_options
 from logmq.api.task_queue.task_client import TaskClient
@@ -30,6 +31,7 @@ from logmq.errors import NotAuthorized
 from logmq.limits import JOB_ATTEMPTS_MAX, JOB_UNSKIPPED_BACKOFF_MAX_MS
 from logmq.model import TASK_TOPIC_PREFIX
 from logmq.values.arguments import checked
+from logmq.values.signatures import signature_of
 from logmq.wire.http.tasks import DEFAULT_GROUP
 
 if TYPE_CHECKING:
@@ -82,7 +84,7 @@ class EventHandler(Definition):
         self._codec = codec
         self._types = None if types is None else _chosen_types(types, codec)
         self._parameter = _event_parameter(function, self.name)
-        with suppress(NameError):  # then the type is defined later, and a worker checks it at its start
+        with suppress(*UNRESOLVED):  # then the type is defined later, and a worker checks it at its start
             self._takes_record(resolved(function, self._parameter))
 
     def register(self) -> None:
@@ -103,8 +105,9 @@ class EventHandler(Definition):
         """The function's parameters, once its annotation is known to fit the topic's type. Raises: TypeError."""
         try:
             annotation = resolved(self.function, self._parameter)
-        except NameError as error:
-            raise TypeError(f"the type of the event of handler {self.name} must exist at run time: {error}") from None
+        except UNRESOLVED as error:
+            subject = f"the parameter {self._parameter} of handler {self.name}"
+            raise TypeError(f"the type of {subject} must exist at run time: {error}") from None
         return _EventParameters(self.function, self.options.provided, takes_record=self._takes_record(annotation))
 
     def _takes_record(self, annotation: Any) -> bool:

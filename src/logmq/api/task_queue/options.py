@@ -11,11 +11,11 @@ from logmq.api.arguments.values import Duration, duration_ms, with_job_headers
 from logmq.api.task_queue.applications import queue_topic
 from logmq.api.task_queue.celery_habits import advice_on_options
 from logmq.api.task_queue.conditions import NO_CONDITIONS, ConditionOptions, KeyRule, LimitRule
-from logmq.api.task_queue.conversion.annotations import signature_of
 from logmq.api.worker.rules import JobRules
 from logmq.config.groups import QUEUE_SETTINGS
 from logmq.limits import JOB_ATTEMPTS_MAX, JOB_DELAY_MAX_MS
 from logmq.values.arguments import check_count, check_seconds, check_several, checked
+from logmq.values.signatures import signature_of
 from logmq.wire.http.schedules import TASK_SCHEDULE_PREFIX, check_schedule_name
 from logmq.wire.http.tasks import DEFAULT_GROUP
 

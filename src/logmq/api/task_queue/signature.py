@@ -7,9 +7,10 @@ from typing import Any, NoReturn, Protocol
 
 from msgspec import Raw
 
+from logmq.api.arguments.json_values import UNRESOLVED
 from logmq.api.arguments.plans import SCALARS
 from logmq.api.task_queue.celery_habits import advice_on_options
-from logmq.api.task_queue.conversion.annotations import resolved, signature_of
+from logmq.api.task_queue.conversion.annotations import resolved
 from logmq.api.task_queue.conversion.refusals import (
     advice_on_rows,
     fault_in_type,
@@ -24,6 +25,7 @@ from logmq.api.task_queue.keys import argument_input
 from logmq.api.task_queue.keywords import unpacked_keywords
 from logmq.api.task_queue.messages import Call
 from logmq.diagnostics.log_relay import logger
+from logmq.values.signatures import signature_of
 from logmq.wire.changed_results import changed_result, problem_of_result
 from logmq.wire.masking import JsonPath, announcement
 
@@ -133,10 +135,12 @@ class TaskSignature:
         """The annotation of a parameter or of the return value. Raises: TypeError."""
         try:
             return resolved(self._function, parameter)
-        except NameError as error:
-            raise TypeError(
-                f"the types in the signature of task {self._name} must exist at run time: {error}"
-            ) from None
+        except UNRESOLVED as error:
+            raise self._unresolved(parameter, error) from None
+
+    def _unresolved(self, parameter: str, error: Exception) -> TypeError:
+        """The error for an annotation that names something that does not exist, also within a class or an alias."""
+        return TypeError(f"the types of {self._describe(parameter)} must exist at run time: {error}")
 
     def _type_of(self, parameter: str, kind: Any) -> ValueType:
         """Make the converter for a parameter or for the return value. Raises: TypeError."""
@@ -144,6 +148,10 @@ class TaskSignature:
             kind = Any
         try:
             return ValueType(kind, stores_secrets=parameter != _RETURN)
+        except UNRESOLVED as error:
+            raise self._unresolved(parameter, error) from None
+        except RecursionError:
+            raise TypeError(f"{self._describe(parameter)} has a recursive alias, which needs pydantic") from None
         except TypeError:
             path, fault = fault_in_type(kind)
             other_remedy = ", or pass keep_result=False" if parameter == _RETURN else ""

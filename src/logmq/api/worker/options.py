@@ -20,6 +20,7 @@ from logmq.api.worker.contexts import Kept, Lifespan
 from logmq.api.worker.rules import JobRules
 from logmq.limits import JOB_ATTEMPTS_MAX, JOB_BATCH_WAIT_MAX_MS, JOBS_BATCHED_MAX, JOBS_TAKEN_MAX, STUCK_TIMEOUT_S
 from logmq.values.arguments import check_count, check_seconds, checked
+from logmq.values.signatures import signature_of
 from logmq.wire.jobs import Batching
 
 type Label = Callable[[str], str]
@@ -320,7 +321,7 @@ def is_coroutine_handler(handler: Callable[..., object]) -> bool:
 def _call_error(function: Callable[..., object], *arguments: object) -> TypeError | None:
     """Why a function cannot be called with these arguments, if it cannot."""
     try:
-        inspect.signature(function, follow_wrapped=False).bind(*arguments)
+        signature_of(function, follow_wrapped=False).bind(*arguments)
     except ValueError:  # some built-in functions have no signature
         pass
     except TypeError as error:

@@ -24,6 +24,7 @@ import msgspec
 from logmq.errors import LogMQError
 from logmq.limits import PEER_CALL_TIME_MAX_S
 from logmq.storage.engine import ClusterTools, Membership, Node
+from logmq.values.signatures import signature_of
 
 if TYPE_CHECKING:
     from logmq.broker.tables.coordinators import Coordinators
@@ -102,7 +103,7 @@ class _Rpc:
         from logmq.peers.link import Procedure  # noqa: PLC0415 - a single broker does not load it
 
         hints = get_type_hints(self.method)
-        parameters = list(inspect.signature(self.method).parameters.values())[1:]
+        parameters = list(signature_of(self.method).parameters.values())[1:]
         fields: list[Any] = [
             (one.name, hints[one.name]) if one.default is one.empty else (one.name, hints[one.name], one.default)
             for one in parameters

@@ -12,7 +12,6 @@ from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
 from enum import StrEnum
 from functools import partial
-from inspect import signature
 from math import inf
 from pathlib import Path
 from typing import Any
@@ -21,6 +20,7 @@ import click
 
 from logmq.cli.exits import ExitCode
 from logmq.limits import JOB_PRIORITY_MAX
+from logmq.values.signatures import signature_of
 
 # -- formats -----------------------------------------------------------------------------------------------------------
 
@@ -65,7 +65,7 @@ _ESCAPES = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"\\": b"\\"}
 
 def argument[F: Callable[..., Any]](*names: str, **attributes: Any) -> Callable[[F], F]:
     """Declare a command's argument, leaving out `help` for the releases of click that cannot show it."""
-    if "help" not in signature(click.Argument).parameters:
+    if "help" not in signature_of(click.Argument).parameters:
         attributes.pop("help", None)
     return click.argument(*names, **attributes)
 

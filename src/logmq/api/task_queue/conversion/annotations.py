@@ -7,27 +7,21 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from enum import Enum
 from pathlib import PurePath
-from types import SimpleNamespace, UnionType
+from types import SimpleNamespace
 from typing import Annotated, Any, ForwardRef, Literal, NewType, TypeVar, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 
 from logmq.api.arguments.json_losses import is_secret
-from logmq.api.arguments.json_values import EnumChoice, contains, is_model, is_typed_dict
+from logmq.api.arguments.json_values import UNRESOLVED, EnumChoice, contains, is_model, is_typed_dict
 from logmq.api.arguments.plans import plan_of
 
 _PYDANTIC_PACKAGES = ("pydantic", "pydantic_core")
 _QUALIFIERS = ("Required", "NotRequired", "ReadOnly", "Final")
 """They are known by their names, since `typing_extensions` may have its own."""
-UNIONS = (Union, UnionType)
 
 
 # -- functions ---------------------------------------------------------------------------------------------------------
-
-
-def signature_of(function: Callable[..., object]) -> inspect.Signature:
-    """The signature of a function, even if an annotation names something that does not exist at run time."""
-    return inspect.signature(function, annotation_format=Format.FORWARDREF)
 
 
 def _annotations_of(owner: Any) -> dict[str, Any]:
@@ -38,7 +32,7 @@ def _annotations_of(owner: Any) -> dict[str, Any]:
 
 
 def resolved(function: Callable[..., object], parameter: str) -> Any:
-    """The type of one of a function's parameters, or of "return". Raises: NameError."""
+    """The type of one of a function's parameters, or of "return". Raises: one of `UNRESOLVED`."""
     annotation = _annotations_of(function).get(parameter, Any)
     original = inspect.unwrap(function)
     type_parameters = {one.__name__: one for one in getattr(original, "__type_params__", ())}
@@ -66,7 +60,7 @@ def is_subclass(kind: Any, base: Any) -> bool:
 
 def members_in(kind: Any) -> list[Any]:
     """The alternatives of an annotation, without aliases, metadata and qualifiers such as `Required`."""
-    if get_origin(kind) in UNIONS:
+    if get_origin(kind) is Union:
         return [member for part in get_args(kind) for member in members_in(part)]
     if (inner := _unwrapped(kind)) is not kind:
         return members_in(inner)
@@ -108,7 +102,7 @@ def field_annotations(owner: Any) -> dict[str, Any]:
     plan = plan_of(owner)
     try:
         hints = get_type_hints(owner, include_extras=True)
-    except NameError, TypeError:
+    except (*UNRESOLVED, TypeError):
         hints = {name: hint for base in owner.__mro__[::-1] for name, hint in _annotations_of(base).items()}
     return hints if plan is None else {name: hints.get(name, Any) for name in plan.names}
 
@@ -181,7 +175,7 @@ def is_unresolved(kind: object) -> bool:
 def is_foreign(kind: Any) -> bool:
     """Whether an annotation is a class that msgspec cannot read, even with our hooks, such as `IPv4Address`."""
     owner = class_of(kind)
-    if not isinstance(owner, type) or owner in (*UNIONS, Annotated, Iterable):
+    if not isinstance(owner, type) or owner in (Union, Annotated, Iterable):
         return False
     if has_fields(owner) or is_secret(owner) or issubclass(owner, PurePath | Enum):
         return False
@@ -265,5 +259,4 @@ def _with_parts(kind: Any, change: Callable[[Any], Any]) -> Any:
     changed = (change(parts[0]), *parts[1:]) if origin is Annotated else tuple(map(change, parts))
     if all(new is old for new, old in zip(changed, parts, strict=True)):
         return kind
-    generic: Any = Union if origin in UNIONS else origin
-    return generic[changed]
+    return origin[changed]

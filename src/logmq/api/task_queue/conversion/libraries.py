@@ -9,12 +9,13 @@ from contextlib import suppress
 from dataclasses import is_dataclass
 from functools import cached_property, partial
 from types import NoneType
-from typing import Any, NamedTuple, get_args
+from typing import Any, NamedTuple, Union, get_args
 
 import msgspec
 
 from logmq.api.arguments.json_losses import find_loss
 from logmq.api.arguments.json_values import (
+    BEYOND_MSGSPEC,
     Decoder,
     Encoder,
     ValueChecks,
@@ -26,7 +27,6 @@ from logmq.api.arguments.json_values import (
 )
 from logmq.api.task_queue.conversion.adapters import Adapter, pydantic_decoder, pydantic_encoder
 from logmq.api.task_queue.conversion.annotations import (
-    UNIONS,
     annotations_in,
     class_of,
     has_pydantic_part,
@@ -51,14 +51,19 @@ class Format(NamedTuple):
 
 
 def libraries_for(kind: Any, name: str, *, stores_secrets: bool) -> list[Library]:
-    """The libraries to try, in order. Raises: TypeError: there is none."""
+    """The libraries to try, in order. Raises: TypeError: there is none; one of `BEYOND_MSGSPEC`."""
     libraries: list[Library] = []
     if has_pydantic_part(kind):
         with suppress(Exception):  # pydantic does not know one of the types
             libraries.append(Pydantic(kind))
     else:
-        with suppress(TypeError):
+        try:
             libraries.append(Msgspec(kind, name))
+        except TypeError:
+            pass
+        except BEYOND_MSGSPEC:
+            if not is_known_to_pydantic(kind):
+                raise
         with suppress(Exception):  # pydantic is missing, or does not know the types either
             libraries += _fallbacks(kind, has_msgspec=bool(libraries), stores_secrets=stores_secrets)
     if not libraries:
@@ -76,7 +81,7 @@ def _fallbacks(kind: Any, *, has_msgspec: bool, stores_secrets: bool) -> list[Li
 
 def _may_need_pydantic(kind: Any) -> bool:
     """Whether msgspec accepts an annotation, but may fail on its values."""
-    if class_of(kind) in UNIONS:  # pydantic reads a union with a model, and expects other JSON for bytes than msgspec
+    if class_of(kind) is Union:  # pydantic reads a union with a model, and expects other JSON for bytes than msgspec
         members = [member for member in get_args(kind) if member is not NoneType]
         return len(members) > 1 and any(map(is_model, members))
     has_bool_keys = class_of(kind) in (dict, Mapping) and get_args(kind)[:1] == (bool,)

@@ -7,7 +7,7 @@ from decimal import Decimal
 from enum import Enum, Flag
 from functools import cached_property
 from types import NoneType
-from typing import Annotated, Any, Literal, TypeVar, get_args, get_origin
+from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin
 from uuid import UUID
 
 import msgspec
@@ -15,7 +15,6 @@ import msgspec
 from logmq.api.arguments.json_values import is_model, is_typed_dict
 from logmq.api.arguments.plans import PlanCache
 from logmq.api.task_queue.conversion.annotations import (
-    UNIONS,
     annotations_in,
     class_of,
     field_annotations,
@@ -201,7 +200,7 @@ def _only_text_or_numbers(values: Iterable[object]) -> set[type]:
 def _is_lossless(kind: Any) -> bool:
     """Judges one annotation, without its parts."""
     owner = class_of(kind)
-    if owner in UNIONS:
+    if owner is Union:
         members = [member for member in get_args(kind) if member is not NoneType]
         return len(members) == 1 or all(isinstance(one, type) and one in _JSON_SCALARS for one in members)
     if is_model(owner):

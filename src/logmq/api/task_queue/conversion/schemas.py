@@ -1,6 +1,5 @@
 """What pydantic's core schemas say about how values are converted. The answers for a model are worked out once."""
 
-import inspect
 from collections.abc import Callable, Iterator
 from functools import cache
 from importlib import import_module
@@ -8,6 +7,7 @@ from typing import Any
 
 from logmq.api.arguments.json_values import is_model
 from logmq.api.arguments.plans import ClassPlan, PlanCache, plan_of
+from logmq.values.signatures import signature_of
 
 type Node = dict[str, Any]
 """One step of a core schema, such as `{"type": "int", "gt": 0}`."""
@@ -74,7 +74,7 @@ def pydantic() -> Any:
 def takes(function: Callable[..., object], *options: str) -> bool:
     """Whether a function has parameters of these names."""
     try:
-        inspect.signature(function).bind_partial(**dict.fromkeys(options))
+        signature_of(function).bind_partial(**dict.fromkeys(options))
     except TypeError, ValueError:  # the latter if it has no signature
         return False
     return True

@@ -28,7 +28,7 @@ from zoneinfo import ZoneInfo
 import msgspec
 import pydantic
 
-from logmq.api.arguments.json_values import json_conversions
+from logmq.api.codec.json_values import json_conversions
 from logmq.api.jobs.handles import bookmark_json
 from logmq.api.task_queue.conversion.values import ValueType
 

@@ -14,15 +14,8 @@ from typing import TYPE_CHECKING, Any, Literal, Self, Unpack, overload
 from logmq.api import hooks
 from logmq.api.arguments.conditions import ANY, Last, condition_of
 from logmq.api.arguments.positions import Position
-from logmq.api.arguments.values import (
-    Duration,
-    Outgoing,
-    ValueCodec,
-    bytes_of,
-    fixed_headers,
-    wait_seconds,
-    with_job_headers,
-)
+from logmq.api.arguments.values import Duration, Outgoing, bytes_of, fixed_headers, wait_seconds, with_job_headers
+from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.reading.feed import NO_FILLING, Filling, ReadPlan, RecordFeed
 from logmq.api.record import Receipt, Record
 from logmq.api.sending import buffer

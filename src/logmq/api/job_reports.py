@@ -4,7 +4,8 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from typing import Any, Literal, TypedDict
 
-from logmq.api.arguments.values import Duration, ValueCodec
+from logmq.api.arguments.values import Duration
+from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.record import Record
 from logmq.wire.job_state import FoundState, run_count
 

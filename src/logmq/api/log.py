@@ -19,7 +19,8 @@ if TYPE_CHECKING:
     from logmq.api.admin.topics import Admin
     from logmq.api.arguments.job_uuids import JobOrUuid
     from logmq.api.arguments.positions import Position
-    from logmq.api.arguments.values import Duration, ValueCodec
+    from logmq.api.arguments.values import Duration
+    from logmq.api.codec.value_codec import ValueCodec
     from logmq.api.failure_reports import FailureGroup
     from logmq.api.job_reports import FoundJob, LimitOverride, QueueInfo, ScheduleInfo, TaskInfo, WorkerInfo
     from logmq.api.jobs.blocking import Queue, Worker

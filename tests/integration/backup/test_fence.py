@@ -10,7 +10,7 @@ from tests.integration.backup.backup_state import QUICK, values, wait_until
 from tests.integration.broker import BrokerProcess
 
 from logmq import Broker, Client
-from logmq.api.arguments.values import ValueCodec
+from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.kafka.batches import ClientProducer, encode_batch
 from logmq.api.kafka.link import CLIENT_ID, framed
 from logmq.api.kafka.produce import PRODUCE_KEY, PRODUCE_VERSION, produce_request, produce_results

@@ -8,7 +8,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from logmq.api.arguments.settings import seeds_of
-from logmq.api.arguments.values import ValueCodec
+from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.kafka.batches import ClientProducer, RecordOrigin, decode_batches, encode_batch
 from logmq.api.kafka.key_hashes import partitions_of
 from logmq.api.record import time_of

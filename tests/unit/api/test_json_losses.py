@@ -11,9 +11,9 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from logmq.api.arguments.json_losses import find_loss, is_plain
-from logmq.api.arguments.json_values import as_json
-from logmq.api.arguments.values import ValueCodec
+from logmq.api.codec.json_losses import find_loss, is_plain
+from logmq.api.codec.json_values import as_json
+from logmq.api.codec.value_codec import ValueCodec
 
 TIME = datetime(2030, 1, 1, tzinfo=UTC)
 LOSSY = [nan, -inf, np.float64(nan), pydantic.SecretStr("hidden"), np.datetime64("2030-01-01T00:00:00.000000001")]

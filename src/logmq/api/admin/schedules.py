@@ -4,7 +4,8 @@ from datetime import UTC, timedelta
 from typing import Any
 
 from logmq.api.admin.topics import Admin
-from logmq.api.arguments.values import ValueCodec, bytes_of, header_bytes
+from logmq.api.arguments.values import bytes_of, header_bytes
+from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.job_reports import ScheduleInfo
 from logmq.api.record import Receipt, time_of
 from logmq.client.listings import listed_schedules

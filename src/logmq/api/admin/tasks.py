@@ -13,9 +13,9 @@ from logmq.api.admin.queues import check_states, job_record_of, time_or_none
 from logmq.api.admin.topics import Admin
 from logmq.api.arguments import positions
 from logmq.api.arguments.job_uuids import ROOT_RULE, JobOrUuid, uuid_of
-from logmq.api.arguments.json_values import json_encoder
 from logmq.api.arguments.limits import checked_places, checked_rate
 from logmq.api.arguments.values import group_name
+from logmq.api.codec.json_values import json_encoder
 from logmq.api.failure_reports import FailureGroup
 from logmq.api.job_reports import FoundJob, LimitOverride, TaskInfo, WorkerInfo
 from logmq.api.record import time_of

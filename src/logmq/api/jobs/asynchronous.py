@@ -8,7 +8,8 @@ from typing import Any, Self, Unpack
 
 from logmq.api import hooks
 from logmq.api.admin.queues import JobReference, QueueAdmin
-from logmq.api.arguments.values import Duration, ValueCodec, group_name, wait_seconds
+from logmq.api.arguments.values import Duration, group_name, wait_seconds
+from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.job_reports import JobInfo, JobRecord, QueueInfo, QueueSettings, SettingChanges
 from logmq.api.jobs.attempt import CONCLUDED, Attempt
 from logmq.api.jobs.bookmarks import as_saving_task

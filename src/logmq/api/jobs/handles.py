@@ -12,7 +12,8 @@ from typing import Any, NoReturn, overload
 import msgspec
 
 from logmq.api import hooks
-from logmq.api.arguments.values import Duration, ValueCodec, duration_ms, group_name, wait_seconds
+from logmq.api.arguments.values import Duration, duration_ms, group_name, wait_seconds
+from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.jobs import observing
 from logmq.api.jobs.attempt import CONCLUDED, Attempt
 from logmq.api.jobs.bookmarks import (
@@ -129,7 +130,7 @@ def _json_of(value: object, what: str, size_max: int) -> bytes:
 
 def bookmark_json(value: object) -> bytes:
     """A bookmark as it is stored. Raises: TypeError, MessageTooLarge."""
-    from logmq.api.arguments.json_losses import is_secret, values_in  # noqa: PLC0415 - most workers do not need it
+    from logmq.api.codec.json_losses import is_secret, values_in  # noqa: PLC0415 - most workers do not need it
 
     parts = list(values_in(value))
     if any(map(is_secret, parts)):  # a model's own serializer may reveal it
@@ -150,7 +151,7 @@ def _codec_of(model: Any) -> ValueCodec:
 
 @lru_cache(maxsize=256)
 def _decoder_of(kind: Any) -> Callable[[bytes], Any]:
-    from logmq.api.arguments.json_values import json_decoder  # noqa: PLC0415 - most workers do not need it
+    from logmq.api.codec.json_values import json_decoder  # noqa: PLC0415 - most workers do not need it
 
     return json_decoder(kind, _name_of(kind))
 

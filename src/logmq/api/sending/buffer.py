@@ -6,8 +6,9 @@ from dataclasses import dataclass
 from operator import attrgetter
 from typing import Any
 
-from logmq.api.arguments.values import Outgoing, ValueCodec
+from logmq.api.arguments.values import Outgoing
 from logmq.api.buffer import _Stored
+from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.sending.sender import Sender
 from logmq.api.waiting import Changes
 from logmq.client.errors import OutcomeUnknown, SendError

@@ -10,7 +10,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from logmq.api.arguments.values import Outgoing, ValueCodec
+from logmq.api.arguments.values import Outgoing
+from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.kafka.batches import ClientProducer
 from logmq.api.kafka.cluster import TRANSACTION, ClusterClient, CoordinatorClient
 from logmq.api.kafka.requests import END_TXN, INIT_PRODUCER_ID, TXN_OFFSET_COMMIT, RequestType

@@ -22,7 +22,8 @@ from logmq.api import hooks
 from logmq.api.arguments import positions
 from logmq.api.arguments.conditions import ANY, Last, as_followed, last_is
 from logmq.api.arguments.event_ids import event_id_of, parse_event_id
-from logmq.api.arguments.values import Duration, ValueCodec, bytes_of, group_name, wait_seconds, with_job_headers
+from logmq.api.arguments.values import Duration, bytes_of, group_name, wait_seconds, with_job_headers
+from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.reading.feed import Filling, PartitionCursor, ReadPlan, RecordFeed
 from logmq.api.reading.group_feed import GroupFeed
 from logmq.api.record import Receipt, Record

@@ -9,7 +9,8 @@ from functools import cached_property, partial
 from operator import call
 from typing import TYPE_CHECKING, Any, Protocol
 
-from logmq.api.arguments.values import Outgoing, ValueCodec
+from logmq.api.arguments.values import Outgoing
+from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.kafka.cluster import ClusterClient, ConnectTimeout
 from logmq.api.reading.direct import DirectLookup
 from logmq.api.reading.direct_watch import DirectWatch

@@ -5,7 +5,8 @@ from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 from copy import copy
 from typing import Any
 
-from logmq.api.arguments.values import ValueCodec, bytes_of
+from logmq.api.arguments.values import bytes_of
+from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.record import Record
 from logmq.api.session.handles import Key, TopicHandle
 from logmq.api.tables.replica import Replica

@@ -16,9 +16,10 @@ from weakref import WeakValueDictionary
 from msgspec.structs import replace
 
 from logmq.api.admin.queues import QueueAdmin
-from logmq.api.arguments.json_values import UNRESOLVED
-from logmq.api.arguments.unions import members_of
-from logmq.api.arguments.values import Duration, ValueCodec, duration_ms, group_name
+from logmq.api.arguments.values import Duration, duration_ms, group_name
+from logmq.api.codec.json_values import UNRESOLVED
+from logmq.api.codec.unions import members_of
+from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.record import Record
 from logmq.api.task_queue.applications import queue_prefix
 from logmq.api.task_queue.conversion.annotations import resolved

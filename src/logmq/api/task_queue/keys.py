@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from logmq.api.arguments.json_losses import is_equal, is_secret
+from logmq.api.codec.json_losses import is_equal, is_secret
 from logmq.api.task_queue.conversion.changes import find_change, is_builtin
 from logmq.api.task_queue.conversion.fields import (
     Part,

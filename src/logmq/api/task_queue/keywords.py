@@ -3,7 +3,7 @@
 from collections.abc import Collection, Set
 from typing import Annotated, Any, NamedTuple, get_args, get_origin
 
-from logmq.api.arguments.json_values import is_typed_dict
+from logmq.api.codec.json_values import is_typed_dict
 from logmq.api.task_queue.conversion.annotations import class_of, field_annotations, substituted
 
 _QUALIFIERS = ("Required", "NotRequired", "ReadOnly")

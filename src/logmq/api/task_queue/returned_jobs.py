@@ -12,7 +12,7 @@ from uuid import UUID
 from msgspec import Raw, Struct
 from msgspec.structs import force_setattr
 
-from logmq.api.arguments.json_losses import fields_of
+from logmq.api.codec.json_losses import fields_of
 from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
 from logmq.wire.changed_results import problem_of_result
 

@@ -12,7 +12,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from logmq.api.admin.schedules import ScheduleAdmin
-from logmq.api.arguments.values import ValueCodec
+from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.task_queue.applications import queue_prefix
 from logmq.api.task_queue.enqueueing import BoundTask, PendingCall, checked_calls, enqueueing
 from logmq.api.task_queue.options import Timing

@@ -7,8 +7,8 @@ from typing import Any, NoReturn, Protocol
 
 from msgspec import Raw
 
-from logmq.api.arguments.json_values import UNRESOLVED
-from logmq.api.arguments.plans import SCALARS
+from logmq.api.codec.json_values import UNRESOLVED
+from logmq.api.codec.plans import SCALARS
 from logmq.api.task_queue.celery_habits import advice_on_options
 from logmq.api.task_queue.conversion.annotations import resolved
 from logmq.api.task_queue.conversion.refusals import (

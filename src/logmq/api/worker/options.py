@@ -11,7 +11,8 @@ from typing import Any, Literal, NamedTuple, TypedDict
 
 from msgspec.structs import replace
 
-from logmq.api.arguments.values import Duration, ValueCodec, duration_ms
+from logmq.api.arguments.values import Duration, duration_ms
+from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.handles import HeldJob, codecs_of, job_count, work_plan
 from logmq.api.jobs.worker_state import WorkPlan

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any, NamedTuple, Protocol, cast
 
-from logmq.api.arguments.values import ValueCodec
+from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.jobs import observing
 from logmq.api.jobs.asynchronous import AsyncJob
 from logmq.api.jobs.attempt import Attempt

@@ -14,8 +14,8 @@ from typing import Any
 
 import msgspec
 
-from logmq.api.arguments.json_losses import is_equal, values_in
-from logmq.api.arguments.json_values import Decoder, Encoder, dump_options, is_model, model_encoder
+from logmq.api.codec.json_losses import is_equal, values_in
+from logmq.api.codec.json_values import Decoder, Encoder, dump_options, is_model, model_encoder
 from logmq.api.task_queue.conversion.changes import is_builtin
 from logmq.api.task_queue.conversion.iterators import listed, replace_iterators
 from logmq.api.task_queue.conversion.plans import ANYTHING

@@ -12,9 +12,9 @@ from typing import Annotated, Any, ForwardRef, Literal, NewType, TypeVar, Union,
 
 import msgspec
 
-from logmq.api.arguments.json_losses import is_secret
-from logmq.api.arguments.json_values import UNRESOLVED, EnumChoice, contains, is_model, is_typed_dict
-from logmq.api.arguments.plans import plan_of
+from logmq.api.codec.json_losses import is_secret
+from logmq.api.codec.json_values import UNRESOLVED, EnumChoice, contains, is_model, is_typed_dict
+from logmq.api.codec.plans import plan_of
 
 _PYDANTIC_PACKAGES = ("pydantic", "pydantic_core")
 _QUALIFIERS = ("Required", "NotRequired", "ReadOnly", "Final")

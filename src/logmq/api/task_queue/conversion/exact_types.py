@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from logmq.api.arguments.plans import PlanCache, plan_of
+from logmq.api.codec.plans import PlanCache, plan_of
 from logmq.api.task_queue.conversion.changes import has_zone_rules, is_intact
 from logmq.api.task_queue.conversion.fields import default_of, is_constant_default
 from logmq.api.task_queue.conversion.plans import TypePlan, field_plans

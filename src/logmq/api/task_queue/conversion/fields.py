@@ -6,8 +6,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from logmq.api.arguments.json_losses import fields_of
-from logmq.api.arguments.plans import plan_of
+from logmq.api.codec.json_losses import fields_of
+from logmq.api.codec.plans import plan_of
 from logmq.api.task_queue.conversion.changes import is_exact_copy
 
 _EMPTY_COLLECTIONS = (list, dict, set, frozenset, tuple)

@@ -21,9 +21,9 @@ from typing import Any, NoReturn
 
 import msgspec
 
-from logmq.api.arguments.json_losses import fields_of
-from logmq.api.arguments.json_values import is_model
-from logmq.api.arguments.plans import SCALARS
+from logmq.api.codec.json_losses import fields_of
+from logmq.api.codec.json_values import is_model
+from logmq.api.codec.plans import SCALARS
 from logmq.api.task_queue.conversion.changes import UsedUp, is_builtin, is_only_iterable
 from logmq.api.task_queue.conversion.plans import ANYTHING, TypePlan, field_plans
 from logmq.api.task_queue.conversion.schemas import pydantic

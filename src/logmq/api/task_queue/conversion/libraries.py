@@ -13,8 +13,8 @@ from typing import Any, NamedTuple, Union, get_args
 
 import msgspec
 
-from logmq.api.arguments.json_losses import find_loss
-from logmq.api.arguments.json_values import (
+from logmq.api.codec.json_losses import find_loss
+from logmq.api.codec.json_values import (
     BEYOND_MSGSPEC,
     Decoder,
     Encoder,

@@ -12,8 +12,8 @@ from uuid import UUID
 
 import msgspec
 
-from logmq.api.arguments.json_values import is_model, is_typed_dict
-from logmq.api.arguments.plans import PlanCache
+from logmq.api.codec.json_values import is_model, is_typed_dict
+from logmq.api.codec.plans import PlanCache
 from logmq.api.task_queue.conversion.annotations import (
     annotations_in,
     class_of,

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from logmq.api.arguments.json_values import Decoder, Encoder
+from logmq.api.codec.json_values import Decoder, Encoder
 from logmq.api.task_queue.conversion.fields import is_input_alias, parts_of
 from logmq.api.task_queue.conversion.libraries import Library, Msgspec
 from logmq.api.task_queue.conversion.plans import TypePlan

@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping, Set
 from contextlib import suppress
 from typing import Any
 
-from logmq.api.arguments.json_losses import fields_of, values_in
-from logmq.api.arguments.json_values import UnencodableError, is_model
+from logmq.api.codec.json_losses import fields_of, values_in
+from logmq.api.codec.json_values import UnencodableError, is_model
 from logmq.api.task_queue.conversion.adapters import is_table
 from logmq.api.task_queue.conversion.annotations import class_of, is_foreign, paths_in
 from logmq.api.task_queue.conversion.libraries import is_known_to_pydantic

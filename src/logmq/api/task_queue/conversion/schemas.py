@@ -5,8 +5,8 @@ from functools import cache
 from importlib import import_module
 from typing import Any
 
-from logmq.api.arguments.json_values import is_model
-from logmq.api.arguments.plans import ClassPlan, PlanCache, plan_of
+from logmq.api.codec.json_values import is_model
+from logmq.api.codec.plans import ClassPlan, PlanCache, plan_of
 from logmq.values.signatures import signature_of
 
 type Node = dict[str, Any]

@@ -13,9 +13,9 @@ from typing import Any
 
 import msgspec
 
-from logmq.api.arguments.json_losses import fields_of, is_secret
-from logmq.api.arguments.json_values import Encoder
-from logmq.api.arguments.plans import SCALARS
+from logmq.api.codec.json_losses import fields_of, is_secret
+from logmq.api.codec.json_values import Encoder
+from logmq.api.codec.plans import SCALARS
 from logmq.api.task_queue.conversion.changes import attributes_of, is_builtin
 from logmq.api.task_queue.conversion.fields import parts_of, without_root
 from logmq.api.task_queue.conversion.unset.marked_json import decode_exactly, has_marks, set_part

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from logmq.api.arguments.json_losses import is_equal
+from logmq.api.codec.json_losses import is_equal
 from logmq.api.task_queue.conversion.annotations import declares_secrets, may_have_secrets, with_lists, without_aliases
 from logmq.api.task_queue.conversion.changes import Change
 from logmq.api.task_queue.conversion.exact_types import exact_marks

@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
-from logmq.api.arguments.json_values import Decoder
+from logmq.api.codec.json_values import Decoder
 from logmq.api.task_queue.conversion.changes import Change, find_change, is_builtin, is_intact
 from logmq.api.task_queue.conversion.libraries import Format, Library, Pydantic
 from logmq.api.task_queue.conversion.plans import ANYTHING, TypePlan

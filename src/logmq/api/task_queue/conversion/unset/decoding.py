@@ -15,8 +15,8 @@ from typing import Any
 
 import msgspec
 
-from logmq.api.arguments.json_losses import fields_of
-from logmq.api.arguments.plans import SCALARS, FieldPlan
+from logmq.api.codec.json_losses import fields_of
+from logmq.api.codec.plans import SCALARS, FieldPlan
 from logmq.api.task_queue.conversion.fields import has_factory, is_constant_default, parts_of
 from logmq.api.task_queue.conversion.unset.marked_fields import (
     encode_by_alias,

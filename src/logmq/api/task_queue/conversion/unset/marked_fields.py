@@ -4,9 +4,9 @@ from collections.abc import Set
 from contextlib import suppress
 from typing import Any
 
-from logmq.api.arguments.json_losses import values_in
-from logmq.api.arguments.json_values import is_model, json_encoder
-from logmq.api.arguments.plans import FieldPlan
+from logmq.api.codec.json_losses import values_in
+from logmq.api.codec.json_values import is_model, json_encoder
+from logmq.api.codec.plans import FieldPlan
 from logmq.api.task_queue.conversion.fields import parts_of, without_root
 from logmq.api.task_queue.conversion.schemas import model_plan, pydantic, validation_error_in
 from logmq.api.task_queue.conversion.unset.marked_json import BRANCHES, Unset, plain_json, unset_in

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any
 
-from logmq.api.arguments.plans import SCALARS, FieldPlan
+from logmq.api.codec.plans import SCALARS, FieldPlan
 from logmq.api.task_queue.conversion.changes import is_exact_copy
 from logmq.api.task_queue.conversion.fields import is_constant_default, parts_of, reads_key, without_root
 from logmq.api.task_queue.conversion.schemas import ModelPlan, model_plan

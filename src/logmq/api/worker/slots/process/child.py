@@ -15,7 +15,7 @@ from functools import partial
 from itertools import count
 from typing import Any, NamedTuple
 
-from logmq.api.arguments.values import ValueCodec
+from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.jobs import observing
 from logmq.api.jobs.asynchronous import AsyncJob
 from logmq.api.jobs.attempt import Attempt

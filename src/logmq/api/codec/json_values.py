@@ -14,9 +14,9 @@ from typing import Any, Union, get_args, get_origin
 import msgspec
 from msgspec import inspect
 
-from logmq.api.arguments.conversions import Conversions
-from logmq.api.arguments.json_losses import Loss, fields_of, find_loss, is_plain, is_secret
-from logmq.api.arguments.plans import PlanCache, generic_origin
+from logmq.api.codec.conversions import Conversions
+from logmq.api.codec.json_losses import Loss, fields_of, find_loss, is_plain, is_secret
+from logmq.api.codec.plans import PlanCache, generic_origin
 from logmq.values.arguments import checked, native
 
 type Encoder = Callable[[Any], bytes]

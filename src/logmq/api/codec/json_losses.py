@@ -16,7 +16,7 @@ from uuid import UUID
 
 import msgspec
 
-from logmq.api.arguments.plans import SCALARS, generic_origin, plan_of
+from logmq.api.codec.plans import SCALARS, generic_origin, plan_of
 from logmq.values.arguments import native
 
 _UNSEEN = object()

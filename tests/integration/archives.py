@@ -21,7 +21,7 @@ def unpack(name: str, directory: Path) -> None:
 
 
 @contextmanager
-def client_of(name: str, source: str, date: datetime, directory: Path) -> Iterator[logmq.Client]:
+def client_of(name: str, source: str, date: datetime, directory: Path, **options) -> Iterator[logmq.Client]:
     """A client of a broker on an archive's "data", or on its restored "backup". Both have this UTC date."""
 
     class ClientOfThatDay(logmq.Client):
@@ -45,5 +45,5 @@ def client_of(name: str, source: str, date: datetime, directory: Path) -> Iterat
         "TZ": "UTC",
     }
     broker = BrokerProcess(data_dir, variables=variables, anew=True)
-    with broker, ClientOfThatDay(f"127.0.0.1:{broker.port}") as client:
+    with broker, ClientOfThatDay(f"127.0.0.1:{broker.port}", **options) as client:
         yield client

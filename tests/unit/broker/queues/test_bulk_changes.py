@@ -10,7 +10,7 @@ from tests.unit.broker.queues.test_gate import OTHER, call, numbers, prepare, ru
 from logmq.broker.producing.contents import Content
 from logmq.broker.queues.lookup.by_uuid import UuidLookup
 from logmq.broker.queues.operations import bulk_changes
-from logmq.broker.queues.tools import changing, prefilter, search_logs
+from logmq.broker.queues.tools import changing, prefilter, search_logs, search_unfinished
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.errors import UnknownJob
 from logmq.wire.jobs import JobId, JobState, Outcome
@@ -161,7 +161,7 @@ async def test_a_change_neither_describes_its_matches_nor_scans_for_what_is_comm
     monkeypatch.setattr(bulk_changes, "JOBS_PER_STEP", 500)
     await prepare(rig)
     await rig.send(*[b'{"task": "step", "kwargs": {"tenant": 7}}'] * 1000)
-    described = record_calls(monkeypatch, search_logs, "arguments_of")
+    described = record_calls(monkeypatch, search_unfinished, "arguments_of")
     scanned = record_calls(monkeypatch, prefilter.Prefilter, "candidates")
     wanted = JobSelection(None, ["ready"], argument="tenant=7")
     assert await rig.broker.queues.bulk_changes.change(GROUP, [TOPIC], wanted, is_retry=False) == 1000

@@ -11,7 +11,7 @@ from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_both_engines_slow
 from tests.unit.broker.queues.test_search import enqueue, set_up
 
 from logmq.broker.queues.tools import prefilter, search_logs, search_records
-from logmq.broker.queues.tools.prefilter import Needle
+from logmq.broker.queues.tools.needle import Needle
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.wire.job_records import new_uuid
 from logmq.wire.jobs import Outcome

@@ -31,7 +31,8 @@ async def find_job(served: ServedQueue, id: JobId, *, with_history: bool = False
 
         queue.topic()  # a queue that was closed meanwhile has forgotten how the job has ended
         job = report_of(served, id, message, end)
-        if job.state is state or job.state not in ENDED_STATES:
+        has_ended_meanwhile = job.state is not state and job.state in ENDED_STATES
+        if not has_ended_meanwhile:  # otherwise `end` is outdated, and is read again
             job = await _with_holder(served, _with_letter(job, letter))
             return replace(job, history=history, wait_reason=wait_reason(queue, job))
 
@@ -71,14 +72,16 @@ async def read_job(served: ServedQueue, id: JobId) -> tuple[BatchRecord | None, 
 async def with_message(served: ServedQueue, job: JobReport) -> JobReport:
     """Add its message to the report of a job that the queue holds. Raises: Unavailable."""
     message, letter = await _message_and_letter(served, job.id)
-    return await _with_holder(served, _with_letter(replace(job, record=message), letter))
+    job = _with_letter(replace(job, record=message), letter)
+    return await _with_holder(served, job)
 
 
 async def _with_holder(served: ServedQueue, job: JobReport) -> JobReport:
     """If a job waits for its exclusive key, name the job that holds it by its uuid. Raises: Unavailable."""
-    if job.waits_for and (waits_for := await served.queue.gate.explain(served.queue, job.id)):
-        return replace(job, waits_for=waits_for)
-    return job
+    if not job.waits_for:
+        return job
+    waits_for = await served.queue.gate.explain(served.queue, job.id)
+    return replace(job, waits_for=waits_for) if waits_for else job
 
 
 async def _message_and_letter(served: ServedQueue, id: JobId) -> tuple[BatchRecord | None, BatchRecord | None]:
@@ -86,9 +89,12 @@ async def _message_and_letter(served: ServedQueue, id: JobId) -> tuple[BatchReco
 
     The message of such a job is taken from its letter, which is kept for longer.
     """
-    is_buried = any(letters.get(id.offset) for letters in served.queue.state.partitions[id.partition].dead.values())
-    if is_buried and (letter := await served.dead_letters.lookup.letter_of(id)) is not None:
-        return original_of(letter, id.offset), letter
+    jobs = served.queue.state.partitions[id.partition]
+    has_letter = any(letters.get(id.offset) for letters in jobs.dead.values())
+    if has_letter:
+        letter = await served.dead_letters.lookup.letter_of(id)
+        if letter is not None:
+            return original_of(letter, id.offset), letter
     return await message_of(served, id), None
 
 
@@ -107,7 +113,9 @@ async def _end_of(
     Raises: Unavailable; Damaged, unless the queue itself knows how the job has ended.
     """
     queue = served.queue
-    if state not in ENDED_STATES or (state is JobState.DEAD and not queue.settings.keeps_records):
+    if state not in ENDED_STATES:
+        return None
+    if state is JobState.DEAD and not queue.settings.keeps_records:
         return None
     try:
         return await last_end(served, id, message)

@@ -7,7 +7,7 @@ The first of these that has a uuid gives the id of its job:
 A record gives no more than the id unless it is final, since its job may have gone on.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 
 from logmq.broker.queues.lookup.ends import is_final, last_end, message_of, stored_ends, unmoved_ends
@@ -44,7 +44,7 @@ class Trace:
 
     @property
     def handed_on_ms(self) -> int | None:
-        """When its worker retried it by sending a new job with the same uuid; None if it is not known to have."""
+        """When the job's worker has retried it by sending a new job with the same uuid, as Celery does; or None."""
         end = self.end
         if end is None or end.record is None or end.outcome != "retried" or end.has_next_attempt:
             return None
@@ -61,6 +61,9 @@ class Trace:
         if self.is_displaced:
             return finished_report(self.id, None, self.end)
         return report_of(self.served, self.id, None, self.end)
+
+
+type _Step = Callable[[ServedQueue, set[str]], Awaitable[dict[str, Trace]]]
 
 
 class UuidLookup:
@@ -81,14 +84,12 @@ class UuidLookup:
         """The given jobs that any of the queues knows. Of several jobs with one uuid, the last one counts."""
         found: dict[str, Trace] = {}
         lacking = set(uuids)
-        steps = [(step, served) for served in self._queues for step in (self._by_record, self._by_message)]
-        last_steps = (self._by_letter, self._by_unsynced_message, self._by_new_record)
-        steps += [(step, served) for step in last_steps for served in self._queues]
-        for step, served in steps:
+        for step, served in self._steps():
             if not lacking:
                 break
             for uuid, trace in (await step(served, lacking)).items():
-                if trace.handed_on_ms is None and not trace.is_displaced:
+                is_last_with_uuid = trace.handed_on_ms is None and not trace.is_displaced
+                if is_last_with_uuid:
                     found[uuid] = trace
                     lacking.remove(uuid)
                 elif uuid not in found or (trace.handed_on_ms or 0) >= (found[uuid].handed_on_ms or 0):
@@ -97,13 +98,23 @@ class UuidLookup:
             self._check_still_served()
         return found
 
+    def _steps(self) -> Iterator[tuple[_Step, ServedQueue]]:
+        """The ways to find jobs, each with a queue. The usual ways are tried in all queues before the rare ways."""
+        for served in self._queues:
+            yield self._by_record, served
+            yield self._by_message, served
+        for step in (self._by_letter, self._by_unsynced_message, self._by_new_record):
+            for served in self._queues:
+                yield step, served
+
     def _check_still_served(self) -> None:
-        """A queue that has moved to another broker during the lookup has forgotten its jobs, which still exist."""
+        """Raise RetriableError if a queue has moved to another broker, and so has forgotten jobs that still exist."""
         for served in self._queues:
             if isinstance(served.queue.closed, RetriableError):
                 raise served.queue.closed.with_traceback(None)
 
     async def _by_record(self, served: ServedQueue, uuids: set[str]) -> dict[str, Trace]:
+        """Find jobs by their newest records in the results topic."""
         found = {}
         for uuid, newest in (await self._stored_ends(served, uuids)).items():
             has_expired = newest.copied_ms is not None or newest.time_ms <= served.results.expired_ms()
@@ -121,34 +132,41 @@ class UuidLookup:
         return found
 
     async def _end_of_last_job(self, served: ServedQueue, uuid: str, end: StoredEnd) -> StoredEnd:
-        """The jobs with one uuid may run on different workers, whose reports arrive in any order."""
+        """The record of the last job with a uuid, given the record that was stored last.
+
+        These can differ, since the jobs with one uuid may run on different workers, whose reports arrive in any order.
+        """
         if not end.may_have_next_job:
             return end
         try:
             id = await served.results.id_of(uuid)
-            return end if id is None or id == end.id else await last_end(served, id, None) or end
+            if id is None or id == end.id:
+                return end
+            return await last_end(served, id, None) or end
         except Damaged as error:
             self.damage.append(error)
             return end
 
     async def _by_message(self, served: ServedQueue, uuids: set[str]) -> dict[str, Trace]:
+        """Find jobs without a record by their messages."""
         places = await served.uuids.find_unrecorded(uuids, self.damage)
         return {uuid: Trace(served, id, uuid, task) for uuid, (id, task) in places.items()}
 
     async def _by_letter(self, served: ServedQueue, uuids: set[str]) -> dict[str, Trace]:
-        """A job that is dead or has been dead may have outlived both its message and its record."""
+        """Find jobs that have failed, now or earlier. Such a job may have outlived both its message and its record."""
         dead = await served.uuids.dead.find(uuids)
         found = {uuid: Trace(served, id, uuid) for uuid, id in dead.items()}
 
         unmoved = [one.end for one in served.queue.state.unmoved_results.values() if one.end and one.end.letters]
         formerly_dead = [JobId(end.partition, offset) for end in unmoved for offset in end.offsets]
         for id, end in (await unmoved_ends(served, formerly_dead)).items():
-            if end.record is not None and (uuid := end.record.uuid) is not None and uuid in uuids:
+            uuid = None if end.record is None else end.record.uuid
+            if uuid is not None and uuid in uuids:
                 found.setdefault(uuid, Trace(served, id, uuid))
         return found
 
     async def _by_unsynced_message(self, served: ServedQueue, uuids: set[str]) -> dict[str, Trace]:
-        """With a sync interval, a job that was just acknowledged is not visible yet. Only such a job costs a sync."""
+        """Find jobs that were just enqueued. With a sync interval, their messages are visible only after a sync."""
         logs = served.queue.context.logs
         if not logs.has_sync_interval:
             return {}
@@ -156,7 +174,7 @@ class UuidLookup:
         return await self._by_message(served, uuids)
 
     async def _by_new_record(self, served: ServedQueue, uuids: set[str]) -> dict[str, Trace]:
-        """A job that has ended during the lookup may have been missed by all other steps."""
+        """Find jobs that have ended during the lookup, which all other steps may have missed."""
         return await self._by_record(served, uuids) if self._has_moved(served) else {}
 
     # -- from ids to records -------------------------------------------------------------------------------------------
@@ -168,14 +186,16 @@ class UuidLookup:
                 await self._read_ends(served, [trace for trace in stale if trace.served is served])
 
     async def _read_ends(self, served: ServedQueue, traces: list[Trace]) -> None:
-        """The states are noted first, so that a job that changes during the reads is stale again."""
+        """Give these traces of one queue their jobs' last records."""
+        # The states are noted first, so that a job that changes during the reads is stale again.
         for trace in traces:
             trace.checked_state = state_of(served, trace.id)
         unmoved = await unmoved_ends(served, [trace.id for trace in traces])
 
         unseen: dict[str, list[Trace]] = {}
         for trace in traces:
-            if (end := unmoved.get(trace.id)) is not None and end.record and end.record.uuid == trace.uuid:
+            end = unmoved.get(trace.id)
+            if end is not None and end.record and end.record.uuid == trace.uuid:
                 trace.note(end)
             elif trace.uuid is None:
                 await self._read_end_by_id(trace)
@@ -184,7 +204,8 @@ class UuidLookup:
         if unseen:
             for uuid, end in (await self._stored_ends(served, unseen)).items():
                 for trace in unseen[uuid]:
-                    trace.note(end if end.id == trace.id else None)
+                    if end.id == trace.id:
+                        trace.note(end)
 
     async def _read_end_by_id(self, trace: Trace) -> None:
         try:

@@ -2,7 +2,6 @@
 
 from collections.abc import Collection
 from contextlib import aclosing, suppress
-from itertools import takewhile
 
 from msgspec.structs import replace
 
@@ -32,14 +31,16 @@ async def stored_ends(
 
     For a single job, the search stops at the first block if that has a final record.
     """
-    if len(uuids) == 1 and (index := served.results.index()) is not None:
+    index = served.results.index() if len(uuids) == 1 else None
+    if index is not None:
         (uuid,) = uuids
         with suppress(Damaged):  # the full search reports it
             async with aclosing(index.messages_of(uuid)) as blocks:
                 messages = await anext(blocks, None)
             if messages is None:
                 return {}
-            if (end := stored_end_of(messages[0])) is not None and is_final(served.queue, end):
+            end = stored_end_of(messages[0])
+            if end is not None and is_final(served.queue, end):
                 return {uuid: end}
     return await served.results.last_ends(uuids, damage, with_results=with_results)
 
@@ -50,20 +51,28 @@ def is_final(queue: Queue, end: StoredEnd) -> bool:
 
 
 async def unmoved_ends(served: ServedQueue, ids: list[JobId]) -> dict[JobId, StoredEnd]:
-    """How those of these jobs have ended whose records have yet to be moved. Raises: Unavailable."""
+    """The records of these jobs that have yet to be moved to the results topic. Raises: Unavailable."""
     before_seek = _unmoved_before_seek(served.queue.state)
     ends = await served.results.unmoved_ends(ids)
     for id in ids:
-        if id in before_seek and id not in ends and (end := await _completed(served, id, before_seek[id])):
-            ends[id] = end
+        if id in before_seek and id not in ends:
+            end = await _completed(served, id, before_seek[id])
+            if end:
+                ends[id] = end
     return ends
 
 
 def _unmoved_before_seek(state: QueueState) -> dict[JobId, JobResult]:
     """The unmoved records whose keys have an earlier version of the queue. They are the oldest, and usually none."""
     version = b"@%d" % state.version
-    earlier = takewhile(lambda one: version not in one.key, state.unmoved_results.values())
-    return {JobId(one.end.partition, offset): one for one in earlier if one.end for offset in one.end.offsets}
+    earlier = {}
+    for result in state.unmoved_results.values():
+        if version in result.key:
+            break
+        if result.end:
+            for offset in result.end.offsets:
+                earlier[JobId(result.end.partition, offset)] = result
+    return earlier
 
 
 async def _completed(served: ServedQueue, id: JobId, unmoved: JobResult) -> StoredEnd | None:

@@ -25,7 +25,10 @@ class Reference(NamedTuple):
     name: str
 
     def trace(self, located: dict[str, Trace]) -> Trace | None:
-        """A job without a uuid, such as a plain message, is named by its id in the queue of its duplicate."""
+        """The job that the reference names, given the jobs that were `located` by their uuids.
+
+        A job without a uuid, such as a plain message, is named by its id in the queue of its duplicate.
+        """
         try:
             return located.get(self.name) or Trace(self.served, JobId.parse(self.name), None)
         except InvalidJobId:
@@ -50,11 +53,12 @@ async def find_originals(
     """The jobs to which these references lead, perhaps through other duplicates. Unreadable ranges go to `damage`."""
     lookup = UuidLookup(queues, with_results=False, with_outdated=True)
     found: dict[Reference, Original] = {}
+    # For each reference, the references that have led to a duplicate whose record has that reference.
     referrers: dict[Reference, list[Reference]] = {one: [] for one in references}
     wanted = list(referrers)
     while wanted:
         located = await lookup.locate({one.name for one in wanted if as_uuid(one.name)})
-        traces = {one: trace for one in wanted if (trace := one.trace(located)) is not None}
+        traces = _traces_of(wanted, located)
         await lookup.refresh(traces.values())
 
         wanted = []
@@ -69,12 +73,23 @@ async def find_originals(
                 wanted.append(following)
             referrers.setdefault(following, []).append(reference)
 
+    # Go back along each chain of duplicates, and give all its references the original at its end.
     resolved = list(found)
-    for reference in resolved:
+    for reference in resolved:  # the list grows meanwhile
         found |= dict.fromkeys(referrers[reference], found[reference])
         resolved += referrers[reference]
     damage += lookup.damage
     return found
+
+
+def _traces_of(references: list[Reference], located: dict[str, Trace]) -> dict[Reference, Trace]:
+    """The job that each reference names, without the references to unknown jobs."""
+    traces = {}
+    for reference in references:
+        trace = reference.trace(located)
+        if trace is not None:
+            traces[reference] = trace
+    return traces
 
 
 async def known_original(queues: Sequence[ServedQueue], reference: Reference) -> Original | None:

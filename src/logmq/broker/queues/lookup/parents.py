@@ -59,31 +59,41 @@ async def find_parents(queues: Sequence[ServedQueue], uuids: Collection[str], *,
     For a duplicate, it is the job that does the work. Raises: Unavailable, UnknownTopic.
     """
     lookup = UuidLookup(queues, with_results=with_results, with_outdated=True)
-    chains = {uuid: [trace] for uuid, trace in (await lookup.locate(uuids)).items()}
+    located = await lookup.locate(uuids)
+    chains = {uuid: [trace] for uuid, trace in located.items()}
     """For each parent, its own job and the originals that it leads to."""
     while True:
         await lookup.refresh([chain[-1] for chain in chains.values()])
         found = {uuid: _parent(chain) for uuid, chain in chains.items()}
-        names = {uuid: name for uuid, one in found.items() if (name := _next_original(one.job, chains[uuid]))}
+
+        names = {}  # for each chain that ends with a duplicate, the name of that duplicate's original
+        for uuid, parent in found.items():
+            name = _next_original(parent.job, chains[uuid])
+            if name:
+                names[uuid] = name
         if not names:
             return Parents(found, lookup.damage)
 
         located = await lookup.locate(set(filter(as_uuid, names.values())))
         for uuid, name in names.items():
-            if (original := Reference(chains[uuid][-1].served, name).trace(located)) is not None:
+            original = Reference(chains[uuid][-1].served, name).trace(located)
+            if original is not None:
                 chains[uuid].append(original)
             else:
                 del chains[uuid]
 
 
 def _parent(chain: list[Trace]) -> Parent:
-    return Parent(chain[-1].served, chain[0].task or chain[-1].task, chain[-1].report())
+    named, original = chain[0], chain[-1]
+    return Parent(original.served, named.task or original.task, original.report())
 
 
 def _next_original(job: JobReport, chain: list[Trace]) -> str | None:
     """The uuid or the id of the job that does the work of a duplicate, unless the chain has been there already."""
-    name = None if job.ended is None else job.ended.duplicate_of
-    return None if any(name == (trace.uuid or str(trace.id)) for trace in chain) else name
+    if job.ended is None:
+        return None
+    visited = [trace.uuid or str(trace.id) for trace in chain]
+    return None if job.ended.duplicate_of in visited else job.ended.duplicate_of
 
 
 async def parents_of(served: ServedQueue, id: JobId) -> list[str]:
@@ -109,8 +119,10 @@ async def report_parents(queues: Sequence[ServedQueue], uuids: list[str], *, wit
         for uuid in some:
             if with_results and parents.is_in_doubt(uuid):
                 raise parents.damage[0]
-            reports.append(report := _report(uuid, parents.found.get(uuid), with_results))
-            size += len((report.job and report.job.result) or b"")
+            report = _report(uuid, parents.found.get(uuid), with_results)
+            reports.append(report)
+            if report.job is not None:
+                size += len(report.job.result or b"")
             if size >= JOBS_LISTED_SIZE_MAX:
                 return reports
         count = min(2 * count, _STEP_COUNT_MAX)
@@ -122,7 +134,6 @@ def _report(uuid: str, parent: Parent | None, with_results: bool) -> ParentRepor
         return ParentReport(uuid)
     ended = parent.job.ended
     is_of_other_task = ended is not None and ended.task not in {None, parent.task}  # they share a deduplication id
-    job = replace(
-        parent.job, result=parent.job.result if with_results and not is_of_other_task else None, progress=None
-    )
+    result = parent.job.result if with_results and not is_of_other_task else None
+    job = replace(parent.job, result=result, progress=None)
     return ParentReport(uuid, parent.served.queue.state.topic, parent.task, job)

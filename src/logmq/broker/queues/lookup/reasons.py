@@ -16,10 +16,12 @@ def wait_reason(queue: Queue, job: JobReport) -> str:
         return ""
 
     task = job.identity().task
-    if lasting := _lasting_obstacles(queue, job, task):
+    lasting = _lasting_obstacles(queue, job, task)
+    if lasting:
         return f"it is ready, but {', and '.join(lasting)}"
-    if passing := _own_obstacle(queue, job) or queue.limit_reached(job.id.partition):
-        return f"it is ready, but {passing}"
+    temporary = _own_obstacle(queue, job) or queue.limit_reached(job.id.partition)
+    if temporary:
+        return f"it is ready, but {temporary}"
     if not any(_can_run(queue, demand.request.profile, job.id, task) for demand in queue.waiting_workers()):
         return "it is ready, but all workers that can run it are busy"
     return "it is ready, and a worker is free for it"
@@ -29,7 +31,8 @@ def _why_delayed(job: JobReport) -> str:
     if job.waits_for:
         return f"it waits for {job.waits_for}"
     assert job.time_ms is not None
-    delayed = f"it is delayed until {time.strftime('%Y-%m-%d %H:%M:%S', time.gmtime(job.time_ms // 1000))} UTC"
+    due = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(job.time_ms // 1000))
+    delayed = f"it is delayed until {due} UTC"
     if job.snooze_reason:
         return f"{delayed}; {job.snooze_reason}"
     return f"{delayed}, since attempt {job.attempts} has failed" if job.attempts else delayed
@@ -52,6 +55,7 @@ def _lasting_obstacles(queue: Queue, job: JobReport, task: str | None) -> list[s
 
 
 def _own_obstacle(queue: Queue, job: JobReport) -> str:
+    """What holds back this ready job in particular; empty if nothing does."""
     id = job.id
     jobs = queue.state.partitions[id.partition]
     if jobs.unreadable.get(id.offset):
@@ -64,7 +68,7 @@ def _own_obstacle(queue: Queue, job: JobReport) -> str:
 
 
 def _rate_obstacle(queue: Queue, job: JobReport) -> str:
-    """A paced job waits out the interval of the job that has started last, whose rate may differ from its own."""
+    """Say which rate holds a job back. That is the rate of the job that has started last, which may not be its own."""
     index, offset = job.id
     jobs = queue.state.partitions[index]
     own_s = queue.gate.numbers.interval_s(jobs, offset)
@@ -83,5 +87,6 @@ def _rate_obstacle(queue: Queue, job: JobReport) -> str:
 
 
 def _can_run(queue: Queue, worker: WorkerProfile, id: JobId, task: str | None) -> bool:
+    """Whether a worker has a job's task, and for a parked job also the code that other workers have lacked."""
     key = queue.parking.find(id)
     return worker.can_run(task) if key is None else queue.parking.can_run(worker, id.partition, key)

@@ -60,10 +60,12 @@ def report_of(
         return _with_runs(queue, _running_report(queue, id, message))
 
     partition = queue.state.partitions[id.partition]
-    for jobs in partition.waiting if id.offset < partition.cursor else ():
-        if (entry := jobs.get(id.offset)) is not None:
-            _, time_ms, attempts = entry
-            return waiting_report(queue, id, state, time_ms, attempts, message)
+    if id.offset < partition.cursor:
+        for jobs in partition.waiting:
+            entry = jobs.get(id.offset)
+            if entry is not None:
+                _, time_ms, attempts = entry
+                return waiting_report(queue, id, state, time_ms=time_ms, attempts=attempts, message=message)
     return _unread_report(id, message, queue.context.clock.now_ms())
 
 
@@ -72,10 +74,10 @@ def finished_report(
 ) -> JobReport:
     """A job that has left its queue. `is_cancelled` says whether the queue remembers that it was cancelled."""
     if end is not None and end.outcome == "cancelled":
-        return JobReport(id, None, 0, None, message, is_cancelled=True, ended=end.record)
+        return JobReport(id, state=None, attempts=0, time_ms=None, record=message, is_cancelled=True, ended=end.record)
     if is_cancelled or end is None or end.has_next_attempt:  # its end has left no record
-        return JobReport(id, None, 0, None, message, is_cancelled=is_cancelled)
-    return JobReport(id, None, 0, None, message, result=end.result, ended=end.record)
+        return JobReport(id, state=None, attempts=0, time_ms=None, record=message, is_cancelled=is_cancelled)
+    return JobReport(id, state=None, attempts=0, time_ms=None, record=message, result=end.result, ended=end.record)
 
 
 def waiting_report(
@@ -97,6 +99,7 @@ def waiting_report(
 
 
 def _with_runs(queue: Queue, job: JobReport) -> JobReport:
+    """Add a job's bookmark, and the numbers of its snoozes and interruptions, to its report."""
     jobs = queue.state.partitions[job.id.partition]
     if not (jobs.returns.count or jobs.bookmarks.size):
         return job
@@ -107,9 +110,12 @@ def _with_runs(queue: Queue, job: JobReport) -> JobReport:
 
 def _snooze_reason(queue: Queue, id: JobId) -> str:
     """The reason for which a job is snoozing. For a parked job, it is what the worker would have said."""
-    if (key := queue.parking.find(id)) is not None:
-        return queue.parking.refusals.reason_for(id, key) if key.shape else waiting_for_code(missing_task(key.task))
-    return queue.state.snooze_reasons.get(id, "")
+    key = queue.parking.find(id)
+    if key is None:
+        return queue.state.snooze_reasons.get(id, "")
+    if key.shape:
+        return queue.parking.refusals.reason_for(id, key)
+    return waiting_for_code(missing_task(key.task))
 
 
 def _running_report(queue: Queue, id: JobId, message: BatchRecord | None) -> JobReport:
@@ -130,16 +136,20 @@ def _running_report(queue: Queue, id: JobId, message: BatchRecord | None) -> Job
 
 
 def _dead_report(queue: Queue, id: JobId, message: BatchRecord | None, end: StoredEnd | None) -> JobReport:
-    """Once a job has a dead letter, the queue no longer knows when and why it failed."""
+    """A failed job. Once the job has a dead letter, only its record says when and why it has failed."""
     jobs = queue.state.partitions[id.partition]
     record = end.record if end is not None and end.outcome == "failed" else None
-    if (failure := jobs.failed.get(id.offset)) is not None:
-        return JobReport(id, JobState.DEAD, failure.attempts, failure.time_ms, message, failure.reason, ended=record)
+    failure = jobs.failed.get(id.offset)
+    if failure is not None:
+        return JobReport(
+            id, JobState.DEAD, failure.attempts, failure.time_ms, message, error=failure.reason, ended=record
+        )
 
-    _, _, attempts = next(filter(None, [letters.get(id.offset) for letters in jobs.dead.values()]))
+    entries = [letters.get(id.offset) for letters in jobs.dead.values()]
+    _, _, attempts = next(filter(None, entries))
     if record is None:
         return JobReport(id, JobState.DEAD, attempts, None, message)
-    return JobReport(id, JobState.DEAD, attempts, record.finished_ms, message, record.error or "", ended=record)
+    return JobReport(id, JobState.DEAD, attempts, record.finished_ms, message, error=record.error or "", ended=record)
 
 
 def _unread_report(id: JobId, message: BatchRecord | None, now_ms: int) -> JobReport:

@@ -39,7 +39,7 @@ def check_acks(acks: Sequence[Ack]) -> tuple[list[Ack], dict[int, LogMQError]]:
     has_reasons = False
     valid: list[Ack] = []
     invalid: dict[int, LogMQError] = {}
-    for ack in acks:
+    for index, ack in enumerate(acks):
         has_reasons = has_reasons or bool(ack.reason)
         try:
             if ack.json is not None:
@@ -47,10 +47,12 @@ def check_acks(acks: Sequence[Ack]) -> tuple[list[Ack], dict[int, LogMQError]]:
             if ack.duration_ms is not None:
                 _check_duration(ack, ack.duration_ms)
         except (InvalidJobRequest, MessageTooLarge) as error:
-            invalid[len(valid) + len(invalid)] = error.with_traceback(None)
+            invalid[index] = error.with_traceback(None)
         else:
             valid.append(ack)
-    return _with_short_reasons(valid) if has_reasons else valid, invalid
+    if has_reasons:
+        valid = _with_short_reasons(valid)
+    return valid, invalid
 
 
 def with_invalid(errors: list[LogMQError | None], invalid: dict[int, LogMQError]) -> list[LogMQError | None]:
@@ -85,5 +87,6 @@ def _check_json(ack: Ack, json: bytes) -> None:
 
 
 def _with_short_reasons(acks: Sequence[Ack]) -> list[Ack]:
+    """Shorten long reasons. The more acknowledgements a request has, the less room each reason gets."""
     reasons = {text: shortened(text, len(acks)) for text in {ack.reason for ack in acks} if text}
     return [replace(ack, reason=reasons[ack.reason]) if ack.reason else ack for ack in acks]

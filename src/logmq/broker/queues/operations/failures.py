@@ -8,7 +8,8 @@ from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.operations.local_queues import existing_queues
 from logmq.broker.queues.records.task_names import QueuedJobs
 from logmq.broker.queues.tools.admin import bring_up_to_date, count_latest
-from logmq.broker.queues.tools.failures import list_failures, task_history
+from logmq.broker.queues.tools.failures import list_failures
+from logmq.broker.queues.tools.task_history import task_history
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
 from logmq.config.groups import is_task_queue

@@ -29,7 +29,7 @@ from logmq.wire.key_messages import JobNews, NewJobWatch
 type _QueueName = tuple[str, str]
 """A group and a topic."""
 
-_PASSING = (UnknownGroup, UnknownQueue, RetriableError, Unavailable)
+_TRANSIENT_ERRORS = (UnknownGroup, UnknownQueue, RetriableError, Unavailable)
 _NAMES_LENGTH_MAX = 600
 """More than any group and topic have together."""
 _NEWS_SIZE = 300
@@ -99,7 +99,8 @@ class JobWatcher:
 
     def close(self, id: int) -> None:
         """End a watch, if there is one with this id."""
-        if (watch := self._watches.pop(id, None)) is not None:
+        watch = self._watches.pop(id, None)
+        if watch is not None:
             self._queues.awaited_count -= 1
             self._unread.pop(id, None)
             self._deferred.get(watch.queue, {}).pop(id, None)
@@ -136,7 +137,7 @@ class JobWatcher:
     def _fail(self, watches: Iterable[_Watch], error: LogMQError) -> None:
         """Handle an error of a lookup or a poll: defer these watches if the error may pass, and otherwise drop them."""
         for watch in filter(self._is_open, watches):
-            if isinstance(error, _PASSING):
+            if isinstance(error, _TRANSIENT_ERRORS):
                 self._defer(watch)
             else:
                 self.close(watch.id)
@@ -196,7 +197,8 @@ class JobWatcher:
         size = _NEWS_SIZE + len(job.result or b"") + len(job.error)
         if job.record is not None:
             size += size_of(job.record)
-        self._lookups_max = min(_LOOKUPS_MAX, max(2, self._transit.answer_size_max // size))  # one may be a long poll
+        fitting_count = self._transit.answer_size_max // size
+        self._lookups_max = min(_LOOKUPS_MAX, max(2, fitting_count))  # at least two, since one may be a long poll
         if size > TRANSIT_SMALL_SIZE and not self._has_room():
             self._unread[watch.id] = watch  # it is looked up again once the client has taken the others
             return
@@ -211,7 +213,8 @@ class JobWatcher:
 
     def _poll_soon(self, queue: _QueueName, watches: Iterable[_Watch]) -> None:
         """Add watches whose jobs have not ended to the next poll of their queue, and start that poll if necessary."""
-        if still_open := list(filter(self._is_open, watches)):
+        still_open = list(filter(self._is_open, watches))
+        if still_open:
             if queue not in self._unpolled:
                 self._unpolled[queue] = []
                 self._tasks.start(self._poll(queue))
@@ -232,9 +235,10 @@ class JobWatcher:
         else:
             del self._unpolled[queue]
 
+        jobs = list({watch.job for watch in watches})
         self._poll_count += 1
         try:
-            ended = set(await self._queues.ended_jobs(*queue, list({watch.job for watch in watches}), _POLL_MS))
+            ended = set(await self._queues.ended_jobs(*queue, jobs, _POLL_MS))
         except LogMQError as error:
             self._fail(watches, error)
         else:
@@ -259,7 +263,7 @@ class JobWatcher:
             try:
                 await self._queues.ended_jobs(*queue, [], 0)
             except LogMQError as error:
-                if isinstance(error, _PASSING):
+                if isinstance(error, _TRANSIENT_ERRORS):
                     continue
             break
         self._look_up_soon(self._deferred.pop(queue).values())

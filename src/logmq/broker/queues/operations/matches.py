@@ -24,7 +24,7 @@ class _Match(NamedTuple):
 
 
 class _MatchList:
-    """Jobs of one queue in little memory. They are added the newest first."""
+    """Jobs of one queue, each as three numbers: its time, partition and offset. They are added the newest first."""
 
     def __init__(self, topic: str, *, are_children: bool) -> None:
         self.topic = topic
@@ -69,7 +69,8 @@ class Matches:
     def add(self, jobs: Iterable[FoundJob], child_ids: Container[str]) -> None:
         """Add a page of jobs, the newest first."""
         for job in jobs:
-            (self._children if job.id in child_ids else self._others)[-1].add(job)
+            lists = self._children if job.id in child_ids else self._others
+            lists[-1].add(job)
 
     def steps(self, count_max: int) -> Iterator[tuple[str, list[JobId]]]:
         """Yield a topic and up to `count_max` of its jobs at a time, in the order in which they have to be changed."""
@@ -101,28 +102,32 @@ class LastMatches:
 def _oldest_first(
     children: list[_MatchList], others: list[_MatchList], count_max: int
 ) -> Iterator[tuple[str, list[JobId]]]:
-    """Children are retried last, by their age across all queues, or they would fail again at once."""
-    for topic, jobs in groupby(chain(*others, merge(*children, key=attrgetter("time_ms"))), attrgetter("topic")):
+    """The steps for jobs that do not wait for each other.
+
+    Children come last, by their age across all queues. A retried child would otherwise fail again with its parent.
+    """
+    children_by_age = merge(*children, key=attrgetter("time_ms"))
+    for topic, jobs in groupby(chain(*others, children_by_age), attrgetter("topic")):
         while ids := [job.id for job in islice(jobs, count_max)]:
             yield topic, ids
 
 
 def _newest_first(matches: list[_MatchList], count_max: int) -> Iterator[tuple[str, list[JobId]]]:
-    """In this order, no job starts because the one before it was cancelled.
+    """The steps for jobs that may wait for each other. In this order, cancelling a job starts no other match.
 
     Each step costs a commit, so the queues take turns only where a child may have its parent in another.
     """
     pending: dict[str, list[JobId]] = {}
-    with_children = None
+    topic_with_child = None  # its pending jobs have to be changed before the next job of another queue
     for job in merge(*map(reversed, matches), reverse=True):
-        if with_children is not None and with_children != job.topic:
-            if ids := pending.pop(with_children, None):
-                yield with_children, ids
-            with_children = None
+        if topic_with_child is not None and topic_with_child != job.topic:
+            if topic_with_child in pending:
+                yield topic_with_child, pending.pop(topic_with_child)
+            topic_with_child = None
 
         pending.setdefault(job.topic, []).append(job.id)
         if job.is_child:
-            with_children = job.topic
+            topic_with_child = job.topic
         if len(pending[job.topic]) == count_max:
             yield job.topic, pending.pop(job.topic)
     yield from pending.items()

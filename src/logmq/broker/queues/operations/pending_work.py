@@ -48,6 +48,7 @@ class OutcomeTopics:
         return self._is_set_up(namespace, kind) or (may_be_altered and self.has_backend(namespace))
 
     def _is_set_up(self, namespace: str, kind: str) -> bool:
+        """Whether the topic of this kind exists, and has the purpose or the settings that workers give it."""
         topic = self._topics.by_name.get(f"{namespace}.{kind}")
         if topic is None:
             return False
@@ -78,8 +79,10 @@ class PendingWorkEstimate:
             self._outcome_topics = self._find_outcome_topics()
 
         size = 0
-        for served in [served for coordinator in coordinators for served in coordinator.active()]:
-            if job_size := self._of_queue(served.queue.state.group, served.queue.state.topic):
+        queues = [served for coordinator in coordinators for served in coordinator.active()]
+        for served in queues:
+            job_size = self._of_queue(served.queue.state.group, served.queue.state.topic)
+            if job_size:
                 with suppress(LogMQError):  # the queue or its topic is being deleted
                     size += job_size * _unfinished_count(served)
         return PendingWork(size, self._in_topic, self._outcome_topics)
@@ -88,7 +91,8 @@ class PendingWorkEstimate:
         registry = self._context.registry
         topics = OutcomeTopics(self._context.logs.topics)
         for group in registry:
-            if any(is_task_queue(group, name) and not one.is_limited for name, one in registry.of_group(group).items()):
+            entries = registry.of_group(group).items()
+            if any(is_task_queue(group, topic) and not entry.is_limited for topic, entry in entries):
                 topics.add_namespace(group)
         return topics
 
@@ -112,6 +116,7 @@ class PendingWorkEstimate:
 
 
 def _unfinished_count(served: ServedQueue) -> int:
+    """The jobs of a queue whose records are not in the results topic yet, including the unread jobs."""
     topic = served.queue.topic()
     state = served.queue.state
     count = len(state.unmoved_results)

@@ -1,6 +1,6 @@
 """Searches the jobs of several queues in all states.
 
-A page merges the logs of search_logs.py and search_records.py by time. It ends when it is full or has used up its share
+A page merges the logs of messages and of records by time. It ends when it is full or has used up its share
 of work, and its cursor has the place that each log has reached, so the broker keeps nothing between pages.
 """
 
@@ -18,9 +18,11 @@ from logmq.broker.queues.operations.search_cursors import cursor_of, key_of, pla
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.tools.admin import bring_up_to_date
-from logmq.broker.queues.tools.prefilter import Needle, Prefilter
-from logmq.broker.queues.tools.search_logs import Place, SearchedLog, Unfinished
+from logmq.broker.queues.tools.needle import Needle
+from logmq.broker.queues.tools.prefilter import Prefilter
+from logmq.broker.queues.tools.search_logs import Place, SearchedLog
 from logmq.broker.queues.tools.search_records import Ended
+from logmq.broker.queues.tools.search_unfinished import Unfinished
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed

@@ -80,13 +80,16 @@ class WorkerOperations:
         Raises: InvalidJobRequest, UnknownPartition, and as `QueueChanges.open`.
         """
         topics = check_take(request).topics
-        if not (self.coordinators.is_open and self._registry.of_group(group).keys() >= topics.keys()):
+        has_all_queues = self._registry.of_group(group).keys() >= topics.keys()
+        if not (self.coordinators.is_open and has_all_queues):
             await self._preconditions.prepare(group, topics)
+
         take = self._take if self.coordinators.router is None else self._take_in_cluster
         while request.wait_ms > WAIT_SLICE_MS:
             began_s = self._context.clock.monotonic()
             slice_end = asyncio.get_running_loop().time() + WAIT_SLICE_MS / 1000
-            if taken := await take(group, replace(request, wait_ms=WAIT_SLICE_MS)):
+            taken = await take(group, replace(request, wait_ms=WAIT_SLICE_MS))
+            if taken:
                 return taken
             # A take that its worker has given up can end at once. Without this wait, all its slices would do so.
             await asyncio.sleep(slice_end - asyncio.get_running_loop().time())
@@ -122,7 +125,8 @@ class WorkerOperations:
 
     async def wait_to_take(self) -> None:
         """Wait for as long as the locks of a take would have to wait for their commit anyway."""
-        if (spare_s := self._store.linger_left_s() - _TAKE_TIME_S) > 0:
+        spare_s = self._store.linger_left_s() - _TAKE_TIME_S
+        if spare_s > 0:
             await asyncio.sleep(spare_s)
 
     async def _take_in_cluster(self, group: str, request: TakeRequest) -> list[Taken]:
@@ -177,7 +181,8 @@ class WorkerOperations:
         """
         checked, invalid = check_acks(acks)
         if invalid:
-            return with_invalid(await self.acknowledge(group, worker, checked) if checked else [], invalid)
+            errors = await self.acknowledge(group, worker, checked) if checked else []
+            return with_invalid(errors, invalid)
 
         try:
             if not (self.coordinators.is_open and self._registry.of_group(group)):
@@ -250,20 +255,27 @@ class WorkerOperations:
         router = self.coordinators.router
         clock = self._context.clock
         assert router is not None
-        singles = [(number, replace(ack, offsets=[one])) for number, ack in enumerate(acks) for one in {*ack.offsets}]
-        repeated = [ack for _, ack in singles]
+        singles: list[Ack] = []
+        numbers: list[int] = []  # for each of the singles, the index of its acknowledgement in `acks`
+        for number, ack in enumerate(acks):
+            for offset in set(ack.offsets):
+                singles.append(replace(ack, offsets=[offset]))
+                numbers.append(number)
+
         deadline_s = clock.monotonic() + ROUTE_TIME_MAX_S
         while True:
             try:
-                failures = await self._acknowledge(group, worker, repeated)
+                failures = await self._acknowledge(group, worker, singles)
                 break
             except Unavailable:
                 if clock.monotonic() >= deadline_s:
                     raise
             await router.leaders_changed()
+
         errors: list[LogMQError | None] = [None] * len(acks)
-        for (number, ack), error in zip(singles, _refusals(repeated, failures), strict=True):
-            if error is not None and not (type(error) is JobFinished and ack.outcome is Outcome.DONE):
+        for number, ack, error in zip(numbers, singles, _refusals(singles, failures), strict=True):
+            was_applied_before = type(error) is JobFinished and ack.outcome is Outcome.DONE
+            if error is not None and not was_applied_before:
                 errors[number] = error
         return errors
 
@@ -316,8 +328,9 @@ class WorkerOperations:
     async def _release_worker(
         self, group: str, worker: str, outcome: Outcome, partitions: list[TopicPartition] | None
     ) -> None:
+        chosen = None if partitions is None else set(partitions)
         for one in self.coordinators.of(group).of_group(group):
-            release_worker(one.queue, worker, outcome, None if partitions is None else set(partitions))
+            release_worker(one.queue, worker, outcome, chosen)
 
     @routed("queues.return_earlier")
     async def return_earlier(self, group: str, worker: str, partition: TopicPartition, token_max: int) -> None:
@@ -329,6 +342,7 @@ class WorkerOperations:
 async def _store_dead_letters(
     coordinator: QueueCoordinator, failing: list[ServedQueue], errors: list[LogMQError | None], then: Acknowledged
 ) -> None:
+    """Store the outcomes and the dead letters of the `failing` queues, and then pass on `errors` or the failure."""
     try:
         await coordinator.store(failing)
     except LogMQError as failure:
@@ -338,10 +352,12 @@ async def _store_dead_letters(
 
 
 def _has_receipt(ack: Ack) -> bool:
+    """Whether an acknowledgement names the lock under which its jobs were handed out."""
     return ack.token >= TOKEN_MIN and bool(ack.offsets)
 
 
 def _refusals(acks: Sequence[Ack], failures: Sequence[EncodedError | None]) -> list[LogMQError | None]:
+    """Decode the errors that the coordinator has returned for these acknowledgements."""
     return [None if one is None else _refusal(ack, error_of(one)) for ack, one in zip(acks, failures, strict=True)]
 
 

@@ -1,20 +1,23 @@
 """What operators and clients do with one queue, other than working on its jobs.
 
-admin.py            what every tool needs: a state that is up to date, and the lists that have the jobs
-reports.py          the counts, partitions, workers and problems of a queue
-listing.py          the jobs in one state
-keys.py             the exclusive keys for which the most jobs wait
-waiting.py          waits until jobs are finished or dead
-changing.py         retries and cancels jobs
-tree_retries.py     retries the failed members of a tree
-duplicates.py       what those two mean for a duplicate
-overtaking.py       whether a retry would run an event after later events of its key
-chosen_jobs.py      the jobs in some states, noted before any of them is changed
-search_logs.py      reads a queue's unfinished jobs backwards, for a search
-search_records.py   the same for the records of its jobs
-selection.py        the criteria of a search
-argument_filter.py  one of them: the exact value of an argument
-prefilter.py        rules out jobs by their bytes, so that a search decodes few
-failures.py         groups failed jobs by their causes, and sums up attempts for charts
-arguments.py        the arguments of a job as text
+admin.py              what every tool needs: a state that is up to date, and the lists that have the jobs
+reports.py            the counts, partitions, workers and problems of a queue
+listing.py            the jobs in one state
+keys.py               the exclusive keys for which the most jobs wait
+waiting.py            waits until jobs are finished or dead
+changing.py           retries and cancels jobs
+tree_retries.py       retries the failed members of a tree
+duplicates.py         what those two mean for a duplicate
+overtaking.py         whether a retry would run an event after later events of its key
+chosen_jobs.py        the jobs in some states, noted before any of them is changed
+search_logs.py        reads a log backwards for a search, a block at a time
+search_unfinished.py  does so for the unfinished jobs of a partition
+search_records.py     does so for the records of jobs that have ended
+selection.py          the criteria of a search
+argument_filter.py    one of them: the exact value of an argument
+prefilter.py          rules out jobs by their bytes, so that a search decodes few
+needle.py             the literal for which the prefilter looks
+failures.py           groups failed jobs by their causes
+task_history.py       sums up attempts for charts
+arguments.py          the arguments of a job as text
 """

@@ -13,7 +13,10 @@ from logmq.wire.jobs import JobId, JobState
 
 async def sync_topics(queues: Sequence[ServedQueue]) -> None:
     """Let these queues see all acknowledged messages, with at most one sync. Raises: Unavailable."""
-    if not queues or not (logs := queues[0].queue.context.logs).has_sync_interval:
+    if not queues:
+        return
+    logs = queues[0].queue.context.logs
+    if not logs.has_sync_interval:
         return
     topics = filter(None, (logs.topics.by_name.get(one.queue.state.topic) for one in queues))
     await logs.sync_acknowledged(partition for topic in topics for partition in topic.partitions())
@@ -68,12 +71,17 @@ def lists_of(served: ServedQueue, index: int, states: Collection[JobState]) -> l
     jobs = served.queue.state.partitions[index]
     unstable = unstable_jobs(served, index)
     lists: list[Jobs] = []
-    lists += [*jobs.due, unstable.ready] if JobState.READY in states else []
-    lists += [jobs.delayed, jobs.gated, unstable.delayed] if JobState.DELAYED in states else []
-    lists += jobs.dead.values() if JobState.DEAD in states else []
+    if JobState.READY in states:
+        lists += [*jobs.due, unstable.ready]
+    if JobState.DELAYED in states:
+        lists += [jobs.delayed, jobs.gated, unstable.delayed]
+    if JobState.DEAD in states:
+        lists += jobs.dead.values()
     return lists
 
 
 def unstable_jobs(served: ServedQueue, index: int) -> UnstableJobs:
     """The jobs of a partition that are behind an open transaction."""
-    return (None if served.queue.awaits_topic else served.intake.unstable.jobs(index)) or UnstableJobs(0)
+    if served.queue.awaits_topic:
+        return UnstableJobs(0)
+    return served.intake.unstable.jobs(index) or UnstableJobs(0)

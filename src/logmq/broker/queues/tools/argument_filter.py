@@ -43,14 +43,15 @@ class ArgumentFilter(NamedTuple):
         try:
             found: Any = _arguments_of(shown)
             for step in self.path:
-                found = found[int(step) if isinstance(found, list) else step]
+                key = int(step) if isinstance(found, list) else step
+                found = found[key]
             return _are_equal(found, self.value)
         except ValueError, LookupError, TypeError, RecursionError:  # the message can be anything
             return False
 
 
 def _arguments_of(message: BatchRecord) -> object:
-    """Each by its name and by its position."""
+    """A call's arguments, each under its name and under its position. Any other message is returned as parsed JSON."""
     data = message.value or b""
     if message.headers and call_in(message.headers) is not None:
         args, kwargs, _ = json.loads(with_plain_uuids(data.decode()))
@@ -60,7 +61,8 @@ def _arguments_of(message: BatchRecord) -> object:
         value = msgspec.json.decode(data)
     except msgspec.DecodeError:  # Django allows NaN
         value = json.loads(data.decode())
-    if not isinstance(value, dict) or "task" not in value or value.keys().isdisjoint({"args", "kwargs"}):
+    is_call = isinstance(value, dict) and "task" in value and ("args" in value or "kwargs" in value)
+    if not is_call:
         return value
     args = value.get("args", [])
     named = dict(zip(value.get("names") or [], args, strict=False))
@@ -72,7 +74,7 @@ def _by_position(args: list[object]) -> dict[str, object]:
 
 
 def _are_equal(one: Any, other: Any) -> bool:
-    """In JSON, unlike in Python, `true` is not 1."""
+    """Whether two JSON values are equal. In JSON, unlike in Python, `true` is not 1."""
     if one != other:
         return False
     if isinstance(one, list):

@@ -34,7 +34,8 @@ _decode_call = msgspec.json.Decoder(_Call).decode
 
 def arguments_of(message: BatchRecord, announced: SecretParameters) -> list[str]:
     """The text of each argument, with secrets masked. A message that is not a call has its value as the only one."""
-    if (described := arguments_in(message.headers)) is not None:
+    described = arguments_in(message.headers)
+    if described is not None:
         return described
 
     value = masked(message, announced).value or b""
@@ -50,9 +51,13 @@ def arguments_of(message: BatchRecord, announced: SecretParameters) -> list[str]
 
 
 def unshortened_arguments(message: BatchRecord | None) -> list[str]:
-    """What a search matches besides: the arguments of a Celery task without secrets, if Celery has shortened them."""
-    arguments = None if message is None else whole_arguments_in(message.headers, message.value or b"")
-    return [] if arguments is None else list(map(with_plain_uuids, _texts_of(*arguments)))
+    """The whole arguments of a Celery task without secrets, if Celery has shortened them. Searches match these too."""
+    if message is None:
+        return []
+    arguments = whole_arguments_in(message.headers, message.value or b"")
+    if arguments is None:
+        return []
+    return [with_plain_uuids(text) for text in _texts_of(*arguments)]
 
 
 def _texts_of(args: list[Raw], kwargs: dict[str, Raw]) -> list[str]:
@@ -63,7 +68,8 @@ def _texts_of(args: list[Raw], kwargs: dict[str, Raw]) -> list[str]:
 
 def shown(arguments: list[str]) -> str:
     """The arguments on one line. Each is shortened, so that a large one does not hide those behind it."""
-    return _shortened(", ".join([_shortened(one, _ARGUMENT_SHOWN_LENGTH) for one in arguments]), _SHOWN_LENGTH)
+    parts = [_shortened(argument, _ARGUMENT_SHOWN_LENGTH) for argument in arguments]
+    return _shortened(", ".join(parts), _SHOWN_LENGTH)
 
 
 def _shortened(text: str, length_max: int) -> str:
@@ -77,5 +83,7 @@ def _readable(data: bytes | Raw) -> str:
 
 
 def _spelled_out(escapes: re.Match[str]) -> str:
+    """The characters that some escapes of JSON stand for, unless those cannot be printed or need their escapes."""
     text: str = json.loads(f'"{escapes[0]}"')
-    return text if text.isprintable() and not {"\\", '"'} & set(text) else escapes[0]
+    needs_escapes = not text.isprintable() or "\\" in text or '"' in text
+    return escapes[0] if needs_escapes else text

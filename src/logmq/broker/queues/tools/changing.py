@@ -2,8 +2,9 @@
 
 import asyncio
 from collections.abc import Callable, Collection
-from itertools import groupby, starmap
+from itertools import groupby
 from operator import attrgetter
+from typing import NamedTuple
 
 from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue
 from logmq.broker.queues.intake.unstable import UnstableJobs
@@ -16,7 +17,21 @@ from logmq.errors import JobFinished, UnknownJob, WrongJobState
 from logmq.limits import JOBS_CANCELLED_WITH_RECORDS_MAX
 from logmq.wire.jobs import JobId, JobState
 
-_RETRIED, _CANCELLED = "retried", "cancelled"
+_RETRIED = "retried"
+_CANCELLED = "cancelled"
+
+
+class _Request(NamedTuple):
+    """A request to retry or to cancel jobs. `retry` explains the fields."""
+
+    action: str
+    """`_RETRIED` or `_CANCELLED`, as error messages say it."""
+    change: Callable[[ServedQueue, int, list[int]], None]
+    """Changes the jobs at some offsets of a partition."""
+    ids: list[JobId] | None
+    states: Collection[JobState]
+    skips_others: bool
+    are_waiting: bool | None
 
 
 async def retry(
@@ -37,7 +52,8 @@ async def retry(
     """
     await bring_up_to_date(served, reads_ahead=_may_be_unread(served, ids, states))
     change = _start_afresh if is_fresh else make_ready
-    return await _change(served, ids, states, _RETRIED, change, skips_others, are_waiting)
+    request = _Request(_RETRIED, change, ids, states, skips_others=skips_others, are_waiting=are_waiting)
+    return await _change(served, request)
 
 
 def _may_be_unread(served: ServedQueue, ids: list[JobId] | None, states: Collection[JobState]) -> bool:
@@ -61,16 +77,21 @@ def make_ready(served: ServedQueue, index: int, offsets: list[int]) -> None:
     ready = Columns()
     gated = Columns()
     for offset in offsets:
-        if (entry := jobs.gated.get(offset)) is not None:
-            _, due_ms, tried = entry
-            if due_ms > now_ms:  # one that is due already keeps its place behind its key
-                gated.append(offset, now_ms, tried)
+        gated_entry = jobs.gated.get(offset)
+        if gated_entry is not None:
+            _, due_ms, attempts = gated_entry
+            if due_ms > now_ms:  # a job that is due already keeps its place behind its key
+                gated.append(offset, now_ms, attempts)
         elif offset in jobs.failed:
-            (gated if jobs.conditional.get(offset) else ready).append(offset, now_ms)
-        elif (used := jobs.delayed.attempts_of(offset)) is not None:
-            ready.append(offset, now_ms, used)
+            target = gated if jobs.conditional.get(offset) else ready
+            target.append(offset, now_ms)
+        else:
+            used_attempts = jobs.delayed.attempts_of(offset)
+            if used_attempts is not None:
+                ready.append(offset, now_ms, used_attempts)
 
-    if failed := [offset for offset in gated.offsets if offset in jobs.failed]:
+    failed = [offset for offset in gated.offsets if offset in jobs.failed]
+    if failed:
         queue.apply(FactsSet(queue.state.number, index, {"early_retries": pack_run(failed, now_ms)}))
     _revive(queue, index, offsets, now_ms)
     queue.apply(Requeued(queue.state.number, index, ready.pack(), is_delayed=False))
@@ -79,6 +100,7 @@ def make_ready(served: ServedQueue, index: int, offsets: list[int]) -> None:
 
 
 def _revive(queue: Queue, index: int, offsets: list[int], now_ms: int) -> None:
+    """Bring those of these jobs back into their queue that are in a dead-letter topic."""
     for destination, dead in list(queue.state.partitions[index].dead.items()):
         revived = Columns.of(filter(None, map(dead.get, offsets)))
         if revived.offsets:
@@ -101,7 +123,8 @@ async def cancel(
     is_everything = ids is None and JobState.READY in states and JobState.DELAYED in states and are_waiting is None
     if is_everything and not _records_all_cancellations(served):
         count = await _purge(served)
-    count += await _change(served, ids, states, _CANCELLED, _drop, skips_others, are_waiting)
+    request = _Request(_CANCELLED, _drop, ids, states, skips_others=skips_others, are_waiting=are_waiting)
+    count += await _change(served, request)
     if skips_others and ids and count < len(ids):  # an earlier step of the request may have cancelled their parents
         return max(count, sum([id in served.queue.cancelled for id in ids]))
     return count
@@ -134,7 +157,8 @@ async def _purge(served: ServedQueue) -> int:
     async with intake.lock:
         count = await _drop_revived(served)
         topic = queue.topic()
-        ends = {one.index: intake.backlog.end_of(queue.context.logs.records.bounds(one)) for one in topic.partitions()}
+        records = queue.context.logs.records
+        ends = {partition.index: intake.backlog.end_of(records.bounds(partition)) for partition in topic.partitions()}
         unread_counts = {index: intake.backlog.count(topic, index) for index in ends}  # more may arrive in the search
         await queue.gate.give_up_unread(queue, ends)
         for index, end in ends.items():
@@ -163,83 +187,78 @@ async def _drop_revived(served: ServedQueue) -> int:
     return count
 
 
-def _last_offsets(
-    served: ServedQueue, ids: list[JobId] | None, states: Collection[JobState], action: str
-) -> dict[int, int]:
-    """For each partition, the offset up to which the queue has to know the messages before it changes these jobs."""
+def _last_offsets(served: ServedQueue, request: _Request) -> dict[int, int]:
+    """For each partition, the offset up to which the queue has to read its topic before it changes the jobs."""
     indexes = range(served.queue.topic().partition_count)
-    if ids is not None:
+    last_offsets = {}
+    if request.ids is not None:
         partitions = served.queue.state.partitions
-        return {
-            index: offset
-            for index, offset in sorted(ids)
-            if index in indexes and not partitions[index].has_read(offset)
-        }
-    if set(states) == {JobState.DEAD} or (action == _RETRIED and not served.queue.state.has_priorities):
+        for index, offset in sorted(request.ids):
+            if index in indexes and not partitions[index].has_read(offset):
+                last_offsets[index] = offset
+        return last_offsets
+
+    if set(request.states) == {JobState.DEAD}:
         return {}
-    intake = served.intake
-    ends = {index: bounds.high_watermark for index in indexes if (bounds := intake.backlog.bounds(index))}
-    return {
-        index: end - 1
-        for index, end in ends.items()
-        if JobState.READY in states or intake.may_have_unread_delays(index, end)
-    }
+    if request.action == _RETRIED and not served.queue.state.has_priorities:
+        return {}
+    for index in indexes:
+        bounds = served.intake.backlog.bounds(index)
+        if not bounds:
+            continue
+        if JobState.READY in request.states or served.intake.may_have_unread_delays(index, bounds.high_watermark):
+            last_offsets[index] = bounds.high_watermark - 1
+    return last_offsets
 
 
-async def _change(
-    served: ServedQueue,
-    ids: list[JobId] | None,
-    states: Collection[JobState],
-    action: str,
-    change: Callable[[ServedQueue, int, list[int]], None],
-    skips_others: bool,
-    are_waiting: bool | None,
-) -> int:
-    """Apply `change` to these jobs at once, or to all in `states` step by step. Returns their number."""
+async def _change(served: ServedQueue, request: _Request) -> int:
+    """Change the named jobs at once, or all jobs in the request's states step by step. Returns their number."""
     intake = served.intake
-    count = 0
-    for index, named in groupby(sorted(ids or []), attrgetter("partition")):
+    for index, named in groupby(sorted(request.ids or []), attrgetter("partition")):
         if 0 <= index < served.queue.topic().partition_count:
             await intake.read_jobs(index, [id.offset for id in named])
-    lasts = _last_offsets(served, ids, states, action)
-    chosen = ChosenJobs(served, states, JOBS_PER_STEP, is_retry=action == _RETRIED, are_waiting=are_waiting)
-    while True:  # again if a transaction has ended meanwhile, and the jobs behind it have yet to be read
-        for index, offset in lasts.items():
+    last_offsets = _last_offsets(served, request)
+    is_retry = request.action == _RETRIED
+    chosen = ChosenJobs(served, request.states, JOBS_PER_STEP, is_retry=is_retry, are_waiting=request.are_waiting)
+
+    count = 0
+    while True:
+        for index, offset in last_offsets.items():
             await intake.read_through(index, offset)
-        if are_waiting is not None:  # until the gate has looked at a job with conditions, that job seems to wait
+        if request.are_waiting is not None:  # until the gate has examined a job with conditions, that job seems to wait
             await served.queue.gate.catch_up(served.queue)
+
         async with intake.lock, served.dead_letters.lock:
             served.queue.topic()
-            if ids is None:
-                count += await _change_all(served, chosen, change)
-            if not any(starmap(intake.can_read, lasts.items())):
-                for index, offsets in _named(served, ids or [], states, action, skips_others).items():
-                    change(served, index, offsets)
-                    count += len(offsets)
-                served.queue.wake()
-                return count + chosen.cancelled_with_parents_count
+            if request.ids is None:
+                count += await _change_all(served, chosen, request)
+            if any(intake.can_read(index, offset) for index, offset in last_offsets.items()):
+                continue  # a transaction has ended meanwhile, and the jobs behind it have yet to be read
+
+            for index, offsets in _named(served, request).items():
+                request.change(served, index, offsets)
+                count += len(offsets)
+            served.queue.wake()
+            return count + chosen.cancelled_with_parents_count
 
 
-async def _change_all(
-    served: ServedQueue, chosen: ChosenJobs, change: Callable[[ServedQueue, int, list[int]], None]
-) -> int:
+async def _change_all(served: ServedQueue, chosen: ChosenJobs, request: _Request) -> int:
+    """Change the chosen jobs step by step, and return their number."""
     count = 0
     with served.queue.gate.gathering(served.queue):
         async for index, offsets in chosen.steps():
-            change(served, index, offsets)
+            request.change(served, index, offsets)
             count += len(offsets)
     return count
 
 
-def _named(
-    served: ServedQueue, ids: list[JobId], states: Collection[JobState], action: str, skips_others: bool
-) -> dict[int, list[int]]:
-    """The offsets of these jobs by partition. Raises: as `_check_named`, unless it `skips_others`."""
+def _named(served: ServedQueue, request: _Request) -> dict[int, list[int]]:
+    """The offsets of the jobs that a request names, by partition. Raises: as `_may_change`."""
     named = dict[int, list[int]]()
-    for index, of_partition in groupby(sorted(set(ids)), attrgetter("partition")):
+    for index, of_partition in groupby(sorted(set(request.ids or [])), attrgetter("partition")):
         offsets = [id.offset for id in of_partition]
-        if not _are_waiting_in(served, index, offsets, states):  # which saves a lookup for each
-            offsets = [one for one in offsets if _may_change(served, JobId(index, one), states, action, skips_others)]
+        if not _are_waiting_in(served, index, offsets, request.states):  # which saves a lookup for each
+            offsets = [offset for offset in offsets if _may_change(served, JobId(index, offset), request)]
         if offsets:
             named[index] = offsets
     return named
@@ -247,17 +266,21 @@ def _named(
 
 def _are_waiting_in(served: ServedQueue, index: int, offsets: list[int], states: Collection[JobState]) -> bool:
     """Whether all these jobs are ready, or all are delayed, and that is among the `states`."""
-    if (jobs := served.queue.state.partitions.get(index)) is None:
+    jobs = served.queue.state.partitions.get(index)
+    if jobs is None:
         return False
-    lists = [one for state, one in [(JobState.READY, jobs.ready), (JobState.DELAYED, jobs.delayed)] if state in states]
-    return any(one.offsets_in(offsets[0], NEVER, len(offsets)) == offsets for one in lists)
+    for state, job_list in (JobState.READY, jobs.ready), (JobState.DELAYED, jobs.delayed):
+        if state in states and job_list.offsets_in(offsets[0], NEVER, len(offsets)) == offsets:
+            return True
+    return False
 
 
-def _may_change(served: ServedQueue, id: JobId, states: Collection[JobState], action: str, skips_others: bool) -> bool:
+def _may_change(served: ServedQueue, id: JobId, request: _Request) -> bool:
+    """Whether a job can be changed. Unless the request `skips_others`, this raises as `_check_named` if it cannot."""
     try:
-        _check_named(served, id, states, action)
+        _check_named(served, id, request.states, request.action)
     except UnknownJob, JobFinished, WrongJobState:
-        if not skips_others:
+        if not request.skips_others:
             raise
         return False
     return True
@@ -273,7 +296,8 @@ def _check_named(served: ServedQueue, id: JobId, states: Collection[JobState], a
     if jobs.has_read(id.offset) or jobs.cancelled.get(id.offset):
         state = jobs.state_of(id.offset)
     else:
-        state = _unstable_state(served.intake.unstable.jobs(id.partition) or UnstableJobs(0), id.offset, job, action)
+        unstable = served.intake.unstable.jobs(id.partition) or UnstableJobs(0)
+        state = _unstable_state(unstable, id.offset, job, action)
     if state is None:
         raise JobFinished(job)
     if state not in states:
@@ -286,7 +310,8 @@ def _unstable_state(unstable: UnstableJobs, offset: int, job: str, action: str) 
     """The state of a job that the queue has not read. Raises: UnknownJob, WrongJobState."""
     if any(one.state_of(offset) for one in unstable.undecided.values()):
         raise WrongJobState(job, "part of an open transaction", action)
-    if (state := unstable.state_of(offset)) is None:
+    state = unstable.state_of(offset)
+    if state is None:
         raise UnknownJob(f"there is no {job}")
     if action == _RETRIED:
         raise WrongJobState(job, "behind an open transaction", action)

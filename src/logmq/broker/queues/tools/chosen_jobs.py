@@ -21,7 +21,9 @@ from logmq.wire.jobs import JobId, JobState
 
 def changeable_states(chosen: Collection[JobState], *, is_retry: bool) -> set[JobState]:
     """The states in which a chosen job is still changed. Cancelling one delayed job can make another ready."""
-    return {*chosen, JobState.READY} if JobState.DELAYED in chosen and not is_retry else set(chosen)
+    if JobState.DELAYED in chosen and not is_retry:
+        return {*chosen, JobState.READY}
+    return set(chosen)
 
 
 class ChosenJobs:
@@ -62,7 +64,8 @@ class ChosenJobs:
             for _, index, offset in step:
                 by_partition[index].append(offset)
             for index, offsets in sorted(by_partition.items()):
-                if changeable := self._still_changeable(index, sorted(set(offsets))):
+                changeable = self._still_changeable(index, sorted(set(offsets)))
+                if changeable:
                     yield index, changeable
             queue.wake()
             await asyncio.sleep(0)
@@ -93,7 +96,7 @@ class ChosenJobs:
         return zip(times_ms, repeat(index), offsets)
 
     def _offsets(self, index: int) -> Iterator[list[int]]:
-        """The queue may change between two lists."""
+        """Yield the offsets of a partition's jobs in the chosen states, in steps. The queue may change between them."""
         jobs = self._served.queue.state.partitions[index]
         count = self._step_count
         for start, end in self._unread.get(index, [Range(0, NEVER)]):
@@ -101,14 +104,17 @@ class ChosenJobs:
             stop = min(end, jobs.cursor) if self._is_retry else end
             while position < stop:
                 lists = lists_of(self._served, index, self._states)
-                if not (some := sorted(chain(*[one.offsets_in(position, stop, count) for one in lists]))[:count]):
+                of_lists = [job_list.offsets_in(position, stop, count) for job_list in lists]
+                some = sorted(chain(*of_lists))[:count]
+                if not some:
                     break
                 yield some
                 position = some[-1] + 1
 
             if JobState.DEAD in self._states:
                 failed = sorted([offset for offset in jobs.failed if start <= offset < end])
-                yield from (failed[at : at + count] for at in range(0, len(failed), count))
+                for first in range(0, len(failed), count):
+                    yield failed[first : first + count]
 
     def _filtered(self, index: int, offsets: list[int]) -> list[int]:
         """These jobs, without the delayed ones that `are_waiting` leaves out."""
@@ -126,6 +132,7 @@ class ChosenJobs:
         return [offset for offset in offsets if offset in waiting or offset not in delayed]
 
     def _still_changeable(self, index: int, offsets: list[int]) -> list[int]:
+        """Those of these chosen jobs that are still in a state in which they can be changed."""
         state = self._served.queue.state
         states = changeable_states(self._states, is_retry=self._is_retry)
         lists = lists_of(self._served, index, states)
@@ -138,14 +145,15 @@ class ChosenJobs:
             cancelled = jobs.cancellations.get_many(offsets).offsets
             self.cancelled_with_parents_count += sum([jobs.state_of(one) is None for one in cancelled])
 
-        moving = set(state.move.offsets if state.move is not None and state.move.partition == index else ())
-        return [
-            one for one in offsets if (jobs.state_of(one) or unstable.state_of(one)) in states and one not in moving
-        ]
+        moving = set[int]()  # on their way to the dead-letter topic
+        if state.move is not None and state.move.partition == index:
+            moving.update(state.move.offsets)
+        in_states = [one for one in offsets if (jobs.state_of(one) or unstable.state_of(one)) in states]
+        return [offset for offset in in_states if offset not in moving]
 
 
 def _gated_since_ms(jobs: PartitionState, offsets: list[int], now_ms: int) -> dict[int, int]:
-    """Since when those of these jobs wait that wait for parents or for a key."""
+    """For each of these jobs that waits for its parents or for a key, the time since which it has waited."""
     gated = jobs.gated.get_many(offsets)
     arrivals = jobs.conditional.get_many(gated.offsets.tolist())
     return {offset: time_ms for offset, time_ms, _ in chain(gated.entries(), arrivals.entries()) if time_ms <= now_ms}

@@ -32,7 +32,8 @@ class _Duplicate(NamedTuple):
 
 async def refuse_to_cancel(queues: Sequence[ServedQueue], served: ServedQueue, ids: list[JobId]) -> None:
     """Raise JobFinished for the first of these jobs that is finished, if there is one."""
-    if finished := _finished(served, ids):
+    finished = _finished(served, ids)
+    if finished:
         duplicate = await _duplicate(queues, served, finished[0])
         can_be_cancelled = duplicate.original.job.state is not None
         raise duplicate.refusal("; cancel that job to cancel the work for all its calls" if can_be_cancelled else "")
@@ -69,6 +70,7 @@ async def jobs_to_retry(
 
 
 def _finished(served: ServedQueue, ids: list[JobId]) -> list[JobId]:
+    """Those of these jobs that have left their queue, in ascending order."""
     partitions = served.queue.state.partitions
     read = [id for id in sorted(ids) if id.partition in partitions and partitions[id.partition].has_read(id.offset)]
     return [id for id in read if partitions[id.partition].state_of(id.offset) is None]

@@ -1,16 +1,15 @@
-"""Sums up the failed jobs and the activity of several queues: groups of failures, releases, and charts."""
+"""Groups the failed jobs and attempts of several queues by their causes."""
 
 from collections import Counter, defaultdict
 from collections.abc import Sequence
-from contextlib import suppress
 from heapq import nlargest
 from operator import attrgetter
 from typing import NamedTuple
 
 from logmq.broker.queues.lookup.by_id import find_job
-from logmq.broker.queues.records.activity import DAY_MS, HALF_HOUR_MS, HOUR_MS, MINUTE_MS
+from logmq.broker.queues.records.activity import HOUR_MS
 from logmq.broker.queues.serving.served import ServedQueue
-from logmq.broker.queues.state.summary import Cell, Fate, Kind, Slot
+from logmq.broker.queues.state.summary import Cell, Fate, Kind
 from logmq.broker.queues.tools.arguments import arguments_of, shown
 from logmq.errors import Damaged, UnknownJob
 from logmq.limits import FAILURE_GROUPS_LISTED_MAX, RELEASES_LISTED_MAX
@@ -22,13 +21,10 @@ from logmq.wire.http.tasks import (
     FailuresQuery,
     FoundJob,
     ReleaseCount,
-    ReleaseLine,
-    TaskHistory,
-    TaskSeries,
     queue_name,
 )
 from logmq.wire.job_records import JobRecord
-from logmq.wire.jobs import JobId
+from logmq.wire.jobs import JobId, JobReport
 
 _EXAMPLES_PER_TURN = 5
 
@@ -88,7 +84,7 @@ class _Origins:
             self._releases_by_id[id].add(None if kind.has_older else kind.release)
 
     def new_in(self, id: str) -> str | None:
-        """None if it may be as old as the oldest release."""
+        """The release in which a cause or a chain has first appeared; None if it may be as old as all releases."""
         releases = self._releases_by_id[id]
         if None in releases or not releases:
             return None
@@ -111,7 +107,8 @@ class _Grouping:
         async for tally in summaries.failed.tallies(self._query.since_ms, summaries.expired_ms()):
             is_failed = tally.fate != "retrying"
             if self._matches(served, tally.kind) and (is_failed or self._query.attempts):
-                group = self._add(_Latest(True, tally.last_ms, tally.last, tally.kind, served), tally.first_ms)
+                latest = _Latest(has_job=True, time_ms=tally.last_ms, id=tally.last, kind=tally.kind, served=served)
+                group = self._add(latest, tally.first_ms)
                 group.jobs[tally.fate] += tally.size
                 group.releases[tally.kind.release] += tally.size
                 if is_failed:
@@ -132,7 +129,8 @@ class _Grouping:
             its_cells = failed[kind.chain.id, kind.release]
             if its_cells and self._query.attempts and self._matches(served, kind):
                 first_ms = max(since_ms, min([cell.first_ms for cell in its_cells]))
-                group = self._add(_Latest(False, kind.last_ms, kind.last, kind, served), first_ms)
+                latest = _Latest(has_job=False, time_ms=kind.last_ms, id=kind.last, kind=kind, served=served)
+                group = self._add(latest, first_ms)
                 group.attempt_count += sum([cell.failure_count for cell in its_cells])
                 group.lost_prefetch_count += sum([cell.lost_prefetch_count for cell in its_cells])
                 group.failed_batch_count += sum([cell.failed_batch_count for cell in its_cells])
@@ -142,6 +140,7 @@ class _Grouping:
         return has_task and self._query.release in {None, kind.release}
 
     def _add(self, latest: _Latest, first_ms: int) -> _Group:
+        """Add a failure to the group of its cause, or of its chain if the query is for attempts. Returns that group."""
         id = latest.kind.chain.id if self._query.attempts else latest.kind.cause.id
         if id not in self.groups:
             self.groups[id] = _Group(id, latest)
@@ -203,102 +202,49 @@ def _most_common(releases: Counter[str | None]) -> list[ReleaseCount]:
 async def _example(latest: _Latest) -> FoundJob | None:
     """The job that failed last, with the error of that attempt, if it can be read."""
     served = latest.served
-    with suppress(UnknownJob, Damaged):
+    try:
         job = await find_job(served, latest.id)
-        record = job.ended or JobRecord(str(job.id), "failed", latest.time_ms, attempts=job.attempts, error=job.error)
-        if not (latest.has_job and record.error):
-            history = [*await served.results.history(latest.id, job.record), record]
-            if alike := [one for one in history if _has_kind(one, latest.kind)]:
-                record = alike[-1]
-            elif not latest.has_job:
-                return None
+        record = await _failed_attempt(latest, job)
+    except UnknownJob, Damaged:
+        return None
+    if record is None:
+        return None
 
-        task, uuid = job.identity()
-        return FoundJob(
-            id=str(job.id),
-            uuid=uuid,
-            task=task,
-            queue=_name_of(served),
-            topic=served.queue.state.topic,
-            state=job.word,
-            time_ms=latest.time_ms,
-            arguments=None if job.record is None else shown(arguments_of(job.record, served.secret_parameters)),
-            attempts=record.attempts,
-            worker=record.worker,
-            error=record.error,
-            ended=job.ended,
-        )
-    return None
+    task, uuid = job.identity()
+    return FoundJob(
+        id=str(job.id),
+        uuid=uuid,
+        task=task,
+        queue=_name_of(served),
+        topic=served.queue.state.topic,
+        state=job.word,
+        time_ms=latest.time_ms,
+        arguments=None if job.record is None else shown(arguments_of(job.record, served.secret_parameters)),
+        attempts=record.attempts,
+        worker=record.worker,
+        error=record.error,
+        ended=job.ended,
+    )
+
+
+async def _failed_attempt(latest: _Latest, job: JobReport) -> JobRecord | None:
+    """The record of the attempt in which a job had this failure. The job may have gone on since. Raises: Damaged."""
+    current = job.ended or JobRecord(str(job.id), "failed", latest.time_ms, attempts=job.attempts, error=job.error)
+    if latest.has_job and current.error:
+        return current
+
+    history = [*await latest.served.results.history(latest.id, job.record), current]
+    alike = [record for record in history if _has_kind(record, latest.kind)]
+    if alike:
+        return alike[-1]
+    return current if latest.has_job else None
 
 
 def _has_kind(record: JobRecord, kind: Kind) -> bool:
+    """Whether the error in a record has the same chain of causes as this kind of failure."""
     error = record.error or ""
     return chain_of(cause_of(kind.cause.task, error), error).id == kind.chain.id
 
 
 def _name_of(served: ServedQueue) -> str:
     return queue_name(served.queue.state.group, served.queue.state.topic)
-
-
-# -- activity ----------------------------------------------------------------------------------------------------------
-
-
-class _Series:
-    """The cells of the intervals that end with the current one."""
-
-    def __init__(self, now_ms: int, span_ms: int, interval_ms: int) -> None:
-        self._start_ms = now_ms - now_ms % interval_ms + interval_ms - span_ms
-        self._interval_ms = interval_ms
-        self._cells: list[list[Cell]] = [[] for _ in range(span_ms // interval_ms)]
-
-    def add(self, start_ms: int, cell: Cell) -> None:
-        if 0 <= (number := (start_ms - self._start_ms) // self._interval_ms) < len(self._cells):
-            self._cells[number].append(cell)
-
-    def report(self) -> TaskSeries:
-        cells = list(map(Cell.total, self._cells))
-        return TaskSeries(
-            start_ms=self._start_ms,
-            interval_ms=self._interval_ms,
-            done=[cell.outcomes.get("done", 0) for cell in cells],
-            retried=[cell.retry_count for cell in cells],
-            failed=[cell.outcomes.get("failed", 0) for cell in cells],
-            mean_ms=list(map(_mean_ms, cells)),
-            max_ms=[cell.running.max_ms if any(cell.running.counts) else None for cell in cells],
-        )
-
-
-async def task_history(queues: Sequence[ServedQueue], task: str | None, now_ms: int) -> TaskHistory:
-    """The attempts of one task, or of all, by time and by release."""
-    hour = _Series(now_ms, HOUR_MS, MINUTE_MS)
-    day = _Series(now_ms, DAY_MS, HALF_HOUR_MS)
-    by_release = defaultdict[str, list[Cell]](list)
-    is_counting = any(served.results.summaries.is_counting for served in queues)
-    for served in queues:
-        async for start_ms, cells in served.results.summaries.activity.intervals(task):
-            for release, cell in _by_release(cells).items():
-                hour.add(start_ms, cell)
-                day.add(start_ms, cell)
-                if release is not None:
-                    by_release[release].append(cell)
-
-    lines = [_release_line(release, Cell.total(cells)) async for release, cells in in_turns(by_release.items())]
-    releases = nlargest(RELEASES_LISTED_MAX, lines, key=attrgetter("first_ms"))
-    return TaskHistory(hour.report(), day.report(), releases, is_counting)
-
-
-def _by_release(cells: dict[Slot, Cell]) -> dict[str | None, Cell]:
-    alike = defaultdict[str | None, list[Cell]](list)
-    for slot, cell in cells.items():
-        alike[slot.release].append(cell)
-    return {release: Cell.total(some) for release, some in alike.items()}
-
-
-def _release_line(release: str, cell: Cell) -> ReleaseLine:
-    done, failed = cell.outcomes.get("done", 0), cell.outcomes.get("failed", 0)
-    return ReleaseLine(release, cell.first_ms, cell.last_ms, done, cell.retry_count, failed, _mean_ms(cell))
-
-
-def _mean_ms(cell: Cell) -> float | None:
-    count = sum(cell.running.counts)
-    return round(cell.running.sum_ms / count, 1) if count else None

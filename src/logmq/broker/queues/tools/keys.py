@@ -41,8 +41,8 @@ async def busiest_keys(served: ServedQueue, count_max: int) -> KeyList:
         limit = keys_of_job(queue, key.first, message).limit
         if limit is not None and limit.key == key.hash:
             line = _with_limit(line, limit, queue.settings.limit_overrides.get(limit.name))
-            if line.waits_for == "rate" and (interval_s := queue.gate.rates.last_interval_s(key.hash)):
-                line = _with_interval(line, interval_s)
+            if line.waits_for == "rate":
+                line = _with_interval(line, queue.gate.rates.last_interval_s(key.hash))
         lines.append(line)
 
     queue.topic()  # a queue that was closed meanwhile has forgotten its jobs
@@ -63,7 +63,9 @@ def _with_limit(line: KeyLine, limit: JobLimit, override: LimitOverride | None) 
     )
 
 
-def _with_interval(line: KeyLine, interval_s: float) -> KeyLine:
+def _with_interval(line: KeyLine, interval_s: float | None) -> KeyLine:
     """Show the rate of the key's last start, if the key's first job has another rate."""
+    if not interval_s:
+        return line
     is_own = line.rate is not None and isclose(line.rate, 1 / interval_s, rel_tol=_RATE_TOLERANCE)
     return line if is_own else replace(line, rate=1 / interval_s)

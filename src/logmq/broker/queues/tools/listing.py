@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from heapq import merge
 from itertools import islice
-from operator import attrgetter, itemgetter
+from operator import attrgetter
 
 from logmq.broker.consuming.records import size_of
 from logmq.broker.queues.core.queue import Queue
@@ -35,20 +35,23 @@ async def list_jobs(
     Among the delayed jobs, `are_waiting` selects either those that wait for a key or a parent, or the others.
     """
     await bring_up_to_date(served)
-    first, start = (0, 0) if after is None else (after.partition, after.offset + 1)
+    first = JobId(0, 0) if after is None else JobId(after.partition, after.offset + 1)
     listed: list[JobReport] = []
-    for index in range(first, served.queue.topic().partition_count):
-        offset = start if index == first else 0
+    for index in range(first.partition, served.queue.topic().partition_count):
+        offset = first.offset if index == first.partition else 0
         count = count_max - len(listed)
         if state is JobState.DELAYED and are_waiting is not None:
             listed += await _delayed_page(served, JobId(index, offset), count, are_waiting=are_waiting)
         else:
             listed += await _page(served, index, state, offset, count)
+
     reports = []
     size = 0
     async for job in in_turns(listed, _LISTED_PER_STEP):
-        reports.append(await with_message(served, job))
-        size += 0 if reports[-1].record is None else size_of(reports[-1].record)
+        report = await with_message(served, job)
+        reports.append(report)
+        if report.record is not None:
+            size += size_of(report.record)
         if size >= JOBS_LISTED_SIZE_MAX:
             break
     return reports
@@ -62,9 +65,8 @@ async def _page(served: ServedQueue, index: int, state: JobState, start: int, co
         return known
     end = known[-1].id.offset if len(known) == count else NEVER
     unread = await _peek(queue, index, Range(start, end), count)
-    found = [
-        JobReport(JobId(index, offset), state, 0, time_ms) for offset, time_ms, _ in islice(unread.entries(0), count)
-    ]
+    entries = islice(unread.entries(0), count)
+    found = [JobReport(JobId(index, offset), state, attempts=0, time_ms=time_ms) for offset, time_ms, _ in entries]
     return sorted(known + found, key=attrgetter("id"))[:count]
 
 
@@ -117,6 +119,9 @@ def _in_state(served: ServedQueue, index: int, state: JobState, start: int) -> I
             yield waiting_report(served.queue, JobId(index, offset), state, time_ms, attempts)
         return
 
+    # No list has the running jobs, or the failed jobs that have no dead letter yet.
     unlisted = jobs.running if state is JobState.RUNNING else jobs.failed
-    for offset in merge(sorted([one for one in unlisted if one >= start]), map(itemgetter(0), entries)):
+    unlisted_offsets = sorted([offset for offset in unlisted if offset >= start])
+    listed_offsets = (offset for offset, _, _ in entries)
+    for offset in merge(unlisted_offsets, listed_offsets):
         yield report_of(served, JobId(index, offset))

@@ -33,8 +33,11 @@ async def check_not_overtaken(served: ServedQueue, ids: Collection[JobId] | None
         return
     search = _Search(served)
     for index, jobs in list(state.partitions.items()):
-        for offsets in _failed(jobs) if ids is None else [_failed_among(jobs, index, ids)]:
-            await search.check(index, offsets)
+        if ids is None:
+            for offsets in _failed(jobs):
+                await search.check(index, offsets)
+        else:
+            await search.check(index, _failed_among(jobs, index, ids))
 
 
 def _failed(jobs: PartitionState) -> Iterator[list[int]]:
@@ -62,7 +65,10 @@ class _Search:
     async def check(self, index: int, offsets: list[int]) -> None:
         """Check some failed jobs of a partition, in ascending order. Raises: JobOvertaken."""
         firsts: dict[bytes, JobId] = {}
-        while offsets and (keys := await self._served.dead_letters.keys(index, offsets)):
+        while offsets:
+            keys = await self._served.dead_letters.keys(index, offsets)
+            if not keys:
+                break
             for offset, key in keys.items():
                 if key is not None:
                     firsts.setdefault(key, JobId(index, offset))
@@ -105,16 +111,22 @@ class _Search:
             offset = chunk.next_offset
 
     def _check_keys(self, firsts: dict[bytes, JobId], index: int, keys: Keys) -> None:
+        """Raise JobOvertaken if one of these messages follows a failed job with its key, and has run."""
         for offset, key in keys:
             failed = firsts.get(key)
-            is_later = failed is not None and (index != failed.partition or offset > failed.offset)
-            if is_later and self._has_run(later := JobId(index, offset)):
+            if failed is None:
+                continue
+            other = JobId(index, offset)
+            is_later = index != failed.partition or offset > failed.offset
+            if is_later and self._has_run(other):
                 job = f"job {failed} of topic {self._queue.state.topic}"
-                raise JobOvertaken(f"{job} has been overtaken by job {later} with the same key, so {_REMEDY}")
+                raise JobOvertaken(f"{job} has been overtaken by job {other} with the same key, so {_REMEDY}")
 
     def _has_run(self, id: JobId) -> bool:
+        """Whether a job is running, or has ended without being cancelled."""
         jobs = self._queue.state.partitions[id.partition]
-        if (state := jobs.state_of(id.offset)) is not None:
+        state = jobs.state_of(id.offset)
+        if state is not None:
             return state is JobState.RUNNING
         return jobs.has_read(id.offset) and id not in self._queue.cancelled
 

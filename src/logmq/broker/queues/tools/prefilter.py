@@ -9,19 +9,18 @@ import re
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import suppress
 from itertools import compress
-from typing import NamedTuple
 
 import msgspec
 
 from logmq.broker.consuming.chunks import read
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.state.values import Range
-from logmq.broker.queues.tools.argument_filter import ArgumentFilter
+from logmq.broker.queues.tools.needle import Needle
 from logmq.errors import Damaged, OffsetOutOfRange
 from logmq.limits import DECOMPRESSED_SIZE_MAX, READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.records import batches
-from logmq.records.records import BatchRecord, MalformedRecord, decode
+from logmq.records.records import MalformedRecord, decode
 
 _SPAN_COUNT = 8_192
 _LETTER_SPAN_COUNT = 256
@@ -29,81 +28,11 @@ _LETTER_SPAN_COUNT = 256
 _SPANS_KEPT_MAX = 64
 _READS_MAX = 40
 """In one scan, since messages may be large."""
-_EXPONENT_MIN = 10**15
-"""From about here on, an equal float is written with an exponent."""
 
-_VERBATIM = re.compile(r"[a-z0-9_@.+-]+")
-"""Neither JSON nor the text of a call adds or drops these characters."""
-_PART_OF_UUID = re.compile(r"[0-9a-f-]+")
-_BARE_UUID = re.compile(r"[0-9a-f]{32}")
-_JOB_ID = re.compile(r"[0-9]+-[0-9]+")
 _RECORD_ID = re.compile(rb'\{"id":"((?:0|[1-9][0-9]{0,8})-(?:0|[1-9][0-9]{0,17}))","outcome"')
 _ERROR = b',"error":"'
 """The start of the error in the JSON of a `JobRecord`."""
 _STRING = re.compile(rb'(?:[^"\\]+|\\.)*')
-
-_ASCII = bytes(range(128))
-_FOLDED_TO_ASCII = (0xDF, 0x130, 0x149, 0x17F, 0x1F0, *range(0x1E96, 0x1E9B), 0x1E9E, 0x212A, *range(0xFB00, 0xFB07))
-"""The other characters whose `casefold` has ASCII letters, such as the German sharp s."""
-_FOLDED = re.compile("|".join(map(chr, _FOLDED_TO_ASCII)).encode())
-_ESCAPE = re.compile(rb"\\u([0-9a-f]{4})")
-
-
-class Needle(NamedTuple):
-    """Lower-case ASCII that is in the message of every match or, unless `is_argument`, in its error."""
-
-    text: bytes
-    is_argument: bool = False
-    number: re.Pattern[bytes] | None = None
-    """Finds the text as a number of its own, since a few digits occur in many uuids."""
-
-    @classmethod
-    def of(cls, words: Sequence[str], argument: str | None, tree: str | None = None) -> Needle | None:
-        """The best one for a search; None if it has none."""
-        value = None if argument is None else ArgumentFilter.parse(argument).value
-        if type(value) is int and abs(value) < _EXPONENT_MIN:
-            digits = b"%d" % abs(value)
-            return cls(digits, True, re.compile(rb"%s(?<!\w%s)(?![\w-])" % (digits, digits)))
-        if isinstance(value, str) and (text := _longest_literal(value.casefold())):
-            return cls(text, True)
-        if text := _longest_literal(" ".join([word for word in words if not _JOB_ID.fullmatch(word)])):
-            return cls(text)
-        return None if tree is None else cls(tree.encode(), True)
-
-    def is_in(self, data: bytes) -> bool:
-        """Whether these bytes may have it, in any spelling."""
-        if self.number is not None:
-            return self.number.search(data) is not None
-        lowered = folded = data.lower()
-        if self.text in lowered:
-            return True
-        if _ESCAPE.search(lowered):
-            folded = _ESCAPE.sub(_unescaped, lowered)
-        for letter in set(_FOLDED.findall(data.translate(None, _ASCII))):
-            folded = folded.replace(letter, letter.decode().casefold().encode())
-        return folded is not lowered and self.text in folded
-
-    def is_in_message(self, message: BatchRecord) -> bool:
-        """Whether the value or the headers of a message may contain the needle, in any spelling."""
-        return self.is_in(b" ".join([message.value or b"", *[value or b"" for _, value in message.headers]]))
-
-
-def _longest_literal(text: str) -> bytes:
-    """A uuid may be stored with or without its hyphens."""
-    literals = []
-    for run in _VERBATIM.findall(text):
-        if _BARE_UUID.fullmatch(run):
-            literals.append(run[-12:])
-        elif _PART_OF_UUID.fullmatch(run):
-            literals += run.split("-")
-        else:
-            literals.append(run)
-    longest: str = max(literals, key=len, default="")
-    return longest.encode()
-
-
-def _unescaped(escape: re.Match[bytes]) -> bytes:
-    return chr(int(escape[1], 16)).casefold().encode(errors="replace")
 
 
 class Prefilter:
@@ -121,11 +50,13 @@ class Prefilter:
         count = _SPAN_COUNT if letters is None else _LETTER_SPAN_COUNT
         found = set[int]()
         for span in {offset // count for offset in offsets}:
-            if (key := (topic.id, index, span)) not in self._candidates:
+            key = topic.id, index, span
+            if key not in self._candidates:
                 if len(self._candidates) >= _SPANS_KEPT_MAX:
                     self._candidates.clear()
                 self._candidates[key] = await self._scan(topic, index, Range(span * count, (span + 1) * count))
-            if of_span := self._candidates[key]:
+            of_span = self._candidates[key]
+            if of_span:
                 found |= of_span.intersection(offsets)
         return found
 
@@ -140,19 +71,29 @@ class Prefilter:
             if jobs or self._is_in_error(data):
                 found += self._records_of(data, jobs)
             start = end
-        return [*[offset for offset in found if offset < offsets.end], *range(start, offsets.end)], first
+        found = [offset for offset in found if offset < offsets.end]
+        unexamined = range(start, offsets.end)
+        return [*found, *unexamined], first
 
     async def _candidate_jobs(self, ids: list[bytes]) -> set[bytes]:
-        """The given jobs whose messages may have the needle. It is faster to parse all ids in one call."""
+        """Those of these job ids, such as `0-17`, whose messages may have the needle."""
+        # Parsing all ids as one JSON array is faster than parsing each.
         numbers = msgspec.json.decode(b"[%s]" % b",".join(ids).replace(b"-", b","))
-        indexes, offsets = numbers[::2], numbers[1::2]
+        indexes = numbers[::2]
+        offsets = numbers[1::2]
+
         found = set[bytes]()
-        for index in (distinct := set(indexes)):
-            of_partition = offsets if len(distinct) == 1 else list(compress(offsets, map(index.__eq__, indexes)))
-            found.update([b"%d-%d" % (index, offset) for offset in await self.candidates(index, of_partition)])
+        distinct_indexes = set(indexes)
+        for index in distinct_indexes:
+            of_partition = offsets
+            if len(distinct_indexes) > 1:
+                of_partition = list(compress(offsets, map(index.__eq__, indexes)))
+            candidates = await self.candidates(index, of_partition)
+            found.update([b"%d-%d" % (index, offset) for offset in candidates])
         return found
 
     def _is_in_error(self, records: bytes) -> bool:
+        """Whether the error of any of these undecoded records may have the needle."""
         if self.needle.is_argument:
             return False
         errors = {_STRING.match(rest)[0] for rest in records.split(_ERROR)[1:]}  # type: ignore[index]  # it always matches
@@ -172,6 +113,7 @@ class Prefilter:
                 yield from offsets
 
     async def _scan(self, topic: TopicMetadata, index: int, span: Range) -> set[int]:
+        """The offsets in a span whose messages may have the needle, including all offsets that cannot be examined."""
         start = span.start
         found = set[int]()
         async for data, end in self._chunks(topic, index, span):
@@ -181,9 +123,11 @@ class Prefilter:
         return found.union(range(start, span.end))
 
     def _offsets_with_needle(self, data: bytes) -> list[int]:
+        """The offsets of the messages in these batches that may have the needle."""
         offsets: list[int] = []
         for position, header in batches.headers(data):
-            if self.needle.is_in(batch := data[position : position + header.size]):
+            batch = data[position : position + header.size]
+            if self.needle.is_in(batch):
                 with suppress(MalformedRecord):  # then a search cannot read the messages either
                     messages = decode(batch, DECOMPRESSED_SIZE_MAX)
                     offsets += [one.offset for one in messages if self.needle.is_in_message(one)]

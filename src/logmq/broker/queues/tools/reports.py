@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from logmq.broker.queues.core.holds import problems_of
 from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.intake.unstable import UnstableJobs
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.partition_state import PartitionState
@@ -20,20 +21,19 @@ _FAILING_ATTEMPTS = 3
 def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueReport:
     """The queue as it is known now. With `lists_tasks`, it has the tasks of each worker. Raises: UnknownTopic."""
     queue = served.queue
-    topic = None if served.queue.awaits_topic else served.queue.topic()
-    indexes = range(max(queue.state.partitions, default=0) + 1 if topic is None else topic.partition_count)
+    if queue.awaits_topic:
+        topic = None
+        indexes = range(max(queue.state.partitions, default=0) + 1)
+        unread = [0] * len(indexes)
+    else:
+        topic = queue.topic()
+        indexes = range(topic.partition_count)
+        unread = [served.intake.unread_count(topic, index) for index in indexes]
     partitions = [queue.state.partitions[index] for index in indexes]
-    unread = [0 if topic is None else served.intake.unread_count(topic, index) for index in indexes]
     unstable = [unstable_jobs(served, index) for index in indexes]
-    ready = [one for index in indexes for one in lists_of(served, index, {JobState.READY})]
-    delayed = [one for index in indexes for one in lists_of(served, index, {JobState.DELAYED})]
-    timed = [one for jobs in partitions for one in (jobs.ready, jobs.blocked, *jobs.parked.values())]
-    timed += [one.ready for one in unstable]
-    oldest_ms = min([one.lowest_value() for one in timed if one.count], default=NEVER)
-    early = queue.gate.early_jobs(queue)
-    timers = [jobs.delayed for jobs in partitions] + [one.delayed for one in unstable] + early
-    due_ms = min([one.lowest_value() for one in timers])
-    not_read = [count + one.ready.count + one.delayed.count for count, one in zip(unread, unstable, strict=True)]
+
+    oldest_ms = _oldest_ready_ms(partitions, unstable)
+    due_ms = _next_due_ms(queue, partitions, unstable)
     hold_problems = [] if topic is None else problems_of(queue, topic, oldest_ms)
     workers = _workers(queue, lists_tasks)
     activity = served.results.summaries.activity
@@ -41,17 +41,14 @@ def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueRepo
     return QueueReport(
         group=queue.state.group,
         topic=queue.state.topic,
-        ready=sum([one.count for one in ready]) + sum(unread),
-        delayed=sum([one.count for one in delayed]),
+        ready=_count(served, indexes, JobState.READY) + sum(unread),
+        delayed=_count(served, indexes, JobState.DELAYED),
         running=sum([len(jobs.running) for jobs in partitions]),
         dead=sum([jobs.dead_count for jobs in partitions]),
         oldest_ready_ms=None if oldest_ms == NEVER else oldest_ms,
         next_due_ms=None if due_ms == NEVER else due_ms,
         dead_letter_topic=served.dead_letters.topic_name(),
-        partitions=[
-            PartitionProgress(index, jobs.start_offset(), jobs.waiting_count + len(jobs.running) + not_read[index])
-            for index, jobs in enumerate(partitions)
-        ],
+        partitions=[_progress(index, partitions[index], unread[index], unstable[index]) for index in indexes],
         workers=workers,
         counters=replace(queue.counters, running_counts=list(queue.counters.running_counts)),
         problems=[
@@ -77,10 +74,36 @@ def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueRepo
     )
 
 
+def _count(served: ServedQueue, indexes: range, state: JobState) -> int:
+    """The number of ready or of delayed jobs in these partitions, without the unread backlog."""
+    return sum([jobs.count for index in indexes for jobs in lists_of(served, index, {state})])
+
+
+def _oldest_ready_ms(partitions: list[PartitionState], unstable: list[UnstableJobs]) -> int:
+    """Since when the oldest ready job has been ready; NEVER if there is none."""
+    lists = [one for jobs in partitions for one in (jobs.ready, jobs.blocked, *jobs.parked.values())]
+    lists += [jobs.ready for jobs in unstable]
+    return min([one.lowest_value() for one in lists if one.count], default=NEVER)
+
+
+def _next_due_ms(queue: Queue, partitions: list[PartitionState], unstable: list[UnstableJobs]) -> int:
+    """When the next delayed job is due; NEVER if there is none."""
+    lists = [jobs.delayed for jobs in partitions] + [jobs.delayed for jobs in unstable] + queue.gate.early_jobs(queue)
+    return min([one.lowest_value() for one in lists])
+
+
+def _progress(index: int, jobs: PartitionState, unread_count: int, unstable: UnstableJobs) -> PartitionProgress:
+    """Where the unfinished jobs of a partition begin, and how many there are."""
+    read_count = jobs.waiting_count + len(jobs.running)
+    unstable_count = unstable.ready.count + unstable.delayed.count
+    return PartitionProgress(index, jobs.start_offset(), read_count + unread_count + unstable_count)
+
+
 def _stuck_jobs(queue: Queue) -> list[str]:
     """The problem that jobs keep their keys, because their threads go on after the time limit."""
     state = queue.state
-    if not (stuck := queue.runs.stuck_jobs()):
+    stuck = queue.runs.stuck_jobs()
+    if not stuck:
         return []
     first = min(stuck)
     worker = state.partitions[first.partition].running[first.offset].worker
@@ -90,6 +113,7 @@ def _stuck_jobs(queue: Queue) -> list[str]:
 
 
 def _unable_workers(workers: list[WorkerReport]) -> list[str]:
+    """The problem that workers take no jobs, if any of them reports that."""
     unable = [worker for worker in workers if worker.profile.problem]
     if not unable:
         return []
@@ -127,19 +151,18 @@ def _ready_by_priority(served: ServedQueue, partitions: list[PartitionState]) ->
 
 
 def _workers(queue: Queue, lists_tasks: bool) -> list[WorkerReport]:
+    """A queue's workers, each with the number of its running jobs and the start of the oldest."""
     counts = Counter[str]()
     since_ms: dict[str, int] = {}
     for lock in queue.state.locks():
-        for name, offsets in lock.by_worker().items() if lock.workers else ((lock.worker, lock.attempts),):
+        holders = lock.by_worker().items() if lock.workers else [(lock.worker, lock.attempts)]
+        for name, offsets in holders:
             counts[name] += len(offsets)
             if lock.started_ms < since_ms.get(name, NEVER):
                 since_ms[name] = lock.started_ms
-    return [
-        WorkerReport(
-            name,
-            counts[name],
-            since_ms.get(name),
-            profile if lists_tasks else replace(profile, tasks=None, schedules=None),
-        )
-        for name, profile in sorted(queue.workers().items())
-    ]
+
+    reports = []
+    for name, profile in sorted(queue.workers().items()):
+        shown = profile if lists_tasks else replace(profile, tasks=None, schedules=None)
+        reports.append(WorkerReport(name, counts[name], since_ms.get(name), shown))
+    return reports

@@ -76,25 +76,34 @@ class Ended(SearchedLog):
 
     async def open(self, place: Place | None) -> None:
         """Prepare to search from `place` on, or all records. The record at that place may have been moved meanwhile."""
-        if place is not None and len(place) <= len(_Unmoved._fields):
+        is_in_topic = place is not None and len(place) <= len(_Unmoved._fields)
+        if place is not None and is_in_topic:
             await self._open_topic(place[-1])
             return
 
         unmoved = await self._list_unmoved()  # before the topic is opened, which then has all earlier records
+        end = None
         if place is not None:
             last = _Unmoved(*place[: len(_Unmoved._fields)])
-            if last not in unmoved and (offset := await self._offset_of(last)) is not None:
-                await self._open_topic(offset + 1)
+            moved_to = None if last in unmoved else await self._offset_of(last)
+            if moved_to is not None:
+                await self._open_topic(moved_to + 1)
                 return
             unmoved = _up_to(unmoved, last)
+            if not unmoved:
+                end = place[-1]
 
-        await self._open_topic(None if place is None or unmoved else place[-1])
-        if unmoved and (offset := await self._offset_of(unmoved[0])) is not None:  # a move is under way
-            self._end = min(self._end, offset)
+        await self._open_topic(end)
+        if unmoved:
+            moved_to = await self._offset_of(unmoved[0])
+            if moved_to is not None:  # a move is under way, so the topic has some of these records too
+                self._end = min(self._end, moved_to)
         self._unmoved = unmoved
 
     async def _open_topic(self, end: int | None) -> None:
-        if (index := self.served.results.index()) is None:
+        """Find the range of the results topic to search. It ends at `end`, or with None at the search's last time."""
+        index = self.served.results.index()
+        if index is None:
             return
         self._topic = index.log.topic
         partition = TopicPartition(self._topic.name, 0)
@@ -108,7 +117,10 @@ class Ended(SearchedLog):
         self._end = min(NEVER if end is None else end, records.bounds(partition).high_watermark)
 
     async def _search(self, count: int) -> None:
-        await (self._search_unmoved(count) if self._unmoved else self._search_topic(count))
+        if self._unmoved:
+            await self._search_unmoved(count)
+        else:
+            await self._search_topic(count)
 
     # -- unmoved records ---------------------------------------------------------------------------------------------
 
@@ -124,16 +136,19 @@ class Ended(SearchedLog):
 
     async def _offset_of(self, record: _Unmoved) -> int | None:
         """Where a record is in the results topic; None if it is not, or cannot be read."""
-        if (index := self.served.results.index()) is None:
+        index = self.served.results.index()
+        if index is None:
             return None
         with suppress(Damaged):
             async with aclosing(index.messages_of(record.id)) as blocks:
                 async for messages in blocks:
-                    if offsets := [one.offset for one in messages if one.timestamp_ms == record.time_ms]:
+                    offsets = [one.offset for one in messages if one.timestamp_ms == record.time_ms]
+                    if offsets:
                         return max(offsets)
         return None
 
     async def _search_unmoved(self, count: int) -> None:
+        """Search the newest `count` of the unmoved records."""
         some = self._unmoved[-count:]
         del self._unmoved[-count:]
 
@@ -142,9 +157,14 @@ class Ended(SearchedLog):
             end = await last_end(self.served, id, message)
             if end is None or not self._may_match(end):
                 continue
-            if (job := self._match(end, message)) is not None and await self._is_durable(id):
+            job = self._match(end, message)
+            if job is not None and await self._is_durable(id):
                 jobs[_Unmoved(*id, end.time_ms)] = job
-        self.found.extend([((*record, self._end), jobs[record]) for record in reversed(some) if record in jobs])
+
+        for record in reversed(some):
+            if record in jobs:
+                place = *record, self._end
+                self.found.append((place, jobs[record]))
         self._reached_ms = min(self._reached_ms, some[0].time_ms)
 
     async def _is_durable(self, id: JobId) -> bool:
@@ -176,11 +196,13 @@ class Ended(SearchedLog):
         return start, offsets
 
     async def _search_topic(self, count: int) -> None:
+        """Search the next block of the results topic. Only the last record of each job counts."""
         assert self._topic is not None
         start, offsets = await self._next_records(self._topic, count)
         last: dict[JobId, tuple[int, StoredEnd]] = {}
         async for stored in self._read(self._topic, 0, offsets):
-            if (end := stored_end_of(stored)) is not None:
+            end = stored_end_of(stored)
+            if end is not None:
                 self._reached_ms = min(self._reached_ms, end.time_ms)
                 if end.is_reported:
                     self._replaced.add(end.replaced_key)
@@ -192,13 +214,14 @@ class Ended(SearchedLog):
         current = [id for id, (_, end) in last.items() if end.key not in self._replaced]
         async for id, message in self._messages_of(current):
             offset, end = last[id]
-            if (job := self._match(end, message)) is not None and await self._is_last(end, message):
+            job = self._match(end, message)
+            if job is not None and await self._is_last(end, message):
                 found.append(((offset + 1,), job))
         self.found.extend(sorted(found, key=itemgetter(0), reverse=True))
         self._end = start
 
     def _is_worth_decoding(self, header: BatchHeader, batch: bytes) -> bool:
-        """Records are JSON, so a batch that lacks the wanted outcomes or names is recognized by its bytes."""
+        """Whether a batch can have matches. Records are JSON, so its bytes show if it lacks the outcomes or names."""
         names = self._wanted.task, self._wanted.release, self._wanted.tree
         has_names = all(name is None or msgspec.json.encode(name) in batch for name in names)
         has_outcome = any(outcome.encode() in batch for outcome in self._outcomes)
@@ -209,7 +232,7 @@ class Ended(SearchedLog):
         return False
 
     async def _is_last(self, end: StoredEnd, message: BatchRecord | None) -> bool:
-        """A dead job may have been retried or cancelled since, and an acknowledged one may have been reported."""
+        """Whether a record is its job's last. A failed job may have been retried, and an acknowledged job reported."""
         assert end.record is not None
         may_be_replaced = end.record.outcome in {"failed", "acknowledged"} and not end.is_reported
         if not may_be_replaced and end.version == self.served.queue.state.version:
@@ -220,6 +243,7 @@ class Ended(SearchedLog):
     # -- matching ----------------------------------------------------------------------------------------------------
 
     def _may_match(self, end: StoredEnd) -> bool:
+        """Whether a record passes the filters that need no message."""
         record = end.record
         if record is None or record.outcome not in self._outcomes or end.time_ms <= self._expired_ms:
             return False
@@ -233,6 +257,7 @@ class Ended(SearchedLog):
         return finished_report(end.id, None, end).word
 
     def _match(self, end: StoredEnd, message: BatchRecord | None) -> FoundJob | None:
+        """The description of a job if it passes the filters that need its message or the queue's state, or None."""
         record = end.record
         assert record is not None
         announced = self.served.secret_parameters

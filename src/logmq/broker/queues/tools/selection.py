@@ -45,6 +45,7 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
 
     @property
     def _needs_end(self) -> bool:
+        """Whether it filters by the release or the cause of a failed attempt."""
         return self.release is not None or self.failures is not None
 
     def job_states(self) -> set[JobState]:
@@ -52,7 +53,9 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
         states = super().job_states()
         if self.retrying:
             return states - {JobState.DEAD}
-        return states & {JobState.DEAD} if self._needs_end else states
+        if self._needs_end:
+            return states & {JobState.DEAD}
+        return states
 
     def outcomes(self) -> set[str]:
         """The outcomes of the records that this selection finds.
@@ -104,5 +107,5 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
         if self.key is None:
             return True
         keys = keys_of_job(queue, id, message)
-        hashes = keys.exclusive, keys.line, NO_KEY if keys.limit is None else keys.limit.key
-        return self.key != NO_KEY and self.key in hashes
+        limit_key = NO_KEY if keys.limit is None else keys.limit.key
+        return self.key != NO_KEY and self.key in (keys.exclusive, keys.line, limit_key)

@@ -32,9 +32,10 @@ async def retry_tree(queues: Sequence[ServedQueue], root: str) -> int:
 
 
 def _failed_jobs(served: ServedQueue, root: str) -> Iterator[tuple[int, list[int]]]:
-    """Yield partitions with some of those jobs, or with none after a step without any."""
+    """Yield a queue's failed jobs of a tree in steps, each as a partition and offsets. A step may have no offsets."""
     state = served.queue.state
-    if (part := state.trees.by_root.get(root)) is None:
+    part = state.trees.by_root.get(root)
+    if part is None:
         return
     for index, jobs in list(state.partitions.items()):
         for buried in (jobs.dead_members, jobs.last_steps):

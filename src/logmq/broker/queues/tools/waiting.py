@@ -45,9 +45,11 @@ async def _current_report(
 
     The queue is first brought up to date, unless the job is known to have finished.
     """
-    if with_history or not has_unmoved_result(served, id):  # no background work changes a job that is done
-        if not (served.queue.context.logs.alone and is_finished(served, id)):  # in a cluster, bounds may be stale
-            # First, since this may take so long that the share would be overdue.
+    is_done = not with_history and has_unmoved_result(served, id)  # no background work changes such a job
+    if not is_done:
+        is_surely_finished = served.queue.context.logs.alone and is_finished(served, id)  # a cluster's bounds may lag
+        if not is_surely_finished:
+            # This comes before the share is taken, since it may take so long that the share would be overdue.
             await bring_up_to_date(served, syncs=awaits_sync(served, [id]))
     elif message is not None and not share.line.is_full:  # nothing has to be read
         job = await find_done_job(served, id, message)
@@ -77,7 +79,8 @@ async def ended_jobs(served: ServedQueue, ids: list[JobId], wait_ms: int) -> lis
     It reads no messages, and so does not check that the jobs exist. Raises: UnknownTopic, Unavailable.
     """
     queue = served.queue
-    if (ended := _ended(served, ids)) or not wait_ms:
+    ended = _ended(served, ids)
+    if ended or not wait_ms:
         return ended
     with queue.job_waiters.waiting(ids) as woken:
         await asyncio.wait([woken], timeout=wait_ms / 1000)

@@ -16,8 +16,8 @@ from logmq.broker.groups.offsets import check_group_name
 from logmq.broker.queues.operations.bulk_changes import BulkChanges, ChangeProgress
 from logmq.broker.queues.operations.failures import TasksWithJobs
 from logmq.broker.queues.records.task_names import QueuedJobs
-from logmq.broker.queues.tools.failures import task_history
 from logmq.broker.queues.tools.selection import JobSelection
+from logmq.broker.queues.tools.task_history import task_history
 from logmq.config.groups import is_task_queue
 from logmq.errors import InvalidJobRequest, UnknownGroup, UnknownQueue
 from logmq.protocols.http.access.sessions import access_of

@@ -26,7 +26,7 @@ for name, call in CALLS.items():
     with logmq.Client(timeout=120) as mq:
         try:
             call(mq)
-        except logmq.ServerError as error:
+        except logmq.LogMQError as error:
             print(name, "refused" if "PROTOCOL_MISMATCH" in str(error) else error)
         else:
             print(name, "served")

@@ -17,8 +17,9 @@ from kio.schema.errors import ErrorCode
 from logmq.errors import InvalidJobRequest
 from logmq.protocols.kafka.api import APIS
 from logmq.protocols.kafka.encoding import Fields, encode
-from logmq.protocols.kafka.framing import Frame, respond
+from logmq.protocols.kafka.framing import BadFrame, Frame, respond
 from logmq.protocols.kafka.schemas import SchemaField, fields_of
+from logmq.wire.conditions import APPEND_IF, AppendIfRequest, AppendIfResponse, AppendOutcome
 from logmq.wire.failures import failure_of
 from logmq.wire.job_messages import ACKNOWLEDGE_JOBS, STREAM_JOBS, TAKE_JOBS, JobsResponse
 from logmq.wire.protocol import CLIENT_TOO_OLD
@@ -39,10 +40,8 @@ _EMPTY_VALUES: Mapping[str, object] = {
 
 def refusal_of_unsupported(frame: Frame) -> bytes:
     """The whole response."""
-    if frame.key in _JOB_APIS and frame.version == 0:
-        # A worker before 0.15 would take a bare error code for a broker without queues.
-        refusal = JobsResponse(error=failure_of(InvalidJobRequest(CLIENT_TOO_OLD)))
-        return respond(frame, msgspec.msgpack.encode(refusal))
+    if frame.version == 0 and (frame.key in _JOB_APIS or frame.key == APPEND_IF):
+        return respond(frame, msgspec.msgpack.encode(_refusal_of_old_client(frame)))
 
     try:
         schema: Any = load_response_schema(frame.key, frame.version)
@@ -55,6 +54,21 @@ def refusal_of_unsupported(frame: Frame) -> bytes:
     fields = {**_empty_message(schema), "error_code": ErrorCode.unsupported_version, "error_message": message}
     header_tags = _NO_TAGS if schema.__flexible__ and frame.key not in APIS else b""  # `respond` knows the others
     return respond(frame, header_tags + encode(schema, fields))
+
+
+def _refusal_of_old_client(frame: Frame) -> JobsResponse | AppendIfResponse:
+    """Tell a client before 0.15 to upgrade. After a bare error code, it would report that the broker is too old.
+
+    Raises: BadFrame.
+    """
+    error = failure_of(InvalidJobRequest(CLIENT_TOO_OLD))
+    if frame.key != APPEND_IF:
+        return JobsResponse(error=error)
+    try:
+        request = msgspec.msgpack.decode(memoryview(frame.data)[frame.position :], type=AppendIfRequest)
+    except (ValueError, RecursionError) as failure:
+        raise BadFrame(f"malformed AppendIf request: {failure}") from None
+    return AppendIfResponse([AppendOutcome(error=error)] * len(request.appends))
 
 
 def _empty_message(schema: Any) -> Fields:

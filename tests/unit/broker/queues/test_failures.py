@@ -69,12 +69,12 @@ async def outcomes(rig: Rig) -> dict[str, dict[str, int]]:
 
 
 async def preview(rig: Rig, wanted: JobSelection) -> tuple[int, str]:
-    answer = await rig.broker.queues.search.preview(GROUP, [TOPIC], wanted)
+    answer = await rig.broker.queues.bulk_changes.preview(GROUP, [TOPIC], wanted)
     return answer.count, answer.preview
 
 
 async def change(rig: Rig, wanted: JobSelection, seen: str | None = None, *, is_retry: bool = True) -> int:
-    return await rig.broker.queues.search.change(GROUP, [TOPIC], wanted, seen, is_retry=is_retry)
+    return await rig.broker.queues.bulk_changes.change(GROUP, [TOPIC], wanted, seen, is_retry=is_retry)
 
 
 def skip(rig: Rig, seconds: int) -> None:

@@ -402,7 +402,7 @@ async def test_one_retry_recovers_a_chain_across_partitions_and_queues(
 
     queues = rig.broker.queues
     retrying = (
-        queues.search.change(GROUP, topics, JobSelection("step", ["failed"]), is_retry=True)
+        queues.bulk_changes.change(GROUP, topics, JobSelection("step", ["failed"]), is_retry=True)
         if is_by_task
         else queues.retry(GROUP, TOPIC, None)
     )

@@ -15,11 +15,13 @@ import json
 from datetime import UTC, datetime
 from types import SimpleNamespace
 
+import httpx2
 import pytest
 from tests.integration.archives import client_of
 from tests.support.waiting import until
 
 import logmq
+from logmq.wire.changed_results import problem_of_result
 
 SOON_AFTERWARDS = datetime(2027, 1, 8, 18, 40, tzinfo=UTC)
 WAIT_S = 60
@@ -102,12 +104,7 @@ def test_stored_limits_keep_their_places_their_rate_and_their_override(shop):
     assert pushes == ["acme 0"]
 
 
-def test_a_stored_result_that_json_has_changed_is_not_passed_off_as_the_return_value(shop):
-    @shop.mq.task(name="price")
-    def price():
-        raise AssertionError
-
-    job = price.job(shop.uuids["price"])
-    assert job.status().state == "done"
-    with pytest.raises(Exception, match="changes from Decimal to str"):
-        job.result(WAIT_S)
+def test_a_stored_result_keeps_the_mark_that_json_has_changed_it(shop):
+    answer = httpx2.get(f"http://127.0.0.1:{shop.mq.port}/groups/shop/jobs/{shop.uuids['price']}", verify=False)
+    assert answer.json()["result"] == "19.90"
+    assert "changes from Decimal to str" in problem_of_result(answer.content)

@@ -11,6 +11,7 @@ from random import Random
 from types import FrameType
 
 import logmq
+from logmq.storage import system
 
 _PAUSE_S = 0.0003
 """Long enough for another thread to make a whole read or commit."""
@@ -52,9 +53,9 @@ def cold_page_cache() -> Iterator[None]:
     def would_block(*_: object) -> int:
         raise BlockingIOError
 
-    preadv = os.preadv
-    os.preadv = would_block
+    read_cached = system.read_cached
+    system.read_cached = would_block
     try:
         yield
     finally:
-        os.preadv = preadv
+        system.read_cached = read_cached

@@ -7,6 +7,7 @@ loops.py       creates event loops
 background.py  asyncio tasks that end with their owner
 liveness.py    tells dead connections from slow ones
 tcp.py         what the kernel knows about a connection
+libc.py        functions of the C library
 transit.py     a broker's account of the memory for requests and answers
 turns.py       long work that yields to the event loop
 threads.py     pools of threads that work inside any program

@@ -97,7 +97,7 @@ def test_the_states_of_many_tasks_take_a_few_requests(
     """As Airflow asks for them. Without RWF_NOWAIT, as on macOS, the broker reads each result on a thread."""
     monkeypatch.setattr(key_watcher, "_GATHER_S", 20)
     if reads_on_threads:
-        monkeypatch.setattr("logmq.storage.system._NOWAIT", None)
+        monkeypatch.setattr("logmq.storage.system._nowait_reader", lambda: None)
     backend = project.app.backend
     keys = [backend.get_key_for_task(str(number)) for number in range(500)]
     topic = backend._namespace.topic("results")

@@ -1,7 +1,7 @@
 """LookUpKey: the answer without a task for a key that has no record, and the wait for a value."""
 
 import asyncio
-import os
+import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -57,7 +57,7 @@ async def waiting(client: AdminSession, key: bytes) -> asyncio.Task:
     return task
 
 
-@pytest.mark.skipif(not hasattr(os, "RWF_NOWAIT"), reason="the system never tells whether a read would wait")
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells whether a read would wait")
 async def test_a_missing_key_needs_no_task_while_records_keep_arriving(client: AdminSession) -> None:
     """That is how Celery stores its results. The keys that are indexed on the way are found later."""
     names = [b"%d" % number for number in range(5)]

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from logmq.storage import system
 from logmq.storage.local import file_systems
 from logmq.storage.local.files import Directory
 
@@ -27,16 +28,15 @@ def test_the_type_of_a_device(device: tuple[int, int], type: str) -> None:
     assert file_systems.type_in(MOUNTS, os.makedev(*device)) == type
 
 
-@pytest.mark.skipif(not hasattr(os, "RWF_NOWAIT"), reason="the system never tells whether a read would wait")
 @pytest.mark.parametrize(("type", "answers"), [("tmpfs", True), ("overlay", False), ("nfs4", False), ("", False)])
 def test_only_memory_is_read_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, type: str, answers: bool) -> None:
     """Where the kernel cannot say whether a read would wait, the event loop does not try: on overlayfs, NFS and ZFS a
     cold read would hold up every client."""
 
-    def preadv(*_: Any) -> int:
+    def read_cached(*_: Any) -> int:
         raise OSError(errno.EOPNOTSUPP, "Operation not supported")
 
-    monkeypatch.setattr(os, "preadv", preadv)
+    monkeypatch.setattr(system, "read_cached", read_cached)
     monkeypatch.setattr(file_systems, "_type_of", lambda _: type)
     directory = Directory(tmp_path)
     file = directory.create("a")

@@ -41,7 +41,7 @@ _ANSWER_FRACTION = 8
 _BATCH_SIZE = MIB
 """The estimate for a batch whose size is not known yet. Even the smallest read returns a whole batch."""
 _TRIALS_MAX = 4
-"""Lookups in one topic that find out at the same time whether their answers are small. Each may hold a batch."""
+"""Reads of one topic that find out at the same time whether their answers are small. Each may hold a batch."""
 
 
 def decoded_size(size: int) -> int:
@@ -120,7 +120,7 @@ class Line:
         return size <= TRANSIT_SMALL_SIZE or not self.is_full
 
     def trial_in(self, topic: str) -> asyncio.Semaphore:
-        """What a lookup holds while it reads a topic without memory. Lookups in other topics do not wait for it."""
+        """The semaphore to hold while reading a topic without memory. Reads of other topics do not wait for it."""
         return self._trials.setdefault(topic, asyncio.Semaphore(_TRIALS_MAX))
 
     def resize(self, share: Share, size: int, *, has_place: bool) -> None:
@@ -221,7 +221,7 @@ class Share:
 
         `read` gets the number of bytes that it may return. While the line is full, it is first asked for a small
         answer. If it returns more, that result is dropped, and `read` is called again in the share's turn.
-        Name the `topic` if `read` awaits anything while it holds records, as the lookups of keys and jobs do.
+        Name the `topic` if `read` may wait for a thread or a store: even the small read returns a whole batch.
         """
         if (size := self.take_for_answer(size_max)) is not None:
             return await read(size)

@@ -203,6 +203,40 @@ async def test_few_lookups_of_a_topic_read_without_memory_at_a_time(transit):
         await lookups
 
 
+READERS = {
+    "kafka": lambda _, staged: fetched_size(staged.session()),
+    "text": lambda _, staged: Nc(staged).say("CONSUME t 0\n"),
+    "http": lambda http, _: http.read("t"),
+}
+
+
+@pytest.mark.parametrize("protocol", READERS)
+async def test_few_readers_of_a_cold_topic_hold_a_batch_without_memory(http, staged, transit, monkeypatch, protocol):
+    """Each reads a whole batch to learn its size, and then makes way for the next while it waits for memory."""
+    await send(staged, LARGE)
+    store = http.broker.broker.records
+    read_from_disk = store.read
+    running = []
+    counts = []
+
+    async def read(*arguments, **options):
+        running.append(arguments)
+        counts.append(len(running))
+        await turns(50)
+        chunk = await read_from_disk(*arguments, **options)
+        running.pop()
+        return chunk
+
+    monkeypatch.setattr(store, "read_nowait", lambda *_, **__: None)
+    monkeypatch.setattr(store, "read", read)
+    with filling(transit.answers):
+        reading = asyncio.gather(*[READERS[protocol](http, staged) for _ in range(10)])
+        await eventually(lambda: len(transit.answers.waiting) == 10)
+        count_max = max(counts)
+    assert all(await reading)
+    assert count_max == 4
+
+
 async def test_a_consumer_with_a_backlog_of_small_batches_waits_too(staged, transit):
     for _ in range(10):
         await send(staged, b"x" * 50_000)

@@ -54,7 +54,8 @@ async def wait_to_read(logs: TopicLogs, share: Share, partition: TopicPartition,
         return size
 
     try:
-        batch_size = unpacked_size(await _read(logs.records, partition, offset, 1, uncommitted=False))
+        async with share.line.trial_in(partition.topic):  # even the smallest read returns a whole batch
+            batch_size = unpacked_size(await _read(logs.records, partition, offset, 1, uncommitted=False))
     except LogMQError:
         batch_size = 0  # the caller's own read gets the error
     if batch_size <= TRANSIT_SMALL_SIZE:

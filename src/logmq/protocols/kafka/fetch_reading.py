@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from math import inf
 
@@ -67,6 +67,8 @@ class ReadOptions(Struct, frozen=True):
     """Whether the read may wait. If not, it raises WouldWait instead."""
     wants_first_bytes: bool = False
     """Whether to show converted messages at the offsets that they have in the other protocols."""
+    is_trial: bool = False
+    """Whether the read has no memory, and only finds out whether the response is small."""
 
 
 class Reading(Struct):
@@ -139,8 +141,8 @@ async def read_all(
     transit = context.broker.transit
     repeats = context.repeats
 
-    async def read(size: int) -> Reading:
-        return await _read_each(requested, size, options, context)
+    async def read(share: Share, size: int) -> Reading:
+        return await _read_each(requested, size, options if share.size else replace(options, is_trial=True), context)
 
     def size_of(reading: Reading) -> float:
         return inf if reading.is_cut and size_max > TRANSIT_SMALL_SIZE else reading.size
@@ -149,11 +151,11 @@ async def read_all(
         with Share(transit.answers) as share:
             if repeats.has_backlog:  # which saves a read that would only show that the response is large
                 await share.wait_for_answer(size_max)
-            reading = await share.load(read, size_of, size_max)
+            reading = await share.load(partial(read, share), size_of, size_max)
     elif transit.answers.is_full:
         raise WouldWait
     else:  # the response is written before anybody else needs memory
-        reading = await read(min(size_max, transit.answer_size_max))
+        reading = await _read_each(requested, min(size_max, transit.answer_size_max), options, context)
 
     repeats.has_backlog = reading.is_final and reading.size > TRANSIT_SMALL_SIZE
     return reading
@@ -268,7 +270,8 @@ async def _chunk(
         chunk = broker.led.read_nowait(partition, offset, size_max, uncommitted=True)
         if chunk is None:
             _check_may_wait(options)
-            chunk = await broker.led.read(partition, offset, size_max, uncommitted=True)
+            async with broker.transit.answers.trial_in(topic.name) if options.is_trial else nullcontext():
+                chunk = await broker.led.read(partition, offset, size_max, uncommitted=True)
         if chunk.is_plain(topic):
             if not chunk.data and requested.offset < offset == chunk.first_offset:
                 # The log starts inside its last frame. Without a batch, a consumer would never get to the end.

@@ -153,7 +153,7 @@ class ChunkCursor:
         """Read a chunk for `hold`. A large chunk waits for memory. Raises: LogMQError, as `RecordStore.read`."""
         self._is_set_aside = False
         read = partial(self.broker.records.read, partition, offset)
-        return await self._share.load(read, unpacked_size, size)
+        return await self._share.load(read, unpacked_size, size, topic=partition.topic)
 
     async def confirm(self, partition: TopicPartition) -> None:
         """Ask the leader for the bounds, which show whether the chunk is still valid. Raises: LogMQError."""

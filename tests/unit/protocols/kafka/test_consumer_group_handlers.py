@@ -167,6 +167,19 @@ async def test_both_types(client: AdminSession) -> None:
     assert len(client.broker.groups.of("billing").offsets.of_group("billing")) == 1
 
 
+async def test_an_administrator_removes_members(client: AdminSession) -> None:
+    """Java names a static member by its instance id, with an empty member id, and any other by its member id."""
+    await beat(client, "a")
+    await beat(client, "b", instance_id="static")
+    names = [("a", None), ("", "static"), ("", None), ("", "unknown")]
+    members = [{"member_id": member_id, "group_instance_id": instance_id} for member_id, instance_id in names]
+
+    left = await client.ask("leave_group", 4, group_id="billing", members=members)
+    assert [one.error_code for one in left.members] == [ErrorCode.none] * 2 + [ErrorCode.unknown_member_id] * 2
+    assert (await beat(client, "a", 1)).error_code is not ErrorCode.none
+    assert assigned(await beat(client, "c")) == [0, 1, 2]
+
+
 async def test_a_group_moves_over_while_its_members_read(client: AdminSession) -> None:
     """A member joins a stable classic group with the new protocol. The old member keeps its generation, is asked to
     join again, gets its share by JoinGroup and SyncGroup, commits, and leaves; admin clients see the protocol of each

@@ -167,8 +167,8 @@ class ConsumerGroups(GroupType[ConsumerGroup]):
         return refusal
 
     def leave(self, name: str, callers: Iterable[Caller]) -> list[GroupRefusal | None]:
-        """Remove classic members from a consumer group. Returns a refusal or None for each."""
-        group = self._mixed(name)
+        """Remove members of either protocol, as administrators do too. Returns a refusal or None for each."""
+        group = self.groups.get(name)
         if group is None:
             return [GroupRefusal.UNKNOWN_MEMBER for _ in callers]
         results = [classic_members.leave(group, caller, self._now_ms()) for caller in callers]

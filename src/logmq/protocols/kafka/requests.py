@@ -116,6 +116,7 @@ type ListOffsets = list_offsets_v1.ListOffsetsRequest | list_offsets_v11.ListOff
 type ListOffsetsTopic = list_offsets_v1.ListOffsetsTopic | list_offsets_v11.ListOffsetsTopic
 type ListOffsetsPartition = list_offsets_v1.ListOffsetsPartition | list_offsets_v11.ListOffsetsPartition
 type Metadata = metadata_v0.MetadataRequest | metadata_v13.MetadataRequest
+type MetadataTopic = metadata_v0.MetadataRequestTopic | metadata_v13.MetadataRequestTopic
 type OffsetCommit = offset_commit_v2.OffsetCommitRequest | offset_commit_v10.OffsetCommitRequest
 type OffsetCommitTopic = offset_commit_v2.OffsetCommitRequestTopic | offset_commit_v10.OffsetCommitRequestTopic
 type OffsetCommitPartition = (

@@ -66,14 +66,21 @@ async def test_all_topics_or_none(staged: Stage, version: int) -> None:
     assert [each.name for each in some] == (["__consumer_offsets", "t"] if version == 0 else [])
 
 
-async def test_topics_are_asked_for_by_id(staged: Stage) -> None:
-    """From version 12 on, a topic can be requested by id; an unknown id has its own error."""
+@pytest.mark.parametrize("name", [None, ""], ids=["librdkafka", "java"])
+async def test_topics_are_asked_for_by_id(staged: Stage, name: str | None) -> None:
+    """From version 12 on, a topic can be requested by id, with a null or empty name. An unknown id is an error."""
     topic = await staged.broker.topics.create("t", format=Format.BATCH)
     client = staged.session()
     unknown = topic_id(topic).__class__(int=5)
-    known, missing = (await client.ask("metadata", 12, **metadata_fields(topic_id(topic), unknown))).topics
+    requested = [{"name": name, "topic_id": one} for one in (topic_id(topic), unknown)]
+    known, missing = (await client.ask("metadata", 12, **metadata_fields() | {"topics": requested})).topics
     assert (known.name, known.error_code.value) == ("t", 0)
     assert (missing.name, missing.topic_id, missing.error_code.name) == (None, unknown, "unknown_topic_id")
+
+
+async def test_an_empty_name_without_an_id_is_invalid(staged: Stage) -> None:
+    (found,) = (await staged.session().ask("metadata", 12, **metadata_fields(""))).topics
+    assert (found.name, found.error_code.name) == ("", "invalid_topic_exception")
 
 
 async def test_topics_are_made_when_asked_for(staged: Stage) -> None:

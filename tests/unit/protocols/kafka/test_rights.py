@@ -341,8 +341,9 @@ async def test_a_topics_id_does_not_tell_its_name(client: AdminSession) -> None:
     await client.make("secret")
     alice = client.as_user("alice")
     wanted = {"name": None, "topic_id": topic_id(client.broker.topics.get("secret"))}
-    (found,) = (await alice.ask("metadata", **{**REQUESTS["metadata"], "topics": (wanted,)})).topics
-    assert (found.error_code, found.name) == (ErrorCode.topic_authorization_failed, None)
+    for requested in (wanted, wanted | {"name": ""}):
+        (found,) = (await alice.ask("metadata", **{**REQUESTS["metadata"], "topics": (requested,)})).topics
+        assert (found.error_code, found.name) == (ErrorCode.topic_authorization_failed, None)
     (refused,) = (await alice.ask("delete_topics", topics=(wanted,), timeout=SECOND)).responses
     assert (refused.error_code, refused.name) == (ErrorCode.topic_authorization_failed, None)
     await client.allow("allow alice read topic:secret")

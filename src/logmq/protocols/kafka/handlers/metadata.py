@@ -88,9 +88,7 @@ class _TopicLookup:
     def __init__(self, request: requests.Metadata, context: KafkaContext) -> None:
         self._broker = context.broker
         self._context, self._access = context, context.access
-        self._requested = list(
-            dict.fromkeys([(one.name, getattr(one, "topic_id", None)) for one in request.topics or ()])
-        )
+        self._requested = list(dict.fromkeys(map(_name_and_id, request.topics or ())))
         may_create = getattr(request, "allow_auto_topic_creation", True) and context.config.auto_create_topics
         self._creations_left = TOPICS_CREATED_MAX if may_create else 0
         self._may_create = may_create
@@ -137,6 +135,14 @@ class _TopicLookup:
             return _described(await auto_create_topic(self._context, name, Format.BATCH))
         except LogMQError as error:
             return _failed(name, code_of(error))
+
+
+def _name_and_id(topic: requests.MetadataTopic) -> tuple[str | None, UUID | None]:
+    """The name is None for a topic that is requested by its id. Java's client sends an empty name with an id."""
+    requested_id = getattr(topic, "topic_id", None)
+    if requested_id is not None and not topic.name:
+        return None, requested_id
+    return topic.name, requested_id
 
 
 def _failed(name: str, code: ErrorCode) -> Described:

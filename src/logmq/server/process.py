@@ -133,9 +133,6 @@ class _StopSignals:
 # partitions. So after a slow collection its survivors are frozen, and later collections skip them. Reference counting
 # still frees most of them. Only cycles, such as closed connections, stay until `collect_when_grown` visits everything.
 
-_FULL = 2
-"""The oldest generation, which a full collection visits."""
-
 _LONG_S = 0.01
 """Processor time after which a collection is a long one: it has visited about 100,000 objects."""
 
@@ -146,15 +143,16 @@ _FREED_SIZE = 2 << 20
 
 
 class Pauses:
-    """Watches the full collections; `gc.callbacks` holds it."""
+    """Freezes the survivors of each slow collection; `gc.callbacks` holds it.
+
+    The generation does not matter: the incremental collector of Python 3.14.0 to 3.14.4 reports 1 whatever it visits.
+    """
 
     def __init__(self) -> None:
         self._began_s = 0.0
 
-    def __call__(self, phase: str, facts: Mapping[str, int]) -> None:
+    def __call__(self, phase: str, _facts: Mapping[str, int]) -> None:
         """Called before and after each collection."""
-        if facts["generation"] != _FULL:
-            return
         if phase == "start":
             self._began_s = thread_time()
         elif thread_time() - self._began_s >= _LONG_S:

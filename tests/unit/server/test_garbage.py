@@ -29,12 +29,13 @@ def collector() -> Iterator[None]:
     gc.callbacks[:] = callbacks
 
 
+@pytest.mark.parametrize("generation", [1, 2], ids=["incremental", "full"])
 @pytest.mark.parametrize("is_long", [False, True])
-def test_survivors_of_a_long_collection_are_kept(monkeypatch: pytest.MonkeyPatch, is_long: bool) -> None:
+def test_survivors_of_a_long_collection_are_kept(monkeypatch, is_long: bool, generation: int) -> None:
     """The next collection does not look at them; what nobody refers to is still freed."""
     monkeypatch.setattr(process, "thread_time", stepping(0.02 if is_long else 0.005))
     node = Node()
-    gc.collect()
+    gc.collect(generation)
     assert any(each is node for each in gc.get_objects()) is not is_long
     freed = ref(node)
     del node

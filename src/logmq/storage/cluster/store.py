@@ -89,7 +89,7 @@ class ClusterStore:
         """`on_failure` is called on the loop if this broker was declared dead: it should stop and start anew."""
         self.metrics = StorageMetrics(leadership.kv.problems)
         self.cluster_metrics = metrics or ClusterMetrics()
-        self.format_gate = FormatGate(leadership.kv, objects)
+        self.format_gate = FormatGate(leadership, objects, config.cluster_lease_ms / 1000, clock)
         cache = ExtentCache(config.scaled(CLUSTER_CACHE_SIZE_MAX), clock.monotonic())
         self.partitions = partitions = Partitions(specs, cache, metadata_version)
         self.pipeline = Pipeline(partitions, leadership, objects, config, clock, self.cluster_metrics, self, joint)

@@ -7,6 +7,7 @@ from contextlib import nullcontext
 
 import pytest
 from tests.simulation.cluster.format_2 import writing_format_2
+from tests.simulation.cluster.machine import CONFIG
 from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import World
 from tests.unit.storage.cluster.brokers import Broker
@@ -21,11 +22,12 @@ from logmq.storage.cluster.metadata.upgrade import check_members
 from logmq.wire.protocol import PREVIOUS_PROTOCOL, PROTOCOL
 
 OLDER_BROKER = {BROKERS + "older": b"{}", DRAINS + "older": b""}
+WAIT_S = 3 * CONFIG.cluster_lease_ms / 1000
 
 
-def older_cluster(world: World) -> World:
+def older_cluster(world: World, protocol: int = 2) -> World:
     world.commit({}, {COUNTERS: b'{"cluster_id": "c"}'}, ())
-    world.put("cluster", b'{"cluster_id": "c", "format": 2}')
+    world.put("cluster", b'{"cluster_id": "c", "format": %d}' % protocol)
     return world
 
 
@@ -75,6 +77,7 @@ def test_the_cluster_has_the_number_of_its_lowest_member_and_never_falls() -> No
         assert a.member.membership.protocol == PREVIOUS_PROTOCOL
         assert formats_in(world) == (PREVIOUS_PROTOCOL, {b"LMC3"})
 
+        await asyncio.sleep(WAIT_S)
         world.commit({}, {}, previous)
         await a.member.store.maintain()
         assert a.member.membership.protocol == formats_in(world)[0] == PROTOCOL
@@ -82,6 +85,70 @@ def test_the_cluster_has_the_number_of_its_lowest_member_and_never_falls() -> No
         world.commit({}, previous, ())  # that broker will see the mark, and exit
         await a.member.store.maintain()
         assert a.member.membership.protocol == PROTOCOL
+
+    run(scenario())
+
+
+async def numbers_after(seconds: float, broker: Broker) -> tuple[int, int]:
+    """The numbers of the broker and of the mark, after some time and the broker's background work."""
+    await asyncio.sleep(seconds)
+    await broker.member.store.maintain()
+    return broker.member.membership.protocol, formats_in(broker.world)[0]
+
+
+def test_older_brokers_have_time_to_return_after_all_leases_have_lapsed() -> None:
+    async def scenario() -> None:
+        a = await Broker(older_cluster(World(), PREVIOUS_PROTOCOL), "a").start()
+        assert a.member.membership.protocol == PREVIOUS_PROTOCOL
+        assert await numbers_after(WAIT_S - 1, a) == (PREVIOUS_PROTOCOL, PREVIOUS_PROTOCOL)
+
+        a.world.commit({}, member_with({"format": PREVIOUS_PROTOCOL}), ())
+        assert await numbers_after(WAIT_S, a) == (PREVIOUS_PROTOCOL, PREVIOUS_PROTOCOL)
+
+    run(scenario())
+
+
+def test_the_previous_number_rises_if_no_older_broker_returns() -> None:
+    """A broker that has joined later follows the mark without a wait of its own."""
+
+    async def scenario() -> None:
+        a = await Broker(older_cluster(World(), PREVIOUS_PROTOCOL), "a").start()
+        await asyncio.sleep(WAIT_S)
+        b = await Broker(a.world, "b").start()
+        assert await numbers_after(0, a) == await numbers_after(0, b) == (PROTOCOL, PROTOCOL)
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("marked", [None, PREVIOUS_PROTOCOL - 1, PROTOCOL])
+def test_with_any_other_mark_a_starting_broker_has_its_number_at_once(marked: int | None) -> None:
+    async def scenario() -> None:
+        a = await Broker(World() if marked is None else older_cluster(World(), marked), "a").start()
+        assert a.member.membership.protocol == formats_in(a.world)[0] == PROTOCOL
+
+    run(scenario())
+
+
+def test_a_broker_whose_own_lease_has_lapsed_does_not_raise_the_number() -> None:
+    async def scenario() -> None:
+        a = await Broker(older_cluster(World(), PREVIOUS_PROTOCOL), "a").start()
+        await asyncio.sleep(WAIT_S)
+        a.crash()
+        await a.member.store.format_gate.advance()
+        assert formats_in(a.world)[0] == PREVIOUS_PROTOCOL
+
+    run(scenario())
+
+
+def test_the_wait_begins_again_after_an_outage_that_only_this_lease_has_survived() -> None:
+    async def scenario() -> None:
+        a = await Broker(older_cluster(World(), PREVIOUS_PROTOCOL), "a").start()
+        await asyncio.sleep(WAIT_S)
+        a.link.faults.lost_request = 1
+        await asyncio.sleep(WAIT_S)
+        a.link.faults.heal()
+        assert await numbers_after(1, a) == (PREVIOUS_PROTOCOL, PREVIOUS_PROTOCOL)
+        assert await numbers_after(WAIT_S, a) == (PROTOCOL, PROTOCOL)
 
     run(scenario())
 

@@ -204,6 +204,7 @@ class ClusterMember:
         if not self.membership.is_kv_silent:
             _log.warning(message, extra={"reason": reason})
         self.membership.is_kv_silent = True
+        self.store.format_gate.note_break()
         kind = kv.problem_kind
         self.store.metrics.problems.report(kind, message, lasts=lambda: self.membership.is_kv_silent)
 

@@ -10,6 +10,7 @@ A broker with a lower protocol number leaves the location alone: it would misrea
 """
 
 import json
+from typing import NamedTuple
 
 from logmq.storage.cluster.formats import COUNTERS, FORMAT, LANES, OLDEST_FORMAT, decode_head
 from logmq.storage.cluster.services.services import KVStore, ObjectMissing, Objects
@@ -21,6 +22,11 @@ _MARK_SIZE_MAX = 1024
 
 class ForeignObjects(Exception):
     """The objects belong to another cluster than the keys, or to another LogMQ version; the message says what to do."""
+
+
+class _Mark(NamedTuple):
+    cluster_id: str
+    protocol: int
 
 
 async def check(kv: KVStore, objects: Objects) -> bool:
@@ -69,6 +75,12 @@ async def raise_protocol(kv: KVStore, objects: Objects, protocol: int) -> bool:
     if mark["format"] < protocol:
         await objects.put(CLUSTER_MARK, json.dumps(mark | {"format": protocol}).encode())
     return True
+
+
+async def protocol_of(objects: Objects) -> int | None:
+    """The mark's protocol number; None if there is no mark. Raises: ForeignObjects, ServiceTimeout."""
+    mark = await _read_mark(objects)
+    return None if mark is None else mark.protocol
 
 
 async def check_marked(objects: Objects) -> None:
@@ -122,6 +134,11 @@ async def id_of(kv: KVStore) -> str | None:
 
 
 async def _theirs(objects: Objects) -> str | None:
+    mark = await _read_mark(objects)
+    return None if mark is None else mark.cluster_id
+
+
+async def _read_mark(objects: Objects) -> _Mark | None:
     try:
         mark = json.loads(await objects.get(CLUSTER_MARK, 0, _MARK_SIZE_MAX))
         theirs, format = str(mark["cluster_id"]), int(mark.get("format", 1))
@@ -138,4 +155,4 @@ async def _theirs(objects: Objects) -> str | None:
             f"the objects are of format {format}, this LogMQ knows {FORMAT}: copy them into a data directory with the"
             " older LogMQ (logmq migrate to-local), and from there into a new cluster with this one"
         )
-    return theirs
+    return _Mark(theirs, format)

@@ -1,20 +1,45 @@
 """Creates the topics of the setting `topics` at a start. One that exists is never changed; a difference is reported."""
 
 import asyncio
+from collections.abc import Mapping
 from contextlib import suppress
 
 from logmq.broker.broker import BrokerCore
+from logmq.config import Config
 from logmq.config.declared_topics import DeclaredTopic, parse_declarations
 from logmq.config.ignored_settings import parse_overrides
 from logmq.config.topics import TOPIC_SETTINGS
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind
-from logmq.errors import InvalidConfig, LogMQError, RequestError, TopicExists
-from logmq.model import TopicMetadata
+from logmq.errors import InvalidConfig, LogMQError, RequestError, TooManyPartitions, TooManyTopics, TopicExists
+from logmq.model import INTERNAL_TOPICS, Format, TopicMetadata
 
 _log = logger("logmq.server")
 
 _PAUSE_S = 0.2
+_POLICY = "cleanup.policy"
+
+
+def check_missing_topics(config: Config, partition_counts: Mapping[str, int]) -> None:
+    """Check that the missing topics can be created beside the stored ones. Raises: InvalidConfig."""
+    counts = {name: count for name, count in partition_counts.items() if name not in INTERNAL_TOPICS}
+    total = sum(counts.values())
+    for declared in parse_declarations(config.topics):
+        if declared.name in counts:
+            continue
+        if declared.format is Format.PLAIN and "compact" in str(parse_overrides(declared.overrides).get(_POLICY)):
+            raise _refusal(declared, "compaction needs keys, which format=plain lacks; leave the format out")
+
+        counts[declared.name] = declared.partition_count or config.partition_count
+        total += counts[declared.name]
+        if len(counts) > config.topics_max:
+            raise _refusal(declared, TooManyTopics(config.topics_max))
+        if total > config.partitions_max:
+            raise _refusal(declared, TooManyPartitions(total, config.partitions_max))
+
+
+def _refusal(declared: DeclaredTopic, reason: RequestError | str) -> InvalidConfig:
+    return InvalidConfig(f"topics: cannot create {declared.name}: {reason}")
 
 
 async def create_declared_topics(broker: BrokerCore) -> None:
@@ -30,7 +55,7 @@ async def create_declared_topics(broker: BrokerCore) -> None:
                     overrides=declared.overrides,
                 )
         except RequestError as error:
-            raise InvalidConfig(f"topics: cannot create {declared.name}: {error}") from error
+            raise _refusal(declared, error) from error
 
     await broker.refresher.refresh()
     for declared in declarations:

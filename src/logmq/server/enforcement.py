@@ -2,7 +2,6 @@
 
 from logmq.config import Config
 from logmq.errors import InvalidConfig
-from logmq.storage.engine import RULE_KIND, Meta
 
 _CHOICE = (
     "but no client has to log in, so every client would have full access; choose one: --authentication required to"
@@ -16,7 +15,7 @@ def check_superusers(config: Config) -> None:
         raise InvalidConfig(f"the setting superusers names those who may do everything, {_CHOICE}")
 
 
-async def check_rules(config: Config, meta: Meta) -> None:
-    """Check that no access rules are stored while logins were never chosen. Raises: InvalidConfig, Unavailable."""
-    if config.authentication == "auto" and await meta.entries(RULE_KIND):
+def check_rules(config: Config, *, has_rules: bool) -> None:
+    """Check that no access rules are stored while logins were never chosen. Raises: InvalidConfig."""
+    if config.authentication == "auto" and has_rules:
         raise InvalidConfig(f"there are access rules, {_CHOICE}")

@@ -14,12 +14,13 @@ from logmq.errors import InvalidConfig, Unavailable
 from logmq.runtime.clock import SYSTEM_CLOCK, Clock
 from logmq.runtime.pacing import Backoff
 from logmq.server.descriptors import descriptors_for_files
-from logmq.storage.engine import ClusterTools, Engine, LogStore, Meta
+from logmq.storage.engine import ClusterTools, Engine, LogStore, Meta, SettingsCheck
 from logmq.storage.life import Life
 from logmq.storage.local import engine as local
 from logmq.storage.local.file_systems import shared_type
 from logmq.storage.local.files import Directory, SyncFailed
 from logmq.storage.local.foreign_files import set_foreign_files_aside
+from logmq.storage.local.inventory import inventory_of_directory
 from logmq.storage.local.names import META
 
 if TYPE_CHECKING:
@@ -83,13 +84,14 @@ async def open_engine(
     fail: Fail,
     clock: Clock = SYSTEM_CLOCK,
     *,
+    check: SettingsCheck,
     memory: Memory,
     life: Life,
     prober: Prober | None = None,
 ) -> Engine | None:
     """The engine for these settings, with what `lock_directory` returned; None if `stopping` is set first.
 
-    `address` is where others reach this broker.
+    `address` is where others reach this broker. `check` is called before anything is written.
 
     Raises: StartupError.
     """
@@ -109,10 +111,12 @@ async def open_engine(
     # A rehearsal runs on a restored directory, with production's settings and `--backup none`.
     if config.backup_restore and config.backup is None and not (config.data_dir / META).exists():
         raise InvalidConfig("--backup-restore needs --backup, the address of the backup")
+    if directory is not None and (inventory := inventory_of_directory(directory.path)) is not None:
+        check(inventory)
     if config.backup is not None:
         if directory is None:
             raise InvalidConfig("--backup is for a single broker: back up a cluster with logmq cluster backup")
-        return await _open_with_backup(directory, config, address, stack, stopping, on_failure, fail, clock)
+        return await _open_with_backup(directory, config, address, stack, stopping, on_failure, fail, clock, check)
     if directory is not None:
         return await local.LocalEngine.open(directory, config, address, stack, on_failure, clock)
     from logmq.storage.cluster.engine import ClusterEngine  # noqa: PLC0415
@@ -129,6 +133,7 @@ async def open_engine(
         last_seen=last_seen,
         life=life,
         prober=prober,
+        check=check,
     )
     return await unless_stopped(opening, stopping)
 
@@ -142,10 +147,11 @@ async def _open_with_backup(
     on_failure: Callable[[BaseException], None],
     fail: Fail,
     clock: Clock,
+    check: SettingsCheck,
 ) -> Engine | None:
     from logmq.storage.local.backup.continuous import ContinuousBackup  # noqa: PLC0415 - only a backup loads it
 
-    backup = await unless_stopped(ContinuousBackup.prepare(directory, config, clock), stopping)
+    backup = await unless_stopped(ContinuousBackup.prepare(directory, config, clock, check), stopping)
     if backup is None:
         return None
     engine = await local.LocalEngine.open(directory, config, address, stack, on_failure, clock)

@@ -1,8 +1,9 @@
 """One broker, from start to stop.
 
 start   engine -> broker -> listen
-          local files    lock the directory -> bind the port -> open Meta -> recover
-          a cluster      bind the port -> be admitted -> announce this broker -> lead what has no leader
+          local files    lock the directory -> bind the port -> check the settings -> open Meta -> recover
+          a cluster      bind the port -> be admitted -> check the settings -> announce this broker
+                           -> lead what has no leader
                            -> connect the other brokers (peering.py), follow what they change of users and rules
 serve   until the host asks to stop, a sync fails, or the cluster declares this broker dead
 stop    in a cluster, hand over what it leads -> accept no more connections
@@ -17,6 +18,7 @@ import asyncio
 import socket
 import time
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -41,7 +43,7 @@ from logmq.server.engines import (
 )
 from logmq.server.host import Host, Started
 from logmq.server.sockets import address_of, bind_all, check_exposure
-from logmq.storage.engine import Engine
+from logmq.storage.engine import RULE_KIND, Engine, Inventory
 from logmq.storage.life import Life, Phase
 
 if TYPE_CHECKING:
@@ -175,13 +177,15 @@ class Server:
             self._stopping,
             self._fail,
             clock,
+            check=partial(_check_settings, config),
             life=self.life,
             prober=None if self._entrance is None else self._entrance.introduction,
             memory=self._memory,
         )
         if engine is None:
             return None
-        await check_rules(config, engine.meta)
+        # Once more, so that security does not depend on a look at a database that may have needed recovery.
+        check_rules(config, has_rules=bool(await engine.meta.entries(RULE_KIND)))
         peering = None
         if config.cluster is not None:
             from logmq.server.peering import make_peering  # noqa: PLC0415 - a single broker does not load it
@@ -256,6 +260,15 @@ class Server:
         self._exit_code = self._exit_code or exit_code
         self.life.enter(Phase.EVICTED if exit_code == EXIT_TAKEN_OVER else Phase.FAILED)
         self._stopping.set()
+
+
+def _check_settings(config: Config, stored: Inventory) -> None:
+    """Make the checks of settings that depend on stored data. Raises: InvalidConfig."""
+    check_rules(config, has_rules=stored.has_rules)
+    if config.topics:
+        from logmq.server.declared_topics import check_missing_topics  # noqa: PLC0415 - most starts have none
+
+        check_missing_topics(config, stored.partition_counts)
 
 
 def _open_tls(config: Config) -> TlsContext | None:

@@ -804,6 +804,22 @@ class ClusterTools(Protocol):
         ...
 
 
+class Inventory(Struct, frozen=True):
+    """The stored facts on which the validity of settings depends.
+
+    An engine reads them before its first write, which raises the protocol number. A start that was refused later would
+    leave data that the previous release refuses too.
+    """
+
+    has_rules: bool
+    partition_counts: Mapping[str, int]
+    """By topic, without the topics that are being dropped."""
+
+
+type SettingsCheck = Callable[[Inventory], None]
+"""Raises InvalidConfig if the broker must not start on this data."""
+
+
 class Engine(Protocol):
     """An opened storage engine."""
 

@@ -48,7 +48,7 @@ from logmq.storage.cluster.services.services import (
     until_answered,
 )
 from logmq.storage.cluster.store import ClusterStore
-from logmq.storage.engine import Node
+from logmq.storage.engine import RULE_KIND, Inventory, Node, SettingsCheck
 from logmq.storage.first_release import postpone_compaction
 from logmq.storage.life import Life
 from logmq.storage.objects.connecting import connect
@@ -99,6 +99,7 @@ class ClusterEngine:
         last_seen: LastSeen | None = None,
         life: Life | None = None,
         prober: Prober | None = None,
+        check: SettingsCheck | None = None,
     ) -> ClusterEngine:
         """Join the cluster and lead the lanes without a leader; `stack` undoes it.
 
@@ -106,6 +107,7 @@ class ClusterEngine:
         dead: it should shut down. With `drained` it leads nothing. With `salvages` it serves what is left of lanes with
         missing objects, which a caller that copies logs would take for all of them. A process that rejoins passes
         the same `last_seen` each time. With a `prober`, it first waits to be admitted, which `life` shows.
+        `check` is called before this broker announces itself.
 
         Raises: StartupError.
         """
@@ -132,7 +134,7 @@ class ClusterEngine:
             address = await own_address(config.cluster, has_ipv6=any(":" in host for host in hosts)), address[1]
         with _failing_the_start("this broker cannot be announced"):
             async with objects.failing_on_refusal():
-                joining = _Joining(kv, objects, config, address, guard)
+                joining = _Joining(kv, objects, config, address, guard, check)
                 node, leadership, presence = await joining.join(prober, life)
 
         requests = {} if config.objects is None else counted.counts
@@ -249,13 +251,20 @@ class _Joining:
     """The steps up to the announcement. They raise StartupError, ServiceTimeout, LogMQError, ForeignObjects."""
 
     def __init__(
-        self, kv: KVStore, objects: Objects, config: Config, address: tuple[str, int], guard: RollbackGuard
+        self,
+        kv: KVStore,
+        objects: Objects,
+        config: Config,
+        address: tuple[str, int],
+        guard: RollbackGuard,
+        check: SettingsCheck | None,
     ) -> None:
         self._kv = kv
         self._objects = objects
         self._config = config
         self._address = address
         self._guard = guard
+        self._check = check
         self._lease_s = config.cluster_lease_ms / 1000
         self._machine = f"{this_machine()}/{config.host}:{config.port}"  # what is advertised may be a proxy of several
         self._network = this_network()
@@ -287,6 +296,8 @@ class _Joining:
         incarnation = await self._new_incarnation()
         others = await self._prepare(incarnation)  # again, as it may have stood by for days
         meta = ClusterMeta(kv, incarnation, {}, self._config, SYSTEM_CLOCK)
+        if self._check is not None:
+            self._check(await _inventory_of(meta))
         if await meta.is_of_first_release():
             await postpone_compaction(meta)
 
@@ -305,6 +316,11 @@ class _Joining:
 
     def _announcement(self, node: Node) -> bytes:
         return announcement(node, __version__, self._machine, self._network)
+
+
+async def _inventory_of(meta: ClusterMeta) -> Inventory:
+    partition_counts = {topic.name: topic.partition_count for topic in await meta.topics()}
+    return Inventory(bool(await meta.entries(RULE_KIND)), partition_counts)
 
 
 def _end_membership(store: ClusterStore) -> None:

@@ -17,6 +17,7 @@ erasure.py                        removing deleted records from the journal, and
 mirrors.py                        copies of the internal tables under fixed names, for tools such as tar
 reserve.py, reserve_file.py       the space that messages must leave for the work that frees space (decision 41)
 meta.py                           topics and users in SQLite
+inventory.py                      a look at the topics and rules before the first write, to check the settings
 backup/                           copying the files to an object store, and restoring them (decision 16)
 store.py, maintenance.py          the asyncio interface; background work
 loss_check.py                     opening an epoch, and deciding whether the newest data may have been lost (decision

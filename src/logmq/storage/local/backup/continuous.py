@@ -15,6 +15,7 @@ from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import LogMQError, StartupError
 from logmq.limits import BACKUP_UPLOADS_MAX
 from logmq.runtime.clock import DATE_CHANGE_MIN_MS, Clock
+from logmq.storage.engine import SettingsCheck
 from logmq.storage.local.backup.catalog import Found, find_point, find_point_to_continue, show_time
 from logmq.storage.local.backup.format import BackupError, BytesLost, StoreUnusable
 from logmq.storage.local.backup.ownership import Note, Refused, Restorer
@@ -25,6 +26,7 @@ from logmq.storage.local.backup.stores import giving_up, open_to_write, prepare_
 from logmq.storage.local.backup.tidying import Tidier
 from logmq.storage.local.backup.writer import Writer, admit
 from logmq.storage.local.files import Directory, SyncFailed
+from logmq.storage.local.inventory import inventory_of_backup
 from logmq.storage.local.names import BACKUP
 from logmq.storage.objects.connecting import directory_of
 from logmq.storage.objects.contract import Objects, ServiceRefused, ServiceTimeout, StoreFull
@@ -86,10 +88,12 @@ class ContinuousBackup:
         """Called with a reason when the backup is refused, and with None only once it has worked again."""
 
     @classmethod
-    async def prepare(cls, directory: Directory, config: Config, clock: Clock) -> ContinuousBackup:
+    async def prepare(
+        cls, directory: Directory, config: Config, clock: Clock, check: SettingsCheck
+    ) -> ContinuousBackup:
         """Test the store, restore an empty directory if the settings say so, and check that it may write there.
 
-        Raises: StartupError.
+        `check` is called before a restore. Raises: StartupError.
         """
         url = config.backup or ""
         try:
@@ -98,6 +102,7 @@ class ContinuousBackup:
             found = await _look(objects, url, is_known=note.exists and has_data(directory))
             restored = ""
             if found is not None and config.backup_restore and not has_data(directory):
+                check(inventory_of_backup(found.point.rows.values()))
                 restored = await _restore(objects, found, directory, clock)
                 note = _note_in(directory, url)
             note.takeover_refusal = _takeover_refusal(config, note.restorer)

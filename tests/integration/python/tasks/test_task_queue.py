@@ -230,14 +230,15 @@ def create():
 
 
 @pytest.mark.slow
-def test_the_commands_processes_run_tasks_that_cannot_be_imported_by_their_names(logmq_own_broker, tmp_path):
-    (tmp_path / "app.py").write_text(UNIMPORTABLE)
+@pytest.mark.parametrize("method", [None, "spawn"])
+def test_the_commands_processes_run_tasks_that_cannot_be_imported_by_their_names(logmq_own_broker, tmp_path, method):
+    (tmp_path / "app.py").write_text(f"{UNIMPORTABLE}multiprocessing.set_start_method({method!r}, force=True)")
     job = logmq_own_broker.remote_task("local").enqueue(4)
     command = [sys.executable, "-m", "logmq", "worker", "app:create", "--processes=1", "--timeout=0"]
     code, output = run(command, cwd=tmp_path, variables={"LOGMQ_SERVER": logmq_own_broker.address})
     assert code == 0, output
     assert job.result(30) == 24
-    assert "exit of logmq-worker" in output  # a child drops the exit handlers from before its own set-up
+    assert ("exit of logmq-worker" in output) == (method == "spawn")  # only a spawned child calls the factory again
 
 
 @pytest.mark.slow

@@ -132,7 +132,7 @@ class ChosenJobs:
         return [offset for offset in offsets if offset in waiting or offset not in delayed]
 
     def _still_changeable(self, index: int, offsets: list[int]) -> list[int]:
-        """Those of these chosen jobs that are still in a state in which they can be changed."""
+        """The given jobs that are still in a state in which they can be changed."""
         state = self._served.queue.state
         states = changeable_states(self._states, is_retry=self._is_retry)
         lists = lists_of(self._served, index, states)

@@ -70,7 +70,7 @@ async def jobs_to_retry(
 
 
 def _finished(served: ServedQueue, ids: list[JobId]) -> list[JobId]:
-    """Those of these jobs that have left their queue, in ascending order."""
+    """The given jobs that have left their queue, in ascending order."""
     partitions = served.queue.state.partitions
     read = [id for id in sorted(ids) if id.partition in partitions and partitions[id.partition].has_read(id.offset)]
     return [id for id in read if partitions[id.partition].state_of(id.offset) is None]

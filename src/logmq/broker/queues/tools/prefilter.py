@@ -76,7 +76,7 @@ class Prefilter:
         return [*found, *unexamined], first
 
     async def _candidate_jobs(self, ids: list[bytes]) -> set[bytes]:
-        """Those of these job ids, such as `0-17`, whose messages may have the needle."""
+        """The given job ids, such as `0-17`, whose messages may have the needle."""
         # Parsing all ids as one JSON array is faster than parsing each.
         numbers = msgspec.json.decode(b"[%s]" % b",".join(ids).replace(b"-", b","))
         indexes = numbers[::2]

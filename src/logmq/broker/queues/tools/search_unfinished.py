@@ -106,7 +106,7 @@ class Unfinished(SearchedLog):
         return sorted(kept)
 
     async def _candidates_by_error(self, prefilter: Prefilter, offsets: list[int]) -> set[int]:
-        """Those of these jobs whose last errors or dead letters may have the needle."""
+        """The given jobs whose last errors or dead letters may have the needle."""
         state = self.served.queue.state
         jobs = state.partitions[self.number]
         kept = jobs.failed.keys() & offsets

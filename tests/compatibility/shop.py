@@ -103,8 +103,9 @@ def trade() -> None:
     for number in itertools.count():
         orders.send(number, key="all")
         assert double.using(exclusive="key", rate_per_key=1000).enqueue(number).result(WAIT_S) == 2 * number
-        assert use_trees() == ["done", 4, "cancelled"]
-        assert use_limits() == ["acme", "acme", "globex"]
+        if number % 5 == 0:  # these take longer, and the test waits for five trades in each phase of the upgrade
+            assert use_trees() == ["done", 4, "cancelled"]
+            assert use_limits() == ["acme", "acme", "globex"]
         print("traded", number, flush=True)
         has_input_ended = select.select([sys.stdin], [], [], 0.05)[0]
         if has_input_ended:

@@ -19,8 +19,8 @@ the size after decompression counts.
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable
-from contextlib import nullcontext
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, nullcontext
 from math import inf
 from typing import Self
 from weakref import WeakValueDictionary
@@ -76,7 +76,8 @@ class Transit:
     @property
     def waiting_count(self) -> int:
         """The requests and answers that wait for their turn."""
-        return sum([len(line.waiting) for line in (self.uploads, self.outcomes, self.decoding, self.answers)])
+        lines = self.uploads, self.outcomes, self.decoding, self.answers
+        return sum([len(line.waiting) + line.waiting_trial_count for line in lines])
 
     def count(self, growth: int) -> None:
         """Note that a share has grown or shrunk."""
@@ -105,6 +106,8 @@ class Line:
         """Whether another large share would have to wait."""
         self.waiting: OrderedDict[Share, tuple[int, Callable[[], object]]] = OrderedDict()
         """Each with the size that it wants, and what to call once it has that."""
+        self.waiting_trial_count = 0
+        """The readers that wait in `trial_in`."""
         self._size_max = size_max
         self._loop = loop
         self._patience_s = patience_s
@@ -119,9 +122,20 @@ class Line:
         """Whether a transfer of this size would go ahead without waiting."""
         return size <= TRANSIT_SMALL_SIZE or not self.is_full
 
-    def trial_in(self, topic: str) -> asyncio.Semaphore:
-        """The semaphore to hold while reading a topic without memory. Reads of other topics do not wait for it."""
-        return self._trials.setdefault(topic, asyncio.Semaphore(_TRIALS_MAX))
+    @asynccontextmanager
+    async def trial_in(self, topic: str) -> AsyncIterator[None]:
+        """Wait for a turn to read a topic without memory in this block. Reads of other topics do not wait for it."""
+        trials = self._trials.setdefault(topic, asyncio.Semaphore(_TRIALS_MAX))
+        self.waiting_trial_count += 1
+        try:
+            await trials.acquire()
+        finally:
+            self.waiting_trial_count -= 1
+
+        try:
+            yield
+        finally:
+            trials.release()
 
     def resize(self, share: Share, size: int, *, has_place: bool) -> None:
         """Give a share a new size, whether or not there is room. With a place, it has its whole time ahead."""

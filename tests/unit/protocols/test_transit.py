@@ -199,6 +199,7 @@ async def test_few_lookups_of_a_topic_read_without_memory_at_a_time(transit):
         lookups = asyncio.gather(*map(look_up, ["crowded"] * 100 + ["quiet"]))
         await turns(5)
         assert topics_read == ["crowded"] * 4 + ["quiet"]
+        assert transit.waiting_count == 96
         may_end.set()
         await lookups
 

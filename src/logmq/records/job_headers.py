@@ -13,7 +13,7 @@ logmq-job-after           the uuids of its parents, separated by commas. It wait
 logmq-job-even-if-failed  `true` lets it run once they have ended in any way
 logmq-job-unique          a key. Of the jobs of its task that have this key and have not started, only one is kept
 logmq-job-exclusive       a key. The jobs of its task that have this key run one at a time
-logmq-job-line            another exclusive key. The jobs with its own key count as jobs with that one
+logmq-job-line            the usual spelling of the exclusive key, which the broker compares in place of that key
 logmq-job-limit           the name of a limit, which all tasks and queues of the group share. It needs places or a rate
 logmq-job-limit-key       a key. Each key of a limit has its own places and its own rate
 logmq-job-limit-places    a number from 1 to 10,000. So many jobs with its limit and key may run at once

@@ -25,42 +25,37 @@ class JobLimit(Struct, frozen=True, gc=False):
     places: int
     rate: float | None
     """In jobs a second."""
-    spelled_key: int = NO_KEY
-    """What `key` would be for a job that spells the key like this one, but does not name its usual spelling."""
 
 
 class JobKeys(Struct, frozen=True, gc=False):
     """What a job needs before it can start, apart from its parents."""
 
     exclusive: int = NO_KEY
-    line: int = NO_KEY
-    """The exclusive key whose line the job shares, if any."""
     limit: JobLimit | None = None
 
 
 def keys_of(task: str | None, conditions: Conditions) -> JobKeys:
     """Return the exclusive key and the limit of a job of this task."""
-    exclusive = _hash_of_key(task, conditions.exclusive)
-    line = _hash_of_key(task, conditions.line)
+    usual_key = conditions.exclusive if conditions.line is None else conditions.line
+    exclusive = _hash_of_key(task, usual_key)
     if (name := conditions.limit) is None:
-        return translate_short_form(task or "", exclusive, line, conditions.max_per_key, conditions.rate_per_key)
+        return translate_short_form(task or "", exclusive, conditions.max_per_key, conditions.rate_per_key)
 
     key = short_hash(digest(b"limit %a %b" % (name, conditions.limit_key)))
-    return JobKeys(exclusive, line, JobLimit(name, key, conditions.limit_places or NO_MAXIMUM, conditions.limit_rate))
+    return JobKeys(exclusive, JobLimit(name, key, conditions.limit_places or NO_MAXIMUM, conditions.limit_rate))
 
 
-def translate_short_form(task: str, key: int, line: int, max_per_key: int, rate_per_key: float | None) -> JobKeys:
+def translate_short_form(task: str, key: int, max_per_key: int, rate_per_key: float | None) -> JobKeys:
     """Say what an exclusive key with `max_per_key` or `rate_per_key` means, in headers or in the state of release 0.14.
 
     A key that admits several jobs is no exclusive key, but the key of a limit that is named by the task. A key with
     only a rate is exclusive, and has such a limit besides.
     """
-    spelled_key = key if line not in {NO_KEY, key} else NO_KEY
     if max_per_key > 1:
-        return JobKeys(limit=JobLimit(task, line or key, max_per_key, rate_per_key, spelled_key))
+        return JobKeys(limit=JobLimit(task, key, max_per_key, rate_per_key))
     if rate_per_key is not None:
-        return JobKeys(key, line, JobLimit(task, line or key, NO_MAXIMUM, rate_per_key, spelled_key))
-    return JobKeys(key, line)
+        return JobKeys(key, JobLimit(task, key, NO_MAXIMUM, rate_per_key))
+    return JobKeys(key)
 
 
 @lru_cache(maxsize=1_000)

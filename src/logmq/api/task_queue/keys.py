@@ -5,7 +5,7 @@ with sorted objects and sets. A difference that JSON would hide is written as `{
 
 Values can be equal although they are spelled differently, such as a model that sets a field to its default and one that
 does not, or one instant in two time zones. A task can tell them apart, so their keys differ. To exclude each other,
-their jobs share a *line*: the key of the usual spelling.
+their jobs also carry the key of the usual spelling, in the header `logmq-job-line`, which the broker compares instead.
 """
 
 import dataclasses

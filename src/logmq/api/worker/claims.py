@@ -91,8 +91,8 @@ def _claims_of(attempt: Attempt) -> dict[Hashable, int]:
         with suppress(InvalidJobHeader):  # a broker that hands such a job out knows no conditions
             task = identity_in(record.value, record.raw_headers).task
             keys = keys_of(task, read_conditions(record.raw_headers, due_ms=0))
-            for key in filter(None, (keys.exclusive, keys.line)):
-                claims["exclusive key", attempt.group, key] = 1
+            if keys.exclusive:
+                claims["exclusive key", attempt.group, keys.exclusive] = 1
             if keys.limit is not None and keys.limit.places:
                 claims["place", attempt.group, keys.limit.key] = keys.limit.places
     return claims

@@ -40,7 +40,6 @@ _CHOSEN = {
     "broker.queues.core.key_lines._BLOCK_COUNT": [2],
     "broker.queues.gate.conditions._DESCRIBED_COUNT_MAX": [0, 2],
     "broker.queues.gate.dependencies.JOB_PARENTS_WATCHED_MAX": [0, 2],
-    "broker.queues.gate.exclusion._MOVED_PER_TURN": [1, 2],
     "broker.queues.gate.uniqueness._BUCKET_COUNT": [1],
     "broker.queues.intake.lookahead._GAPS_MAX": [2],
     "broker.queues.lookup.parents.JOBS_LISTED_SIZE_MAX": [1],

@@ -11,8 +11,6 @@ exclusion.py      exclusive keys
 limits.py         the places of limits
 lines.py          the jobs that wait for keys and that hold keys, for those two
 busy_keys.py      the longest of those lines, for the tools
-shared_lines.py   which exclusive keys count as one
-spellings.py      which keys of limits count as one
 deadlocks.py      a child lets a job with its message key go first if it waits for that job
 tree_cycles.py    a member fails if it waits for its own tree
 jobs.py           where a job is, and what its message asks for

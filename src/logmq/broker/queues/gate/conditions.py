@@ -38,7 +38,7 @@ from logmq.broker.queues.trees.trees import Trees
 from logmq.errors import InvalidJobHeader
 from logmq.limits import QUEUE_RECHECK_S
 from logmq.records.job_headers import Conditions, read_conditions
-from logmq.records.job_keys import NO_KEY, JobKeys, hash_of_name, keys_of, short_hash
+from logmq.records.job_keys import JobKeys, hash_of_name, keys_of, short_hash
 from logmq.records.records import BatchRecord
 from logmq.runtime.clock import Clock
 
@@ -313,15 +313,11 @@ class GateSteps:
             **limit_facts(limits),
             "cleared": Columns.of(starmap(ExclusiveKeys.entry, keys.items())),
             "unique_keys": unique,
-            "lines": Columns.of([(offset, one.line, 0) for offset, one in keys.items() if one.line != NO_KEY]),
         }
 
         queue, index = source
         queue.apply(FactsSet(queue.state.number, index, {name: jobs.pack() for name, jobs in facts.items()}))
         self.uniqueness.add(source, unique)
-        for _, limit in limits:
-            if limit.spelled_key != NO_KEY:
-                self.passage.spellings.note(limit.spelled_key, limit.key)
         self.passage.add(source, list(keys))
 
     def _count_as_due_now(self, source: Source, offsets: list[int]) -> None:

@@ -2,22 +2,17 @@
 
 A job keeps its key until it ends, also through its retries. Only a job that key order holds up lends its key to a later
 job, because the job that it is behind may need the same key.
-
-The key for which a job waits is that of its line, which is its *own key* unless shared_lines.py says otherwise.
 """
 
-import asyncio
 from collections.abc import Callable, Iterator
 
 from logmq.broker.queues.gate.jobs import DueJob, Source, Sources
 from logmq.broker.queues.gate.lines import Holders, Lines, Waiter
-from logmq.broker.queues.gate.shared_lines import SharedLines
 from logmq.broker.queues.state.changes import FactsSet
 from logmq.broker.queues.state.fact_lists import KeptKeys
 
 _RETRY, _UNSTARTED = 0, 1
 """The ranks in a line. A job that has used an attempt is in line only if it has lent its key."""
-_MOVED_PER_TURN = 500
 
 
 class Exclusion:
@@ -31,37 +26,23 @@ class Exclusion:
         """The keys that `grant` has to look at."""
         self._unlendable = set[int]()
         """The keys that no job in line can borrow, until a job joins that line or any job ends."""
-        self._shared = SharedLines()
-        self._unmoved = set[int]()
-        """The keys that have begun to share a line, and still have jobs in their own."""
-        self._moving: tuple[int, ...] = ()
-        """The two lines between which jobs are being moved. They admit no job meanwhile."""
 
     # -- jobs come and go ----------------------------------------------------------------------------------------------
 
-    def add(self, source: Source, offsets: list[int], holding: list[int]) -> None:
-        """Learn of cleared jobs. Those in `holding` have got their keys before, as the queue's state says."""
-        jobs = source.jobs
-        for offset, own_key in jobs.cleared.exclusive_keys(offsets if jobs.lines.count else ()):
-            if (named := jobs.lines.key_of(offset)) is not None:
-                self._shared.assign(own_key, source, offset, named)
-                self._note_unmoved(own_key)
-
-        for offset, own_key in jobs.cleared.exclusive_keys(holding):
-            self.holders.add(self._shared.line_of_job(own_key, source, offset), source.number, offset)
-            if self._shared.line_of_key(own_key) != own_key:
-                self._note_unmoved(own_key)
+    def add(self, source: Source, holding: list[int]) -> None:
+        """Enter jobs that have got their keys before, as the queue's state says."""
+        for offset, key in source.jobs.cleared.exclusive_keys(holding):
+            self.holders.add(key, source.number, offset)
 
     def withdraw(self, source: Source, offsets: list[int]) -> None:
         """Take jobs out of their lines, and free the keys that they hold. The jobs will ask again."""
-        for offset, own_key in source.jobs.cleared.exclusive_keys(offsets):
-            self._take_out(self._shared.line_of_job(own_key, source, offset), source, offset)
+        for offset, key in source.jobs.cleared.exclusive_keys(offsets):
+            self._take_out(key, source, offset)
 
     def remove(self, source: Source, offsets: list[int]) -> None:
         """Forget jobs that are about to end, and free their keys. The queue's state must still have the jobs."""
         self._unlendable.clear()
-        for offset, own_key in source.jobs.cleared.exclusive_keys(offsets):
-            self._take_out(self._shared.remove(own_key, source, offset), source, offset)
+        self.withdraw(source, offsets)
 
     def _take_out(self, key: int, source: Source, offset: int) -> None:
         if not self.holders.remove(key, source.number, offset):
@@ -72,10 +53,9 @@ class Exclusion:
     # -- getting a key -------------------------------------------------------------------------------------------------
 
     def ask(self, asking: list[tuple[DueJob, int]]) -> list[DueJob]:
-        """Let due jobs, each with its own key, ask for that key. Returns those that get it; the others get in line."""
+        """Let due jobs, each with its key, ask for that key. Returns those that get it; the others get in line."""
         waiters = []
-        for job, own_key in asking:
-            key = self._shared.assign(own_key, job.source, job.offset) if self._shared.count else own_key
+        for job, key in asking:
             waiters.append((Waiter(key, _rank(job.attempts), job.due_ms, job.source.number, job.offset), job))
 
         granted = []
@@ -96,7 +76,7 @@ class Exclusion:
         granted = []
         while self._freed:
             key, _ = self._freed.popitem()
-            while key not in self._moving and (waiter := self.lines.first(key)) and not self.holders.count(key):
+            while (waiter := self.lines.first(key)) and not self.holders.count(key):
                 self.lines.remove(key, waiter.source_number, waiter.offset)
                 if (job := self._sources.job_in_line(waiter)) is not None:
                     self.holders.add(key, waiter.source_number, waiter.offset)
@@ -105,8 +85,8 @@ class Exclusion:
 
     def holder_before(self, source: Source, offset: int) -> tuple[Source, int] | None:
         """The source and the offset of another job that holds the exclusive key of the given job, if there is one."""
-        for _, own_key in source.jobs.cleared.exclusive_keys([offset]):
-            for holder in self.holders.of_key(self._shared.line_of_job(own_key, source, offset)):
+        for _, key in source.jobs.cleared.exclusive_keys([offset]):
+            for holder in self.holders.of_key(key):
                 if (job := (self._sources[holder.source_number], holder.offset)) != (source, offset):
                     return job
         return None
@@ -130,14 +110,14 @@ class Exclusion:
             for waiter in self.lines.of_key(key):
                 if (job := self._sources.job_in_line(waiter)) is not None and not job.is_follower:
                     self._unlendable.discard(key)
-                    if key not in self._moving and (lenders := self._lenders(key, is_held_up)):
+                    if lenders := self._lenders(key, is_held_up):
                         self._lend(waiter, lenders)
                         yield job
                     break
                 yield None
 
     def _lenders(self, key: int, is_held_up: Callable[[Source, int], bool]) -> list[tuple[Source, int]]:
-        """The holders of a key, if key order holds up all of them. There are several only if lines were joined."""
+        """The holders of a key, if key order holds up all of them. Only stored states can have several."""
         holders = [(self._sources[holder.source_number], holder.offset) for holder in self.holders.of_key(key)]
         return holders if all(is_held_up(*holder) for holder in holders) else []
 
@@ -155,41 +135,6 @@ class Exclusion:
                 queue.apply(FactsSet(queue.state.number, index, {"kept_keys": KeptKeys.pack([offset], False)}))
             job = source.send_back(offset, max(0, front_ms - 1))
             self.lines.add([Waiter(key, _rank(job.attempts), job.due_ms, source.number, offset)])
-
-    # -- sharing a line ------------------------------------------------------------------------------------------------
-
-    def _note_unmoved(self, own_key: int) -> None:
-        """If jobs are still in a key's own line, note that they have to move to the line that the key now shares."""
-        if own_key in self.lines.keys or self.holders.count(own_key):
-            self._unmoved.add(own_key)
-
-    async def join_lines(self) -> None:
-        """Move the jobs of each key that has begun to share a line to that line. Call `grant` afterwards."""
-        while self._unmoved:
-            own_key = self._unmoved.pop()
-            keys = self._moving = (own_key, self._shared.line_of_key(own_key))
-            for number, _ in enumerate(self._move(own_key), 1):
-                if number % _MOVED_PER_TURN == 0:
-                    await asyncio.sleep(0)
-            self._moving = ()
-            self._unlendable.clear()
-            self._freed.update(dict.fromkeys(keys))
-
-    def _move(self, own_key: int) -> Iterator[None]:
-        """Move the holders of a key and the jobs in its own line, which keep their order. Yields after each job."""
-        for _, number, offset in self.holders.of_key(own_key):
-            source = self._sources[number]
-            if source.jobs.cleared.key_of(offset) == own_key:
-                self.holders.remove(own_key, number, offset)
-                self.holders.add(self._shared.assign(own_key, source, offset), number, offset)
-            yield
-
-        for waiter in self.lines.of_key(own_key):
-            source = self._sources[waiter.source_number]
-            if source.jobs.cleared.key_of(waiter.offset) == own_key:
-                self.lines.remove(own_key, waiter.source_number, waiter.offset)
-                self.lines.add([waiter._replace(key=self._shared.assign(own_key, source, waiter.offset))])
-            yield
 
 
 def _rank(attempts: int) -> int:

@@ -18,7 +18,6 @@ from logmq.broker.queues.core.limit_numbers import LimitNumbers
 from logmq.broker.queues.gate.exclusion import Exclusion
 from logmq.broker.queues.gate.jobs import DueJob, Source, Sources
 from logmq.broker.queues.gate.limits import Limits
-from logmq.broker.queues.gate.spellings import Spellings
 from logmq.broker.queues.state.changes import Requeued
 from logmq.broker.queues.state.job_list import NEVER, Columns, DueList
 from logmq.runtime.clock import Clock
@@ -38,7 +37,6 @@ class Passage:
         self.sources = Sources()
         self.exclusion = Exclusion(self.sources)
         self.limits = Limits(self.sources, numbers)
-        self.spellings = Spellings(self.sources, self.limits)
         self._clock = clock
         self._unreviewed: list[int] = []
         """The keys of limits that have to be looked at again, since their numbers or their queues have changed."""
@@ -57,7 +55,7 @@ class Passage:
         if len(gated.offsets) < len(offsets):
             at_gate = {*gated.offsets, *_parked_at_gate(source, offsets)}
             passed = [offset for offset in offsets if offset not in at_gate]
-        self.exclusion.add(source, offsets, [*passed, *jobs.kept_keys.holding(offsets)])
+        self.exclusion.add(source, [*passed, *jobs.kept_keys.holding(offsets)])
         self.limits.add_holders(source, passed)
         self.pass_on()
 
@@ -107,11 +105,6 @@ class Passage:
 
     async def start_due(self) -> None:
         """Let the jobs that have become due ask for their keys and places, and release those that get them."""
-        await self.exclusion.join_lines()
-        async for moved in in_turns(self.spellings.move(), _JOBS_PER_TURN):
-            if moved is not None:
-                source, offset = moved
-                self.early.setdefault(source, DueList()).update(source.jobs.gated.get_many([offset]))
         self.pass_on()
 
         keys, self._unreviewed = self._unreviewed, []
@@ -190,7 +183,8 @@ class Passage:
             released = list(with_places)
             asking = {}
             for source, jobs in _by_source([*with_keys, *self.exclusion.grant()]).items():
-                keys = self.spellings.keys_of(source, sorted(jobs))
+                limits = source.jobs.limit_keys.get_many(sorted(jobs))
+                keys = dict(zip(limits.offsets, limits.values, strict=True))
                 released += [job for offset, job in jobs.items() if offset not in keys]
                 if keys:
                     asking[source] = [(jobs[offset], key) for offset, key in keys.items()]

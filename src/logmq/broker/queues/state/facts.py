@@ -116,7 +116,7 @@ class JobFacts:
     """The jobs in `cleared` into which later calls can be merged, each with the hash of its `Job.call`."""
 
     lines: Annotated[KeyHashes, Fact(Lifetime.UNTIL_FAILED)]
-    """The jobs in `cleared` that name the line of another exclusive key, each with the hash of that key."""
+    """Only in the rows of earlier releases; see stored_spellings.py."""
 
     start_intervals: Annotated[StartIntervals, Fact(Lifetime.UNTIL_FAILED)]
     """The jobs in `cleared` whose limits have a rate (core/key_rates.py)."""

@@ -43,6 +43,7 @@ from logmq.broker.queues.state.dedup_ids import DedupIds
 from logmq.broker.queues.state.job_list import NEVER, Columns, packed_offsets
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.stored_limits import SHORT_FORM_FACTS, add_stored_limits
+from logmq.broker.queues.state.stored_spellings import adopt_usual_keys
 from logmq.broker.queues.state.summary import Summary, SummaryUpdate
 from logmq.broker.queues.state.trees import QueueTrees, Tally
 from logmq.broker.queues.state.values import (
@@ -332,6 +333,8 @@ class QueueState:
             jobs.cleared.remove(sorted(computed))  # the gate has cleared jobs with parents as if they had no keys
         for name, packed in change.facts.items():
             jobs.fact(name).update_packed(packed)
+        if jobs.lines.count:
+            adopt_usual_keys(jobs)
         if jobs.dead_priorities.count:  # they may be sent back
             self._rank(jobs)
         if "limit_names" not in change.facts:

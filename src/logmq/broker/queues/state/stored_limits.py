@@ -2,7 +2,7 @@
 
 from logmq.broker.queues.state.facts import JobFacts
 from logmq.broker.queues.state.job_list import Columns
-from logmq.records.job_keys import NO_KEY, translate_short_form
+from logmq.records.job_keys import translate_short_form
 
 SHORT_FORM_FACTS = ("cleared", "lines", "start_intervals")
 """The facts from which those limits follow. A snapshot has a row for each."""
@@ -15,8 +15,7 @@ def add_stored_limits(jobs: JobFacts, offsets: list[int]) -> None:
     for offset, key, max_per_key in jobs.cleared.get_many([one for one in offsets if one not in named]).entries():
         if max_per_key > 1 or jobs.start_intervals.count:
             interval_s = jobs.start_intervals.interval_s(offset)
-            line = jobs.lines.key_of(offset) or NO_KEY
-            keys = translate_short_form("", key, line, max_per_key, 1 / interval_s if interval_s else None)
+            keys = translate_short_form("", key, max_per_key, 1 / interval_s if interval_s else None)
             if keys.limit is not None:
                 limits.append(offset, keys.limit.key, keys.limit.places)
     jobs.limit_keys.update(limits)

@@ -108,4 +108,4 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
             return True
         keys = keys_of_job(queue, id, message)
         limit_key = NO_KEY if keys.limit is None else keys.limit.key
-        return self.key != NO_KEY and self.key in (keys.exclusive, keys.line, limit_key)
+        return self.key != NO_KEY and self.key in (keys.exclusive, limit_key)

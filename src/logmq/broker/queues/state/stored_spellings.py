@@ -1,0 +1,18 @@
+"""Reads the fact `lines`, in which releases up to 0.15 store the usual spelling of an exclusive key beside the key."""
+
+from logmq.broker.queues.state.facts import JobFacts
+from logmq.broker.queues.state.job_list import NEVER, Columns
+from logmq.records.job_keys import NO_KEY
+
+
+def adopt_usual_keys(jobs: JobFacts) -> None:
+    """Replace the exclusive keys of cleared jobs by their usual spellings."""
+    spelled = jobs.lines.offsets_in(0, NEVER)
+    usual_keys = dict(jobs.lines.keys_of(spelled))
+
+    replaced = Columns()
+    for offset, key, places in jobs.cleared.get_many(spelled).entries():
+        if key != NO_KEY:
+            replaced.append(offset, usual_keys[offset], places)
+    jobs.cleared.update(replaced)
+    jobs.lines.remove(replaced.offsets.tolist())

@@ -13,7 +13,7 @@ from tests.support.waiting import until
 
 import logmq
 from logmq.api.outbox.messages import root_mark
-from logmq.broker.queues.coordination.coordinator import QueueCoordinator
+from logmq.broker.queues.coordination.acks import Acks
 from logmq.wire.trees import ALL_OUTBOXES, TreeQuestion
 
 TOO_LARGE = "x" * 2_000_000
@@ -133,13 +133,13 @@ def test_a_relay_without_members_sends_only_its_reports(shop):
 def named_outboxes(monkeypatch):
     """What the outcomes that reach the broker say about outboxes."""
     named = []
-    apply = QueueCoordinator.apply
+    apply = Acks.apply
 
     def note(self, group, worker, acks, *args, **kwargs):
         named.extend(list(ack.outboxes) for ack in acks if ack.outboxes)
         return apply(self, group, worker, acks, *args, **kwargs)
 
-    monkeypatch.setattr(QueueCoordinator, "apply", note)
+    monkeypatch.setattr(Acks, "apply", note)
     return named
 
 

@@ -9,7 +9,7 @@ from tests.simulation.product.simulation import Simulation, on_both_engines, on_
 from tests.simulation.product.slots import block_on
 
 import logmq
-from logmq.broker.queues.coordination import coordinator
+from logmq.broker.queues.coordination import entries
 from logmq.broker.queues.core import queue
 from logmq.broker.queues.state.changes import Created, Upgraded
 
@@ -183,7 +183,7 @@ async def test_a_rerun_waits_for_its_key_but_is_not_merged(simulation: Simulatio
 async def test_jobs_of_an_earlier_release_are_not_merged(simulation: Simulation, monkeypatch) -> None:
     """Their callers may have turned `unique` off, which left no trace."""
     with monkeypatch.context() as old:
-        old.setattr(coordinator, "Created", lambda *fields, **_: Created(*fields))
+        old.setattr(entries, "Created", lambda *fields, **_: Created(*fields))
         old.setattr(queue, "Upgraded", lambda number, _: Upgraded(number, None))
         bank = Bank(simulation, unique=True)
         jobs = [await bank.remote.enqueue("ann") for _ in range(3)]

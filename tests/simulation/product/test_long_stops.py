@@ -8,7 +8,7 @@ from tests.simulation.product.simulation import Simulation, on_a_cluster, on_bot
 
 from logmq.broker.queue_topics import automatic_letter_topic, results_topic
 from logmq.broker.queues.coordination import outbox_wait
-from logmq.broker.queues.coordination.coordinator import QueueCoordinator
+from logmq.broker.queues.coordination.loading import Loading
 from logmq.broker.queues.records.results import Results
 from logmq.errors import Unavailable
 from logmq.model import TopicPartition
@@ -319,7 +319,7 @@ async def test_a_group_whose_queues_do_not_load_keeps_its_results_and_is_reporte
     shop = await shop_on(simulation)
     await shop.run_parent()
     monkeypatch.setattr("logmq.broker.queues.core.holds.UNRELEASED_TIME_MAX_MS", 10_000)
-    monkeypatch.setattr(QueueCoordinator, "_load", never_load)
+    monkeypatch.setattr(Loading, "_load", never_load)
     await simulation.stop_all_brokers(3 * DAY_S)
     await asyncio.sleep(20)
     assert await shop.first_offset() == 0

@@ -12,10 +12,10 @@ from tests.simulation.queues.graph_clients import GraphClients
 from tests.simulation.seeds import more_at_length
 from tests.simulation.stored_scenarios import check_exposed
 
-from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.coordination import collecting
 from logmq.broker.queues.gate import dependencies
 from logmq.broker.queues.gate.jobs import Source
-from logmq.broker.queues.gate.passage import Passage
+from logmq.broker.queues.gate.keys_and_places import KeysAndPlaces
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.storing import state_log
@@ -53,15 +53,15 @@ def test_failovers_start_no_job_early_and_leave_none_waiting(tmp_path: Path, see
 
 
 def no_commit_before_a_released_job_starts(patch: Patch) -> None:
-    patch.setattr(Queue, "has_conditions", lambda *_: False)
+    patch.setattr(collecting, "has_conditions", lambda *_: False)
 
 
 def keys_are_forgotten_at_a_start(patch: Patch) -> None:
-    def add_gated(self: Passage, source: Source, offsets: list[int]) -> None:
+    def add_gated(self: KeysAndPlaces, source: Source, offsets: list[int]) -> None:
         add(self, source, list(filter(source.jobs.gated.get, offsets)))
 
-    add = Passage.add
-    patch.setattr(Passage, "add", add_gated)
+    add = KeysAndPlaces.add
+    patch.setattr(KeysAndPlaces, "add", add_gated)
 
 
 def a_snapshot_opens_the_gate(patch: Patch) -> None:

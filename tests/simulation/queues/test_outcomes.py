@@ -17,7 +17,7 @@ from logmq.api.jobs.attempt import CONCLUDED, Attempt
 from logmq.api.jobs.direct import DirectTaskWorker
 from logmq.api.jobs.worker import JobWorker
 from logmq.api.jobs.worker_state import WorkerState, WorkPlan
-from logmq.broker.queues.core import queue
+from logmq.broker.queues.core import capacity
 from logmq.broker.queues.operations import workers
 from logmq.errors import InvalidJobRequest
 from logmq.runtime.sources import RANDOM
@@ -35,8 +35,8 @@ Patch = pytest.MonkeyPatch
 @pytest.fixture(autouse=True)
 def _little_memory_for_results(monkeypatch: Patch) -> None:
     """A queue refuses the fifth result that it cannot move."""
-    monkeypatch.setattr(queue, "JOB_RESULTS_UNMOVED_SIZE", 500)
-    monkeypatch.setattr(queue, "UNMOVED_SIZE_MAX", 2_000)
+    monkeypatch.setattr(capacity, "JOB_RESULTS_UNMOVED_SIZE", 500)
+    monkeypatch.setattr(capacity, "UNMOVED_SIZE_MAX", 2_000)
 
 
 async def fill(rig: SingleRig, count: int, attempts_max: int = 1) -> None:

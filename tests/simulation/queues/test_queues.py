@@ -1,7 +1,6 @@
 """G10 under power cuts, a full disk, a stepping clock, lost state and failovers; and planted bugs."""
 
 from collections.abc import Callable
-from copy import copy
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -15,7 +14,8 @@ from tests.simulation.seeds import more_at_length
 from tests.simulation.stored_scenarios import check_exposed
 
 from logmq.broker.queue_registry import QueueRegistry
-from logmq.broker.queues.coordination.coordinator import QueueCoordinator
+from logmq.broker.queues.coordination import takes
+from logmq.broker.queues.coordination.loading import Loading
 from logmq.broker.queues.core.key_order import KeyOrder
 from logmq.broker.queues.letters import dead_letters
 from logmq.broker.queues.state.state import QueueState
@@ -117,24 +117,22 @@ def keys_in_any_order(patch: Patch) -> None:
 
 
 def lost_state_starts_at_the_end(patch: Patch) -> None:
-    async def start_again(self: QueueCoordinator, group: str, topic: str, old: Any, registration: Any) -> Any:
+    async def start_again(self: Loading, group: str, topic: str, old: Any, registration: Any) -> Any:
         partitions = self._logs.topics.get(topic).partitions()
         ends = {one.index: self._logs.records.bounds(one).high_watermark for one in partitions}
         return await original(self, group, topic, old, replace(registration, starts=ends))
 
-    original = QueueCoordinator._start_again
-    patch.setattr(QueueCoordinator, "_start_again", start_again)
+    original = Loading._start_again
+    patch.setattr(Loading, "_start_again", start_again)
 
 
 def no_commit_before_a_take(patch: Patch) -> None:
-    take_ready = QueueCoordinator._take_ready
+    take_ready = takes.take_ready
 
-    async def take_as_if_alone(self: QueueCoordinator, *arguments: Any) -> Any:
-        view = copy(self)
-        view._logs = SimpleNamespace(alone=True)
-        return await take_ready(view, *arguments)
+    async def take_as_if_alone(queues: Any, request: Any, log: Any, logs: Any) -> Any:
+        return await take_ready(queues, request, log, SimpleNamespace(alone=True, transit=logs.transit))
 
-    patch.setattr(QueueCoordinator, "_take_ready", take_as_if_alone)
+    patch.setattr(takes, "take_ready", take_as_if_alone)
 
 
 def power_cuts(seed: int, directory: Path) -> list[str]:

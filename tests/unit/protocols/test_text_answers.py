@@ -201,7 +201,7 @@ async def test_the_documented_sessions_match_the_broker(monkeypatch: pytest.Monk
 
     There, `...` stands for any text.
     """
-    monkeypatch.setattr("logmq.broker.queues.core.queue.RANDOM.randrange", lambda *_: 0x5F3A9C01D1)  # for the receipts
+    monkeypatch.setattr("logmq.broker.queues.core.locks.RANDOM.randrange", lambda *_: 0x5F3A9C01D1)  # for the receipts
     broker = await start_broker()
     session, other = Session(broker), Session(broker)
     blocks = re.findall(r"```text\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)

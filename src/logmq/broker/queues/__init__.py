@@ -28,7 +28,7 @@ Each package imports only from those below it, and lists its modules in its own 
 An acknowledgement goes straight down:
 
     operations/workers.py         checks its arguments, and routes it to the group's coordinator
-    coordination/coordinator.py   finds the queue, and afterwards waits for the commit
+    coordination/acks.py          finds the queue, and afterwards waits for the commit
     core/acknowledgements.py      checks that the worker holds the job
     core/outcomes.py              decides on a change, such as `Finished` or `Requeued`
     core/owner.py                 has storing/state_log.py apply and store the change, and tells the listeners

@@ -1,13 +1,17 @@
 """Notes what no client can tell: which jobs the brokers let `auto` prefetch, and which have no attempts left."""
 
 import asyncio
-from contextlib import AbstractContextManager, suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Any
 from unittest.mock import patch
 
 from tests.simulation.product.jobs.history import Handout, History
 
+from logmq.broker.queues.core import locking
 from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.core.taken import build_taken
+from logmq.broker.queues.serving import served
 from logmq.broker.queues.state.values import Lock
 from logmq.wire.jobs import Taken
 
@@ -17,17 +21,17 @@ class Handouts:
         self._history = history
         self._prefetched = asyncio.Event()
 
-    def being_noted(self) -> AbstractContextManager[object]:
-        taken_of = Queue.taken
-
+    @contextmanager
+    def being_noted(self) -> Iterator[None]:
         def noted(queue: Queue, lock: Lock, *arguments: Any, **options: Any) -> Taken:
-            taken = taken_of(queue, lock, *arguments, **options)
+            taken = build_taken(queue, lock, *arguments, **options)
             if self._history.settings.auto_prefetch and not self._history.is_closed:
                 self._note(lock.worker, taken)
             self._note_spent(taken)
             return taken
 
-        return patch.object(Queue, "taken", noted)
+        with patch.object(locking, "build_taken", noted), patch.object(served, "build_taken", noted):
+            yield
 
     def _note(self, worker: str, taken: Taken) -> None:
         history = self._history

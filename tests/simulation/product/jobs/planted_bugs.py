@@ -19,15 +19,17 @@ from logmq.api.worker.pace import Pace
 from logmq.api.worker.runner import JobInterrupted, Runner
 from logmq.broker.queue_registry import QueueRegistry
 from logmq.broker.queues.core import acknowledgements
+from logmq.broker.queues.core.capacity import Capacity
 from logmq.broker.queues.core.chains import Chains
 from logmq.broker.queues.core.key_rates import KeyRates
+from logmq.broker.queues.core.locks import Locks
 from logmq.broker.queues.core.outcomes import Outcomes
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.gate import limits, parent_watch, uniqueness
 from logmq.broker.queues.gate.conditions import GateSteps
 from logmq.broker.queues.gate.dependencies import Child
 from logmq.broker.queues.gate.jobs import Source
-from logmq.broker.queues.gate.passage import Passage
+from logmq.broker.queues.gate.keys_and_places import KeysAndPlaces
 from logmq.broker.queues.letters.dead_letters import DeadLetters
 from logmq.broker.queues.letters.erasure import LetterErasure
 from logmq.broker.queues.lookup.originals import Original
@@ -161,7 +163,7 @@ def a_running_job_takes_the_unique_key_at_a_restart(patch: Patch) -> None:
 
     async def load_running(self: GateSteps) -> None:
         await load(self)
-        for source in self.passage.early:
+        for source in self.keys_and_places.delayed:
             resumed.update((source, offset) for offset in source.jobs.running)
 
     def can_start_again(self: Source, offset: int, now_ms: int) -> bool:
@@ -254,7 +256,7 @@ def a_retry_joins_the_end_of_its_line(patch: Patch) -> None:
 )
 def a_job_that_waits_for_a_place_never_lends_its_key(patch: Patch) -> None:
     """The first job needs the key of the last, which needs a place of the two that are behind the first."""
-    patch.setattr(Passage, "_is_held_up", lambda _, source, offset: bool(source.jobs.blocked.get(offset)))
+    patch.setattr(KeysAndPlaces, "_is_held_up", lambda _, source, offset: bool(source.jobs.blocked.get(offset)))
 
 
 @planted(
@@ -374,7 +376,7 @@ def _shortcut_without(patch: Patch, *, pauses: bool) -> None:
     def serve(self: ServedQueue, topic) -> None:
         with Patch.context() as meanwhile:
             if self.queue.state.is_paused == pauses:
-                meanwhile.setattr(Queue, "capacity", lambda _, **__: 1000)
+                meanwhile.setattr(Capacity, "of_queue", lambda _, **__: 1000)
             hand_out(self, topic)
 
     patch.setattr(ServedQueue, "_hand_out", serve)
@@ -468,13 +470,13 @@ def a_batch_has_one_event_of_each_key(patch: Patch) -> None:
     settings={"latency_s": 0.05},
 )
 def a_prefetched_lock_expires_like_any_other(patch: Patch) -> None:
-    expire_lock = Queue._expire_lock
+    expire_lock = Locks._expire
 
-    def expire(self: Queue, lock: Any, expired_ms: int) -> None:
+    def expire(self: Locks, lock: Any, expired_ms: int) -> None:
         lock.keeps_attempts = False
         expire_lock(self, lock, expired_ms)
 
-    patch.setattr(Queue, "_expire_lock", expire)
+    patch.setattr(Locks, "_expire", expire)
 
 
 @planted(

@@ -225,7 +225,7 @@ async def test_a_long_reason_is_not_multiplied_by_many_jobs(rig: SingleRig, jobs
 async def test_no_job_is_handed_out_while_too_many_wait_to_become_dead_letters(
     rig: SingleRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("logmq.broker.queues.core.queue.JOBS_FAILED_MAX", 2)
+    monkeypatch.setattr("logmq.broker.queues.core.capacity.JOBS_FAILED_MAX", 2)
     await rig.create()
     await rig.configure(errors_deadletterqueue_topic_name="graves")
     await rig.send(b"a", b"b", b"c")

@@ -12,7 +12,7 @@ from tests.unit.broker.queues.rig import GROUP, TOPIC, Job, Rig, SingleRig, on_b
 
 from logmq.broker.producing.contents import Content, append_of
 from logmq.broker.queue_topics import results_topic
-from logmq.broker.queues.coordination.coordinator import QueueCoordinator
+from logmq.broker.queues.coordination.entries import Entries
 from logmq.broker.queues.gate import dependencies, parent_watch
 from logmq.broker.queues.lookup import by_id
 from logmq.broker.queues.tools import changing
@@ -364,13 +364,13 @@ async def test_a_job_that_is_read_during_a_start_does_not_get_a_held_key(rig, mo
     topic = await rig.broker.topics.find(TOPIC)
     second = Content(call(2), None, (("logmq-job-exclusive", b"x"),))
 
-    async def read_a_job_meanwhile(_coordinator, served):
+    async def read_a_job_meanwhile(_entries, served):
         monkeypatch.undo()
         await rig.store.append([append_of(topic, TopicPartition(TOPIC, 0), [second], rig.clock.now_ms())])
         await served.intake.read_latest()
         await asyncio.sleep(5)
 
-    monkeypatch.setattr(QueueCoordinator, "_update_entry", read_a_job_meanwhile)
+    monkeypatch.setattr(Entries, "update", read_a_job_meanwhile)
     await rig.restart()
     assert await rig.take(wait_ms=10_000) == []
     await rig.ack(*running)

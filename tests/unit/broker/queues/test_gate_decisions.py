@@ -13,7 +13,7 @@ from logmq.broker.producing.contents import Content
 from logmq.broker.producing.rules import RecordRefused
 from logmq.broker.queues.core.chains import Chains
 from logmq.broker.queues.core.key_lines import KeyLines
-from logmq.broker.queues.gate import conditions, parent_watch, passage, uniqueness
+from logmq.broker.queues.gate import conditions, keys_and_places, parent_watch, uniqueness
 from logmq.broker.queues.gate.jobs import Job
 from logmq.broker.queues.gate.lines import Lines
 from logmq.broker.queues.intake import intake, lookahead
@@ -471,7 +471,7 @@ async def test_a_line_in_which_nobody_can_borrow_the_key_is_searched_once(
 async def test_a_job_leaves_a_line_of_jobs_with_one_due_time_without_walking_through_it(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(passage, "_JOBS_PER_TURN", 1)
+    monkeypatch.setattr(keys_and_places, "_JOBS_PER_TURN", 1)
     await prepare(rig)
     await rig.send(*map(call, range(50)), exclusive="x")
     await asyncio.sleep(1)

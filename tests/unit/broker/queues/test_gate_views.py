@@ -8,7 +8,7 @@ from tests.unit.broker.queues.test_gate import OTHER, call, prepare, uuid
 
 from logmq.broker.queues.core import key_lines
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.gate import gate
+from logmq.broker.queues.gate import gated_jobs
 from logmq.wire.jobs import JobId, Outcome
 
 
@@ -19,7 +19,7 @@ async def settled_queue(rig: SingleRig) -> Queue:
 
 @on_one_broker
 async def test_waiting_jobs_are_told_from_delayed_ones(rig: SingleRig, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gate, "JOBS_PER_STEP", 2)
+    monkeypatch.setattr(gated_jobs, "JOBS_PER_STEP", 2)
     await prepare(rig)
     await rig.send(call(0), call(1), exclusive="x")
     await rig.send(*map(call, range(2, 7)), exclusive="x", delay="1h")
@@ -28,10 +28,12 @@ async def test_waiting_jobs_are_told_from_delayed_ones(rig: SingleRig, monkeypat
     queue = await settled_queue(rig)
 
     async def listed(start: int, count: int, *, are_waiting: bool) -> list[int]:
-        return [job[0] for job in await queue.gate.gated_jobs(queue, JobId(0, start), count, are_waiting=are_waiting)]
+        if are_waiting:
+            return [job[0] for job in await queue.gate.jobs.waiting(queue, JobId(0, start), count)]
+        return [job[0] for job in queue.gate.jobs.delayed(queue, JobId(0, start), count)]
 
-    assert queue.gate.waiting_count(queue) == 2
-    assert [offset for offset in range(9) if queue.gate.is_waiting(queue, JobId(0, offset))] == [1, 7]
+    assert queue.gate.jobs.waiting_count(queue) == 2
+    assert [offset for offset in range(9) if queue.gate.jobs.is_waiting(queue, JobId(0, offset))] == [1, 7]
     assert await listed(0, 9, are_waiting=True) == [1, 7]
     assert await listed(0, 1, are_waiting=True) == [1]
     assert await listed(2, 1, are_waiting=True) == [7]
@@ -46,16 +48,16 @@ async def test_the_oldest_wait_counts_only_due_jobs_that_wait_for_keys(rig: Sing
     await rig.send(call(2), exclusive="x", delay="5s")
     due_ms = rig.clock.now_ms() + 5000
     queue = await settled_queue(rig)
-    assert queue.gate.oldest_key_wait_ms(queue) is None
+    assert queue.gate.jobs.oldest_key_wait_ms(queue) is None
 
     await asyncio.sleep(10)
     await rig.send(call(3), exclusive="x")
     await rig.restart()
     queue = await settled_queue(rig)
-    assert queue.gate.oldest_key_wait_ms(queue) == pytest.approx(due_ms, abs=50)
+    assert queue.gate.jobs.oldest_key_wait_ms(queue) == pytest.approx(due_ms, abs=50)
 
     await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, 2), JobId(0, 3)])
-    assert queue.gate.oldest_key_wait_ms(queue) is None
+    assert queue.gate.jobs.oldest_key_wait_ms(queue) is None
 
 
 @on_one_broker
@@ -72,7 +74,7 @@ async def test_the_busiest_keys_of_a_queue(rig: SingleRig, monkeypatch: pytest.M
     await asyncio.sleep(2)
 
     queue = await settled_queue(rig)
-    keys = await queue.gate.busiest_keys(queue, 2)
+    keys = await queue.gate.jobs.busiest_keys(queue, 2)
     assert [(key.backlog, key.first.offset, key.holder_count) for key in keys] == [(19, 7, 1), (4, 0, 2)]
     assert [key.oldest_due_ms for key in keys] == pytest.approx([sent_ms] * 2, abs=100)
 
@@ -86,16 +88,16 @@ async def test_jobs_that_a_rate_holds_back_wait_for_their_key(rig: SingleRig) ->
     await rig.ack(*await rig.take(10))
     await asyncio.sleep(30)
     queue = await settled_queue(rig)
-    assert queue.gate.waiting_count(queue) == 0
-    assert queue.gate.oldest_key_wait_ms(queue) == pytest.approx(sent_ms, abs=100)
-    (key,) = await queue.gate.busiest_keys(queue, 5)
+    assert queue.gate.jobs.waiting_count(queue) == 0
+    assert queue.gate.jobs.oldest_key_wait_ms(queue) == pytest.approx(sent_ms, abs=100)
+    (key,) = await queue.gate.jobs.busiest_keys(queue, 5)
     assert (key.backlog, key.first.offset, key.holder_count) == (3, 1, 7)  # each job is counted once
     assert key.oldest_due_ms == pytest.approx(sent_ms, abs=100)
 
     await rig.send(call(4), call(5), exclusive="x", max_per_key=10, rate_per_key=0.01)
-    (key,) = await (await settled_queue(rig)).gate.busiest_keys(queue, 5)
+    (key,) = await (await settled_queue(rig)).gate.jobs.busiest_keys(queue, 5)
     assert (key.backlog, key.first.offset) == (5, 1)
 
     await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, offset) for offset in range(1, 6)])
-    assert queue.gate.oldest_key_wait_ms(queue) is None
-    assert await queue.gate.busiest_keys(queue, 5) == []
+    assert queue.gate.jobs.oldest_key_wait_ms(queue) is None
+    assert await queue.gate.jobs.busiest_keys(queue, 5) == []

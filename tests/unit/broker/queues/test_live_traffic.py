@@ -166,7 +166,7 @@ async def test_a_poll_that_is_cancelled_as_its_job_arrives_gives_it_back(rig: Ri
     await rig.create()
     poll = await waiting(rig, 1)
     (served,) = rig.broker.queues.coordinators.of(GROUP)
-    (demand,) = served.queue.waiters
+    (demand,) = served.queue.workers.waiting
     receive = demand.receive
     demand.receive = lambda taken: (receive(taken), poll.cancel())
     await rig.send(b"a")

@@ -83,13 +83,13 @@ async def test_a_worker_counts_only_while_its_request_waits(rig: Rig) -> None:
     queue = coordinator.find(GROUP, "one").queue
     waiting = asyncio.create_task(poll(rig))
     await asyncio.sleep(0.1)
-    assert list(queue.workers()) == ["w"]
+    assert list(queue.workers.by_name()) == ["w"]
     with pytest.raises(GroupHasMembers):
-        await coordinator.delete(GROUP, "one")
+        await coordinator.life_cycle.delete(GROUP, "one")
 
     await waiting
-    assert not queue.workers()
-    await coordinator.delete(GROUP, "one")
+    assert not queue.workers.by_name()
+    await coordinator.life_cycle.delete(GROUP, "one")
     await rig.send(b"job", topic="one")
     assert await poll(rig) == [b"job"]
 
@@ -100,11 +100,11 @@ async def test_a_poll_leaves_the_line_if_it_is_cancelled_or_not_repeated(rig: Ri
     queue = rig.broker.queues.coordinators.of(GROUP).find(GROUP, "one").queue
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(poll(rig), 0.1)
-    assert not queue.waiters
+    assert not queue.workers.waiting
 
     await poll(rig)
     await asyncio.sleep(1.1)
-    assert not queue.waiters
+    assert not queue.workers.waiting
 
 
 @on_one_broker

@@ -14,7 +14,7 @@ from tests.unit.broker.queues.rig import (
     on_one_broker,
 )
 
-from logmq.broker.queues.core import progress, queue
+from logmq.broker.queues.core import capacity, progress
 from logmq.errors import DiskFull, LockLost, Throttled, Unavailable
 from logmq.model import QUEUES_TOPIC
 from logmq.storage.engine import Append
@@ -155,8 +155,8 @@ async def test_a_result_is_not_moved_to_its_topic_before_it_is_durable(
 async def test_results_that_cannot_be_moved_stop_new_jobs_and_then_new_results(
     rig: SingleRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(queue, "JOB_RESULTS_UNMOVED_SIZE", 1_000)
-    monkeypatch.setattr(queue, "UNMOVED_SIZE_MAX", 2_000)
+    monkeypatch.setattr(capacity, "JOB_RESULTS_UNMOVED_SIZE", 1_000)
+    monkeypatch.setattr(capacity, "UNMOVED_SIZE_MAX", 2_000)
     result = b"1".ljust(1_000)
     await rig.create()
     await rig.send(b"a", b"b", b"c", b"waits")

@@ -10,7 +10,7 @@ import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_one_broker
 
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues.core import key_lines, queue
+from logmq.broker.queues.core import choosing, key_lines, locking, locks, timer, unreadable_jobs
 from logmq.broker.queues.core.key_order import KeyOrder
 from logmq.broker.queues.intake import key_reader
 from logmq.broker.queues.state import job_list
@@ -31,7 +31,10 @@ COUNT = 400
 @pytest.fixture(autouse=True)
 def tiny_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     for module, name in (
-        (queue, "JOBS_PER_STEP"),
+        (choosing, "JOBS_PER_STEP"),
+        (locks, "JOBS_PER_STEP"),
+        (timer, "JOBS_PER_STEP"),
+        (unreadable_jobs, "JOBS_PER_STEP"),
         (changing, "JOBS_PER_STEP"),
         (key_reader, "_KEYS_AT_ONCE"),
         (job_list, "_BLOCK_COUNT"),
@@ -131,13 +134,13 @@ async def test_a_take_waits_while_many_jobs_expire(rig: Rig, monkeypatch: pytest
     await asyncio.sleep(60)
     await rig.start()
 
-    tries, next_jobs = count(), queue.Queue.next_jobs
+    tries, next_jobs = count(), locking.next_jobs
 
     def counted(*arguments: Any, **options: Any) -> Any:
         assert next(tries) < 100
         return next_jobs(*arguments, **options)
 
-    monkeypatch.setattr(queue.Queue, "next_jobs", counted)
+    monkeypatch.setattr(locking, "next_jobs", counted)
     assert await rig.values(wait_ms=1000) == [b"lasting"]
 
 

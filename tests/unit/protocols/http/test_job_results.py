@@ -6,7 +6,7 @@ import pytest
 from tests.unit.protocols.http.http_session import HttpStage
 from tests.unit.protocols.http.queue_calls import QUEUE, counts, move, send, take, tell
 
-from logmq.broker.queues.core import queue
+from logmq.broker.queues.core import capacity
 
 
 async def taken(http: HttpStage) -> str:
@@ -59,7 +59,7 @@ async def test_a_refused_result_or_progress_leaves_the_job_running(http: HttpSta
 async def test_a_result_under_backpressure_can_be_sent_again(http: HttpStage, monkeypatch: pytest.MonkeyPatch) -> None:
     body = {"receipt": await taken(http), "result": 1}
     with monkeypatch.context() as patch:
-        patch.setattr(queue, "UNMOVED_SIZE_MAX", -1)
+        patch.setattr(capacity, "UNMOVED_SIZE_MAX", -1)
         answer = await http.client.post(f"{QUEUE}/done", json=body)
     assert (answer.status_code, answer.json()["code"], answer.headers["retry-after"]) == (429, "THROTTLED", "1")
     assert await tell(http, "done", **body) is None

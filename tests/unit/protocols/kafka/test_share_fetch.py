@@ -62,7 +62,7 @@ class Consumer:
 
 
 def waiters(staged: Stage) -> list[TakeRequest]:
-    return [one.request for served in staged.broker.queues.coordinators.of("g") for one in served.queue.waiters]
+    return [one.request for served in staged.broker.queues.coordinators.of("g") for one in served.queue.workers.waiting]
 
 
 async def prepare(staged: Stage, *values: bytes, format: Format = Format.BATCH) -> Consumer:

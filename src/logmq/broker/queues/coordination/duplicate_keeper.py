@@ -51,7 +51,7 @@ class DuplicateKeeper:
         self._before_ms = 0
         """What was stored before this time has expired, and no child needs it."""
         self._next_pass_ms = 0
-        self._passing = queue.chore("copying the records of duplicates", self._pass)
+        self._passing = queue.background_work("copying the records of duplicates", self._pass)
 
     def tidy(self, needed_from_ms: int) -> None:
         """Start a pass if one is due. Any end from `needed_from_ms` on is unexpired, or a child may need it."""

@@ -27,11 +27,11 @@ from heapq import merge
 from itertools import islice
 
 from logmq.broker.queues.coordination.outbox_wait import wait_until_relayed, wait_until_stuck
-from logmq.broker.queues.core.chores import Chore
-from logmq.broker.queues.gate.gate import Gate
+from logmq.broker.queues.core.background import BackgroundWork
 from logmq.broker.queues.intake.unread_children import UnreadChildren
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.trees.trees import Trees
 from logmq.errors import Damaged, LogMQError
 from logmq.limits import DEAD_JOB_PARENTS_KEPT_MS, QUEUE_RETRY_S
 from logmq.model import TopicPartition
@@ -53,12 +53,12 @@ _PROBLEM = "parents"
 class ParentKeeper:
     """Decides which results a group's children need. It is replaced when the group's queues change. Not thread-safe."""
 
-    def __init__(self, queues: Sequence[ServedQueue], gate: Gate, loaded_s: float) -> None:
+    def __init__(self, queues: Sequence[ServedQueue], trees: Trees, loaded_s: float) -> None:
         """`loaded_s` is the time at which the group's coordinator was loaded, by the clock of locks."""
         context = self._context = queues[0].queue.context
         self._group = queues[0].queue.state.group
         self._queues = queues
-        self._gate = gate
+        self._trees = trees
         self._versions = _versions_of(queues)
         self._clock = context.clock
         self._unread: dict[ServedQueue, UnreadChildren] = {}
@@ -79,9 +79,9 @@ class ParentKeeper:
         """Whether passes have failed for so long that dead jobs no longer keep all results."""
 
         problems = context.logs.store.metrics.problems
-        self._passing = Chore(f"keeping the results of parents in group {self._group}", self._pass, problems)
+        self._passing = BackgroundWork(f"keeping the results of parents in group {self._group}", self._pass, problems)
         follow = partial(self._follow_outboxes, loaded_s)
-        self._following = Chore(f"following the outboxes of group {self._group}", follow, problems)
+        self._following = BackgroundWork(f"following the outboxes of group {self._group}", follow, problems)
         self._following.start()
 
     def is_for(self, queues: Sequence[ServedQueue]) -> bool:
@@ -111,8 +111,7 @@ class ParentKeeper:
 
     def _oldest_need_ms(self) -> int:
         """Since when the group has had a child or a tree that may still need a record."""
-        trees = self._gate.trees
-        return self._oldest_child_ms if trees is None else min(self._oldest_child_ms, trees.since_ms)
+        return min(self._oldest_child_ms, self._trees.since_ms)
 
     def needs_tree(self, root: str, ended_ms: int) -> bool:
         """Whether a child may need the outcome of a tree that has ended at this time, and has expired."""

@@ -1,9 +1,20 @@
 """One queue at work. Every decision is made and applied without an `await` in between.
 
-Changing it:
+queue.py holds the state and the parts together. These hand jobs out:
+
+    workers.py            the workers that wait, and which of them to wake
+    capacity.py           how many jobs the limits allow to start
+    choosing.py           which ready jobs start next
+    locking.py            locks those jobs for a worker
+    taken.py              what the worker receives
+    locks.py              makes, renews and expires locks
+    timer.py              makes due jobs ready, and drops jobs at their deadlines
+    unfit_jobs.py         parks the jobs that a worker cannot run
+    unreadable_jobs.py    sets the jobs aside whose messages cannot be read
+
+These end attempts:
 
     acknowledgements.py   checks a worker's acknowledgement
-    queue.py              locks jobs for workers, and moves them on as time passes
     outcomes.py           decides what becomes of a job when an attempt ends
     runs.py               saves bookmarks, and counts the runs that use no attempt
     computed_keys.py      sends a job to the gate with the keys that its worker has computed
@@ -20,13 +31,15 @@ What it keeps beside its state:
     prefetch.py           chooses the jobs that a worker may hold in advance
     batches.py            chooses the jobs that go to a handler together
     batch_filling.py      tells whether a batch could still grow
+    batch_timing.py       tells how long a batch has to wait
     batch_failures.py     splits failed batches, and slows down while all of them fail
     parking.py            keeps jobs from the workers whose code cannot run them
     refusals.py           what workers have said that they cannot run
     rate.py               limits the jobs that start per second
     key_rates.py          does so for each key of a limit
     limit_numbers.py      the places and the rate of a job, with the overrides of operators
-    chores.py             background work whose failure is noticed
+    background.py         background work whose failure is noticed
+    steps.py              how much is done in one turn of the event loop
     holds.py              keeps retention and compaction from deleting what queues still need
 
 Jobs that share a key:
@@ -37,8 +50,9 @@ Jobs that share a key:
     chains.py             keeps the other jobs of each chain blocked
     followers.py          keeps the order while one worker holds several of them
 
-What all queues of a broker share:
+What queues share:
 
+    group.py              all that they use of their group's gate and trees
     context.py            all that they use of the rest of the broker
     users.py              the rights and quotas that apply to dead letters
     index_tables.py       the cache of records/job_index.py

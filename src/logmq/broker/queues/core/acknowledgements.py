@@ -5,8 +5,9 @@ from collections.abc import Collection, Mapping
 from msgspec.structs import replace
 
 from logmq.broker.queues.core.computed_keys import send_to_gate
+from logmq.broker.queues.core.locks import TOKEN_MIN
 from logmq.broker.queues.core.outcomes import shortened
-from logmq.broker.queues.core.queue import TOKEN_MIN, Queue
+from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.values import JobEnd, Lock
@@ -50,7 +51,7 @@ def acknowledge(
     if ack.json is not None and ack.outcome is Outcome.DONE:
         results = {ack.offsets[0]: ack.json}
     if results:
-        queue.check_room_for(results.values())
+        queue.capacity.check_room_for(results.values())
     if ack.outboxes or has_left:
         queue.outcomes.note_outboxes(ack.partition, ack.offsets, ack.outboxes or [ALL_OUTBOXES])
     if queue.followers.is_in_use:
@@ -85,7 +86,7 @@ def _apply(
             reject(lock, offsets, ack.reason or "rejected by the worker")
             outcomes.note_ending(lock, offsets, ack.outcome)
         elif ack.outcome is Outcome.EXTEND:
-            queue.extend(lock, offsets, ack.duration_ms or lock.duration_ms)
+            queue.locks.extend(lock, offsets, ack.duration_ms or lock.duration_ms)
             if ack.reason:
                 queue.runs.note_stuck(JobId(lock.partition, offsets[0]), lock.token)
         else:

@@ -37,7 +37,7 @@ def send_to_gate(queue: Queue, lock: Lock, offsets: list[int], keys: ComputedKey
     if (limit is not None and jobs.limit_keys.get(offset)) or dict(earlier).keys() & dict(keys.headers):
         raise InvalidJobRequest("the job already has a limit, or one of these keys")
 
-    queue.refund_starts(1)
+    queue.capacity.refund_starts(1)
     if jobs.cancellations.get(offset):
         queue.outcomes.give_back(lock, offsets)  # which ends the job
         return

@@ -11,6 +11,8 @@ from math import ceil, inf
 
 from msgspec import Struct
 
+from logmq.broker.queues.core.choosing import is_suspect, next_jobs
+from logmq.broker.queues.core.locking import lock_chosen
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.messages.reading import Selection
 from logmq.broker.queues.state.partition_state import PartitionState
@@ -81,7 +83,7 @@ class PrefetchRules:
     def idle_slot_count(self, prefetch: Prefetch) -> int:
         """For how many jobs other workers are waiting. Those are not prefetched."""
         queue = self._queue
-        asking = {demand for demand in chain(queue.registered, queue.waiting_workers()) if demand.credit}
+        asking = {demand for demand in chain(queue.workers.registered, queue.workers.waiting_now()) if demand.credit}
         return sum([demand.credit for demand in asking if demand.request_id not in prefetch.stream_ids])
 
     def slow_jobs(self, index: int, messages: Selection, prefetch: Prefetch) -> list[int]:
@@ -110,13 +112,13 @@ class PrefetchRules:
         queue = self._queue
         jobs = queue.state.partitions[index]
         spare_count = queue.settings.partition_locks_max // 2 - len(jobs.running)
-        count = min(count, spare_count, queue.eligible_count(jobs))
+        count = min(count, spare_count, queue.capacity.eligible_count(jobs))
         idle_count = self.idle_slot_count(prefetch)
         # If the worker dies, a job must be back before it expires.
         back_ms = queue.context.clock.now_ms() + prefetch.wait_ms + 2 * (request.lock_ms or queue.settings.lock_ms)
 
         choice = _Choice()
-        ready = queue.next_jobs(index, min(count, queue.ready_count(None) - idle_count))
+        ready = next_jobs(queue, index, min(count, queue.ready_count(None) - idle_count))
         for offset, tried in zip(*ready, strict=True):
             if self._needs_slot(index, offset, tried, prefetch, back_ms):
                 choice.needs_slot = True
@@ -130,7 +132,7 @@ class PrefetchRules:
             return None, choice.needs_slot
         self._expect_back(prefetch.wait_ms)
         ascending = dict(sorted(choice.attempts.items()))  # jobs that take turns are ready in any order
-        lock = queue.lock_chosen(index, request, ascending, choice.after, is_batch=False)
+        lock = lock_chosen(queue, index, request, attempts=ascending, after=choice.after, is_batch=False)
         return lock, choice.needs_slot
 
     def _needs_slot(self, index: int, offset: int, tried: int, prefetch: Prefetch, back_ms: int) -> bool:
@@ -138,7 +140,7 @@ class PrefetchRules:
         jobs = queue.state.partitions[index]
         if tried + 1 >= queue.settings.attempts_max:  # a crash would let it run once more
             return True
-        if tried and (queue.is_suspect(index, offset, tried) or queue.has_lost_worker(JobId(index, offset))):
+        if tried and (is_suspect(queue, index, offset, tried) or JobId(index, offset) in queue.state.crashes):
             return True
         if tried and offset in jobs.bookmarks.by_offset:  # it is a long job, however quickly its attempts fail
             return True

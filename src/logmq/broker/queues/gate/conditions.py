@@ -1,6 +1,6 @@
 """The steps through which each job with conditions passes, in this order:
 
-    dependencies.py            uniqueness.py                        passage.py
+    dependencies.py            uniqueness.py                        keys_and_places.py
     its parents have ended ->  no equal call waits  -> `cleared` -> it is due, has a key and a place -> `Requeued`
     or it ends as they did     or one is a duplicate                or it waits in line
 
@@ -11,7 +11,7 @@ parents again, also after a restart.
 
 A new condition needs a header in `logmq.records.job_headers`, a new protocol number, a field of `Job`,
 and a module like the three above. All jobs meet in `_clear` once their parents have ended. A step that keeps jobs
-waiting also has its part in `remove`, `due_ms`, `advance` and `close`, and in `Gate.follow` and `Gate.waits_for`.
+waiting also has its part in `remove`, `due_ms`, `advance` and `close`, and in `Gate.follow` and gated_jobs.py.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ from logmq.broker.queues.core.limit_numbers import LimitNumbers
 from logmq.broker.queues.gate.deadlocks import Deadlocks
 from logmq.broker.queues.gate.dependencies import Dependencies
 from logmq.broker.queues.gate.jobs import Job, Source
-from logmq.broker.queues.gate.passage import Passage
+from logmq.broker.queues.gate.keys_and_places import KeysAndPlaces
 from logmq.broker.queues.gate.uniqueness import Scope, Uniqueness
 from logmq.broker.queues.messages.scanning import KeyedRun, Message
 from logmq.broker.queues.serving.served import ServedQueue
@@ -57,6 +57,7 @@ class GateSteps:
     def __init__(
         self,
         queues: Callable[[], list[ServedQueue]],
+        *,
         trees: Trees,
         on_step: Callable[[], None],
         on_due: Callable[[], None],
@@ -74,8 +75,10 @@ class GateSteps:
         self.roots = self.dependencies.roots
         self.uniqueness = Uniqueness(self.read_jobs, self.dependencies, clock)
         self._numbers = numbers
-        self.passage = Passage(numbers, clock)
+        self.keys_and_places = KeysAndPlaces(numbers, clock)
         self.deadlocks = Deadlocks(self.dependencies, clock)
+        self.is_in_use = False
+        """Whether any job has had conditions. Until then, all steps are empty, and have no work."""
         self._is_loaded = False
         self._unknown_holders = deque[tuple[Source, list[int]]]()
         """Jobs that an earlier release has let through the gate without storing their keys."""
@@ -88,6 +91,10 @@ class GateSteps:
         self._unreadable: list[tuple[Source, list[int]]] = []
         self._recheck_ms = NEVER
 
+    def begin(self) -> None:
+        """Have the first round collect the jobs with conditions from the states of the group's queues."""
+        self.is_in_use = True
+
     def close(self) -> None:
         """Drop all references to jobs, so that their memory is freed.
 
@@ -97,7 +104,7 @@ class GateSteps:
         self._described_keys.clear()
         self.dependencies.close()
         self.uniqueness.close()
-        self.passage = Passage(self._numbers, self._clock)
+        self.keys_and_places = KeysAndPlaces(self._numbers, self._clock)
         self.deadlocks.close()
 
     # -- news ----------------------------------------------------------------------------------------------------------
@@ -105,11 +112,12 @@ class GateSteps:
     def examine(self, source: Source, offsets: list[int]) -> None:
         """Accept jobs that have just been gated or parked, or that have a new due time.
 
-        Jobs that are already cleared go straight to the passage. `advance` checks the conditions of the others.
+        Jobs that are already cleared go straight to the last step. `advance` checks the conditions of the others.
         """
+        self.is_in_use = True
         if cleared := source.jobs.cleared.get_many(offsets).offsets.tolist():
-            self.passage.withdraw(source, cleared)
-            self.passage.add(source, cleared)
+            self.keys_and_places.withdraw(source, cleared)
+            self.keys_and_places.add(source, cleared)
             offsets = sorted(set(offsets).difference(cleared))
         self._unexamined += _in_steps(source, offsets)
 
@@ -121,6 +129,7 @@ class GateSteps:
 
         About `_DESCRIBED_COUNT_MAX` jobs of runs are kept at most, and as many of single messages.
         """
+        self.is_in_use = True
         if runs and sum(map(len, self._described_keys.values())) < _DESCRIBED_COUNT_MAX:
             shared_keys_of = cache(keys_of)
             for run in runs:
@@ -145,7 +154,7 @@ class GateSteps:
         self.dependencies.watch.note_ended(source, offsets, outcome)
         if source.jobs.cleared.count:
             self.uniqueness.remove(source, offsets, outcome)
-            self.passage.remove(source, offsets)
+            self.keys_and_places.remove(source, offsets)
 
     @property
     def has_unexamined_jobs(self) -> bool:
@@ -156,7 +165,7 @@ class GateSteps:
         """Return the time at which `advance` next has work: 0 if it has work now, and NEVER if it has none."""
         if self.has_unexamined_jobs or self._unknown_holders or self._unnamed or self.roots.admissible_count:
             return 0
-        return min(self.dependencies.due_ms(), self.passage.due_ms(), self._recheck_ms)
+        return min(self.dependencies.due_ms(), self.keys_and_places.due_ms(), self._recheck_ms)
 
     # -- in the background ---------------------------------------------------------------------------------------------
 
@@ -176,10 +185,10 @@ class GateSteps:
         await self._examine_steps(self._unexamined, _STEPS_PER_ROUND)
         self._clear([], {})  # the roots for which there is room now
         await self._name_limits()
-        await self.passage.start_due()
+        await self.keys_and_places.start_due()
         self._on_step()
         await self._follow_parents()
-        await self.passage.start_due()
+        await self.keys_and_places.start_due()
 
     async def _load(self) -> None:
         """Collect all jobs with conditions from the states of the group's queues, before the first round.
@@ -194,7 +203,7 @@ class GateSteps:
                 end = offsets[-1] + 1
                 cleared = jobs.cleared.between(start, end)
                 self.uniqueness.add(source, jobs.unique_keys.between(start, end))
-                self.passage.add(source, cleared.offsets.tolist())
+                self.keys_and_places.add(source, cleared.offsets.tolist())
                 if jobs.limit_names.count < jobs.limit_keys.count:
                     unnamed = set(jobs.limit_keys.offsets_in(start, end)) - set(jobs.limit_names.offsets_in(start, end))
                     self._unnamed += _in_steps(source, sorted(unnamed))
@@ -219,7 +228,7 @@ class GateSteps:
                 queue.apply(FactsSet(queue.state.number, index, {"limit_names": Columns.of(names).pack()}))
             self._unnamed.popleft()
             if self._numbers.overrides:
-                self.passage.review_limits()
+                self.keys_and_places.review_limits()
             await self._end_step()
 
     async def _examine_steps(self, steps: deque[tuple[Source, list[int]]], count: int) -> None:
@@ -267,7 +276,7 @@ class GateSteps:
         for _ in range(dependencies.watch.step_count()):
             await dependencies.watch.look_up(self._queues())
             await self._act_on_verdicts()
-            await self.passage.start_due()
+            await self.keys_and_places.start_due()
             await self._end_step()
 
     async def _act_on_verdicts(self) -> None:
@@ -287,7 +296,7 @@ class GateSteps:
     def _clear(self, jobs: list[Job], originals: dict[Scope, Job]) -> None:
         """Merge the duplicates among jobs that wait for no parents, and store the remaining jobs as cleared.
 
-        The cleared jobs go on to the passage. `originals` is the result of `Uniqueness.originals_for`.
+        The cleared jobs go on to the last step. `originals` is the result of `Uniqueness.originals_for`.
         """
         jobs = self.roots.admit(jobs, _STEP_COUNT)
         mergeable = self.uniqueness.merge(jobs, originals)
@@ -302,7 +311,7 @@ class GateSteps:
             self._count_as_due_now(source, [job.offset for job in some if job.has_parents and job.keys != JobKeys()])
 
     def _store_cleared(self, source: Source, keys: dict[int, JobKeys], unique: Columns) -> None:
-        """Store jobs as cleared, and pass them on to the passage.
+        """Store jobs as cleared, and pass them on to the last step.
 
         `keys` has all the jobs, by their ascending offsets. `unique` has their rows for `PartitionState.unique_keys`.
         """
@@ -318,7 +327,7 @@ class GateSteps:
         queue, index = source
         queue.apply(FactsSet(queue.state.number, index, {name: jobs.pack() for name, jobs in facts.items()}))
         self.uniqueness.add(source, unique)
-        self.passage.add(source, list(keys))
+        self.keys_and_places.add(source, list(keys))
 
     def _count_as_due_now(self, source: Source, offsets: list[int]) -> None:
         """Move the due times of these gated jobs up to the present, if those times have passed.

@@ -83,7 +83,7 @@ class Dependencies:
 
         `on_due` is called when there is work that no change of a queue has caused.
         """
-        self.watch = ParentWatch[Child](self._note_stand_in, on_due, trees.endings.looks, clock)
+        self.watch = ParentWatch[Child](self._note_stand_in, on_due, trees.outbox_checks, clock)
         self.tree_children: dict[str, dict[Child, None]] = {}
         """By root, the children that wait for the end of a tree."""
         self.roots = Roots(trees, self._waiting_for)

@@ -77,7 +77,7 @@ class Source(NamedTuple):
         jobs = self.jobs
         if jobs.blocked.get(offset) or jobs.unreadable.get(offset):
             return True
-        return self.queue.is_parked_for_nobody(JobId(self.partition, offset))
+        return self.queue.workers.is_parked_for_nobody(JobId(self.partition, offset))
 
     def send_back(self, offset: int, due_ms: int) -> DueJob:
         """Store that a waiting job is at the gate with this due time."""

@@ -7,7 +7,7 @@ A parent is looked up once, when its first child arrives. What happens next depe
     it is in no queue  it is looked up again when a record with its uuid is stored, or a child is about to give it up
     damage may hide it it is looked up again now and then, and never given up
 
-A missing parent may be the root of a tree, which is given up only after a look has shown that no outbox has it.
+A missing parent may be the root of a tree, which is given up only after a check has shown that no outbox has it.
 """
 
 from collections import deque
@@ -21,7 +21,7 @@ from logmq.broker.queues.gate.verdicts import Verdict, verdict_on, verdict_on_fo
 from logmq.broker.queues.lookup.parents import Parent, find_parents
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
-from logmq.broker.queues.trees.looks import Look, Looks
+from logmq.broker.queues.trees.outbox_checks import OutboxCheck, OutboxChecks
 from logmq.limits import JOB_PARENT_WAIT_MS
 from logmq.runtime.clock import Clock
 from logmq.wire.trees import ALL_OUTBOXES
@@ -37,7 +37,11 @@ class ParentWatch[C: Hashable]:
     """The parents that have not ended, with their children of type `C`. Not thread-safe."""
 
     def __init__(
-        self, on_found: Callable[[Source, int, str], None], on_due: Callable[[], None], looks: Looks, clock: Clock
+        self,
+        on_found: Callable[[Source, int, str], None],
+        on_due: Callable[[], None],
+        outbox_checks: OutboxChecks,
+        clock: Clock,
     ) -> None:
         """`on_found` gets the place and the uuid of each parent that turns out to be unfinished.
 
@@ -51,9 +55,9 @@ class ParentWatch[C: Hashable]:
         """For each parent that may be in an unreadable range, a description of that range."""
         self._on_found = on_found
         self._on_due = on_due
-        self._looks = looks
+        self._outbox_checks = outbox_checks
         self._clock = clock
-        self._in_outboxes: dict[str, Look] = {}
+        self._in_outboxes: dict[str, OutboxCheck] = {}
         """For the missing parents that a child is about to give up, the question whether an outbox has them."""
         self._children: dict[str, dict[C, int]] = {}
         """Each with the time at which it gives up a missing parent."""
@@ -84,17 +88,17 @@ class ParentWatch[C: Hashable]:
         """Stop watching a parent, and return the children that were waiting for it."""
         self.missing.pop(uuid, None)
         self.damage.pop(uuid, None)
-        self._end_look(uuid)
+        self._end_outbox_check(uuid)
         return self._children.pop(uuid, ())
 
-    def _end_look(self, uuid: str) -> None:
-        if (look := self._in_outboxes.pop(uuid, None)) is not None:
-            look.is_withdrawn = True
+    def _end_outbox_check(self, uuid: str) -> None:
+        if (check := self._in_outboxes.pop(uuid, None)) is not None:
+            check.is_withdrawn = True
 
     def close(self) -> None:
         """Stop asking about outboxes."""
         for uuid in list(self._in_outboxes):
-            self._end_look(uuid)
+            self._end_outbox_check(uuid)
 
     def maps(self) -> list[dict[Any, Any]]:
         """Return the dictionaries that take most of the watch's memory, so that the caller can empty them in steps."""
@@ -134,8 +138,8 @@ class ParentWatch[C: Hashable]:
 
     def absence_of(self, uuid: str) -> str:
         """In words that follow its name, why a child waits for a missing parent."""
-        look = self._in_outboxes.get(uuid)
-        outbox = "" if look is None or look.obstacle is None else f", and {look.obstacle}"
+        check = self._in_outboxes.get(uuid)
+        outbox = "" if check is None or check.obstacle is None else f", and {check.obstacle}"
         return f", which is in no queue yet{outbox}"
 
     def look_again(self, uuids: Iterable[str]) -> bool:
@@ -184,7 +188,7 @@ class ParentWatch[C: Hashable]:
         step = list(islice(self._unchecked, STEP_COUNT))
         wanted = [uuid for uuid in dict.fromkeys(step) if uuid in self._children]
         began_ms = self._clock.now_ms()
-        in_no_outbox = {uuid for uuid in wanted if (look := self._in_outboxes.get(uuid)) and look.obstacle is None}
+        in_no_outbox = {uuid for uuid in wanted if (check := self._in_outboxes.get(uuid)) and check.obstacle is None}
         parents = await find_parents(queues, wanted)
         for _ in step:
             self._unchecked.popleft()
@@ -205,7 +209,7 @@ class ParentWatch[C: Hashable]:
     def _note_found(self, uuid: str, parent: Parent) -> None:
         """Give the verdict on a parent that has ended. For an unfinished parent, remember where its job is."""
         job = parent.job
-        self._end_look(uuid)
+        self._end_outbox_check(uuid)
         if parent.has_ended:
             self._decide(uuid, verdict_on_found(uuid, parent))
         else:
@@ -222,15 +226,17 @@ class ParentWatch[C: Hashable]:
         overdue = [child for child, deadline_ms in self._children[uuid].items() if deadline_ms <= began_ms]
         if not is_in_no_outbox:
             if overdue and uuid not in self._in_outboxes:
-                self._in_outboxes[uuid] = self._looks.ask(uuid, [ALL_OUTBOXES], partial(self._note_looked, uuid))
+                self._in_outboxes[uuid] = self._outbox_checks.ask(
+                    uuid, [ALL_OUTBOXES], partial(self._note_outboxes_checked, uuid)
+                )
             return
 
-        self._end_look(uuid)
+        self._end_outbox_check(uuid)
         for child in overdue:
             self.verdicts.append((child, uuid, verdict_on_missing(uuid, JOB_PARENT_WAIT_MS)))
             self.remove(child, [uuid])
 
-    def _note_looked(self, uuid: str) -> None:
+    def _note_outboxes_checked(self, uuid: str) -> None:
         self._unchecked.append(uuid)
         self._on_due()
 

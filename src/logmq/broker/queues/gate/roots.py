@@ -66,7 +66,7 @@ class Roots:
     @property
     def admissible_count(self) -> int:
         """How many of the roots in line may begin."""
-        room = self._trees.room + len(self._in_line) + len(self._with_parents)
+        room = self._trees.room_for_roots() + len(self._in_line) + len(self._with_parents)
         return min(len(self._in_line), max(len(self._urgent), room))
 
     def is_in_line(self, source: Source, offset: int) -> bool:

@@ -60,7 +60,7 @@ class Admission:
         index = progress.partition
         now_ms = self._clock.now_ms()
         state = self._state
-        new = NewJobs(self._exclusive_ms.get(index, 0), self._queue.gate.room_for_roots)
+        new = NewJobs(self._exclusive_ms.get(index, 0), self._queue.trees.room_for_roots)
         ids = Deduplication(index, state.dedup_ids, self._queue.settings.dedup_window_ms, state.trees.dedup_ids)
         was_damaged = progress.gaps is not None and not self._state.partitions[index].zones
         arrived_ms = earliest_ms = 0 if was_damaged else max(self.arrived_ms.get(index, 0), self.idle_ms)
@@ -94,7 +94,7 @@ class Admission:
             progress, records = self._with_dedup_ids(progress, ids)
 
         if new.members:
-            self._queue.gate.expect_members(self._queue)
+            self._queue.trees.follow(self._queue)
         self._queue.apply(new.added_to(progress))
         if new.gated.offsets:
             self._queue.gate.describe(self._queue, index, new.messages, new.keyed_runs)

@@ -8,6 +8,7 @@ from collections import defaultdict
 from contextlib import suppress
 
 from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.core.unreadable_jobs import set_some_aside, take_back
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.values import Range
@@ -31,7 +32,7 @@ class Damage:
     def note(self, index: int, damaged: Range) -> None:
         """Set ready jobs of a range aside. If there are very many, the others follow when workers ask for them."""
         self._ranges[index].add(damaged)
-        self._queue.set_some_aside(index, damaged)
+        set_some_aside(self._queue, index, damaged)
 
     def around(self, index: int, offset: int) -> Range | None:
         """The known unreadable range that has this offset."""
@@ -95,7 +96,7 @@ class Damage:
 
     def _forget(self, index: int, damaged: Range) -> None:
         self._ranges[index].discard(damaged)
-        self._queue.take_back(index, damaged)
+        take_back(self._queue, index, damaged)
 
 
 def _has_jobs(jobs: PartitionState, damaged: Range) -> bool:

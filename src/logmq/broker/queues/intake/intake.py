@@ -74,7 +74,7 @@ class Intake:
         self._lookahead = Lookahead(queue, damage)
         self._catch_up_end_s: float | None = None
         """Until when workers wait for the priorities in the backlog; None if all were known at the last request."""
-        self._catching_up = queue.chore("searching for priorities", self._catch_up_alone)
+        self._catching_up = queue.background_work("searching for priorities", self._catch_up_alone)
         """Looks for those priorities while no worker waits for them."""
         self._catch_up_count = 0
         """The calls of `_catch_up` that have the lock or wait for it."""
@@ -92,7 +92,7 @@ class Intake:
         self._pause: asyncio.TimerHandle | None = None
         """Enters those messages if no worker has got credit by then."""
         self._hand_out = hand_out
-        self._following = queue.chore("reading messages", self._follow)
+        self._following = queue.background_work("reading messages", self._follow)
         self._following.start()
 
     # -- the positions in partitions -----------------------------------------------------------------------------------
@@ -135,7 +135,7 @@ class Intake:
     def _has_capacity(self, topic: TopicMetadata, index: int) -> bool:
         """Whether to read more of a partition: workers lack jobs, or the limit on reading ahead is not reached."""
         jobs = self._state.partitions[index]
-        if self._queue.waiters and (not jobs.ready.count or self._queue.batches.filling.needs_jobs(index)):
+        if self._queue.workers.waiting and (not jobs.ready.count or self._queue.batches.filling.needs_jobs(index)):
             return True  # however many jobs wait for their keys, the next one may have another key
         return jobs.ready.count + jobs.blocked.count < _read_ahead_count(topic)
 
@@ -429,11 +429,11 @@ class Intake:
                 if not self._behind(indexes):
                     if not await self._wait(indexes):
                         continue
-                    if not self._queue.waiters and (pause_s := read_s + _IDLE_PAUSE_S - loop.time()) > 0:
+                    if not self._queue.workers.waiting and (pause_s := read_s + _IDLE_PAUSE_S - loop.time()) > 0:
                         await self._wait([], pause_s)  # a worker that starts to wait interrupts this
                         continue
 
-                if not self._queue.waiters:
+                if not self._queue.workers.waiting:
                     async with self._queue.context.reader.idle_turns:
                         await asyncio.sleep(0)
                 await self._read(indexes)
@@ -488,13 +488,13 @@ class Intake:
         self._arrived.update(indexes)
         if queue.owner.on_activity is not None:
             queue.owner.note_activity()
-        if queue.waiters:
+        if queue.workers.waiting:
             queue.advance()
             topic = queue.topic()
             if self._enter(topic, read):
                 self._hand_out(topic)
                 return True
-        elif queue.registered:  # its workers are connected, but busy
+        elif queue.workers.registered:  # its workers are connected, but busy
             if self._pause is None:
                 self._pause = asyncio.get_running_loop().call_later(_IDLE_PAUSE_S, self._end_pause)
             return True

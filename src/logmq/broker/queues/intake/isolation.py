@@ -6,7 +6,9 @@ transactional batches need a second look, which they get when they are handed ou
 
 import asyncio
 
-from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.core.steps import JOBS_PER_STEP
+from logmq.broker.queues.core.unreadable_jobs import set_some_aside, take_back
 from logmq.broker.queues.intake.backlog import Backlog
 from logmq.broker.queues.messages.reading import Selection, Window
 from logmq.broker.queues.state.job_list import NEVER
@@ -62,7 +64,7 @@ class Isolation:
                     await self._drop_waiting(index, one)
         if stable < end and offsets[-1] >= stable:
             self._queue.outcomes.give_back(lock, [offset for offset in lock.attempts if stable <= offset < end])
-            while self._queue.set_some_aside(index, Range(stable, end)):
+            while set_some_aside(self._queue, index, Range(stable, end)):
                 self._held[index] = min(self._held.get(index, NEVER), stable)
                 await asyncio.sleep(0)
 
@@ -70,7 +72,7 @@ class Isolation:
         """Make the jobs ready again that an open transaction no longer holds back."""
         for index, start in list(self._held.items()):
             if (bounds := self._backlog.bounds(index)) and (end := self._backlog.end_of(bounds)) > start:
-                self._queue.take_back(index, Range(start, end))
+                take_back(self._queue, index, Range(start, end))
                 self._held[index] = end
                 if end >= self._doubtful_ends[index]:
                     del self._held[index]

@@ -32,7 +32,7 @@ class KeyReader:
         self._state = queue.state
         self._intake = intake
         self._keys_of = keys_of
-        self._reading_rest = queue.chore("reading keys", self._read_rest)
+        self._reading_rest = queue.background_work("reading keys", self._read_rest)
 
     async def read(self, partitions: Collection[int] | None) -> None:
         """Put unfinished jobs into the chains of their keys, until one of these partitions has a job that may start.

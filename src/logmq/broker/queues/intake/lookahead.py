@@ -15,13 +15,12 @@ from operator import attrgetter
 
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.intake.damage import Damage
-from logmq.broker.queues.messages.reading import damaged_range
 from logmq.broker.queues.messages.scanning import zones_of
+from logmq.broker.queues.messages.stretches import read_stretch
 from logmq.broker.queues.state.changes import Searched
+from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.values import Range
 from logmq.broker.queues.state.zones import Zone, zones_within
-from logmq.errors import Damaged, OffsetOutOfRange
-from logmq.limits import READ_SIZE
 
 _GAPS_MAX = 50
 """The most gaps in a partition. A row that changes one stores them all, so the shortest are read if there are more."""
@@ -52,17 +51,15 @@ class Lookahead:
             queue.apply(Searched(queue.state.number, index, zones))
 
     async def _search_chunk(self, index: int, start: int) -> list[Zone]:
-        """What cannot be read is reported when the queue gets there."""
+        """The zones of the next messages. What cannot be read is reported when the queue gets there."""
         queue = self._queue
-        try:
-            window = await queue.context.reader.read(
-                queue.topic(), index, start, READ_SIZE, uncommitted=queue.settings.reads_uncommitted
-            )
-        except Damaged as error:
-            return [Zone(start, damaged_range(error, start).end)]
-        except OffsetOutOfRange as error:
-            return [Zone(start, max(start + 1, error.log_start_offset))]
-        return await zones_of(window, start)
+        uncommitted = queue.settings.reads_uncommitted
+        stretch = await read_stretch(
+            queue.context.reader, queue.topic(), index, Range(start, NEVER), uncommitted=uncommitted
+        )
+        if stretch.window is None:
+            return [Zone(start, stretch.span.end)]
+        return await zones_of(stretch.window, start)
 
     def urgent_range(self, index: int, end: int, count: int) -> Range | None:
         """What to read next, before the offset `end`. None if the `count` most urgent jobs are ready already."""

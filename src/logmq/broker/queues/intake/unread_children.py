@@ -12,9 +12,9 @@ from typing import NamedTuple
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.messages.reading import Window
 from logmq.broker.queues.messages.scanning import Message, header_names_in, scan
+from logmq.broker.queues.messages.stretches import Stretch, read_stretch
 from logmq.broker.queues.state.values import Range
-from logmq.errors import LogMQError, OffsetOutOfRange
-from logmq.limits import READ_SIZE
+from logmq.errors import LogMQError
 from logmq.model import Format
 from logmq.records.job_headers import AFTER, DEDUP_ID
 
@@ -58,35 +58,35 @@ class UnreadChildren:
         await self._logs.refresh_bounds(self._queue.topic().partitions())
         self.may_have_duplicates = any(self._first_unread(index) < end for index, end in self._dedup_ends.items())
         for index, end in self._ends().items():
-            jobs = self._partitions[index]
             has_children = False
-            for gap in [*jobs.gaps, Range(jobs.cursor, end)]:
-                offset = max(gap.start, self._childless_ends.get(index, 0))
-                while offset < gap.end:
-                    try:
-                        window = await self._read(index, offset)
-                    except OffsetOutOfRange as error:
-                        offset = max(offset + 1, error.log_start_offset)
-                        continue
+            async for stretch in self._unsearched(index, end):
+                if stretch.damage is not None:
+                    raise stretch.damage
+                if stretch.window is None:
+                    continue
 
-                    names = await header_names_in(window, [AFTER, DEDUP_ID])
-                    if AFTER in names:
-                        has_children = True
-                        async for found, _ in scan(window, Range(offset, gap.end), needs_keys=False):
-                            for message in found:
-                                if isinstance(message, Message):
-                                    yield message.conditions.parents()
+                names = await header_names_in(stretch.window, [AFTER, DEDUP_ID])
+                if AFTER in names:
+                    has_children = True
+                    async for parents in _parents_in(stretch.window, stretch.span):
+                        yield parents
+                if DEDUP_ID in names:
+                    self.may_have_duplicates = True
+                    self._dedup_ends[index] = stretch.span.end
+                if not has_children:
+                    self._childless_ends[index] = stretch.span.end
 
-                    offset = max(offset + 1, window.chunk.next_offset)
-                    if DEDUP_ID in names:
-                        self.may_have_duplicates = True
-                        self._dedup_ends[index] = offset
-                    if not has_children:
-                        self._childless_ends[index] = offset
-
-    async def _read(self, index: int, offset: int) -> Window:
-        await asyncio.sleep(0)
-        return await self._queue.context.reader.read(self._queue.topic(), index, offset, READ_SIZE, uncommitted=True)
+    async def _unsearched(self, index: int, end: int) -> AsyncIterator[Stretch]:
+        """Read the unread messages of a partition before `end`, except those that are known to have no parents."""
+        queue = self._queue
+        jobs = self._partitions[index]
+        for gap in [*jobs.gaps, Range(jobs.cursor, end)]:
+            start = max(gap.start, self._childless_ends.get(index, 0))
+            while start < gap.end:
+                await asyncio.sleep(0)
+                stretch = await read_stretch(queue.context.reader, queue.topic(), index, Range(start, gap.end))
+                yield stretch
+                start = stretch.span.end
 
     def _ends(self) -> dict[int, int]:
         """The ends of the partitions, unless the topic is plain and so has no headers. Raises: LogMQError."""
@@ -103,3 +103,11 @@ class UnreadChildren:
         """The first offset of a partition that the queue has not read."""
         jobs = self._partitions[index]
         return jobs.gaps[0].start if jobs.gaps else jobs.cursor
+
+
+async def _parents_in(window: Window, span: Range) -> AsyncIterator[list[str]]:
+    """Yield the parents of each message in a range that has conditions."""
+    async for found, _ in scan(window, span, needs_keys=False):
+        for message in found:
+            if isinstance(message, Message):
+                yield message.conditions.parents()

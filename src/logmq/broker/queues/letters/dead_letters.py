@@ -22,7 +22,8 @@ from logmq.broker.producer_ids import OutboxProducer
 from logmq.broker.queue_topics import automatic_letter_topic, dead_letter_topic
 from logmq.broker.queues.core.holds import age_max_ms
 from logmq.broker.queues.core.key_order import Keys
-from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.core.steps import JOBS_PER_STEP
 from logmq.broker.queues.intake.damage import Damage
 from logmq.broker.queues.letters.letter_lookup import HEADER_PREFIX, LetterLookup, header, job_headers
 from logmq.broker.queues.letters.letter_topics import is_name_taken, settings_for
@@ -84,7 +85,7 @@ class DeadLetters:
         self._state = queue.state
         self._context = queue.context
         self._logs = queue.context.logs
-        self._moving = queue.chore("moving dead letters", self._run)
+        self._moving = queue.background_work("moving dead letters", self._run)
         self._waiting: list[asyncio.Future[None]] = []
         self._producer = OutboxProducer(self._context.new_producer_id)
         self._starts: dict[Destination, int] = {}

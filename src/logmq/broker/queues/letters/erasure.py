@@ -59,7 +59,7 @@ class LetterErasure:
         self._context = queue.context
         self._logs = queue.context.logs
         self._lock = lock
-        self._erasing = queue.chore("erasing dead letters", self._run)
+        self._erasing = queue.background_work("erasing dead letters", self._run)
         self._buried_count = 0
         self._settled_count: int | None = None
         """The `_released_count` that the last complete round began with."""

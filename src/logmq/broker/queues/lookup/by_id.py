@@ -80,7 +80,7 @@ async def _with_holder(served: ServedQueue, job: JobReport) -> JobReport:
     """If a job waits for its exclusive key, name the job that holds it by its uuid. Raises: Unavailable."""
     if not job.waits_for:
         return job
-    waits_for = await served.queue.gate.explain(served.queue, job.id)
+    waits_for = await served.queue.gate.jobs.explain(served.queue, job.id)
     return replace(job, waits_for=waits_for) if waits_for else job
 
 

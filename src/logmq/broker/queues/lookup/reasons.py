@@ -19,10 +19,10 @@ def wait_reason(queue: Queue, job: JobReport) -> str:
     lasting = _lasting_obstacles(queue, job, task)
     if lasting:
         return f"it is ready, but {', and '.join(lasting)}"
-    temporary = _own_obstacle(queue, job) or queue.limit_reached(job.id.partition)
+    temporary = _own_obstacle(queue, job) or queue.capacity.limit_reached(job.id.partition)
     if temporary:
         return f"it is ready, but {temporary}"
-    if not any(_can_run(queue, demand.request.profile, job.id, task) for demand in queue.waiting_workers()):
+    if not any(_can_run(queue, demand.request.profile, job.id, task) for demand in queue.workers.waiting_now()):
         return "it is ready, but all workers that can run it are busy"
     return "it is ready, and a worker is free for it"
 
@@ -41,7 +41,7 @@ def _why_delayed(job: JobReport) -> str:
 def _lasting_obstacles(queue: Queue, job: JobReport, task: str | None) -> list[str]:
     """The obstacles that somebody has to remove."""
     obstacles = ["its queue is paused"] if queue.state.is_paused else []
-    workers = queue.workers().values()
+    workers = queue.workers.by_name().values()
     fit = [worker for worker in workers if _can_run(queue, worker, job.id, task)]
     if not workers:
         obstacles.append("no worker serves its queue")

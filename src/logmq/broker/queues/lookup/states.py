@@ -93,7 +93,7 @@ def waiting_report(
         message,
         error=queue.state.errors.get(id, "") if attempts else "",
         snooze_reason=_snooze_reason(queue, id),
-        waits_for=queue.gate.waits_for(queue, id) if is_gated else "",
+        waits_for=queue.gate.jobs.waits_for(queue, id) if is_gated else "",
     )
     return _with_runs(queue, job)
 

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from logmq.broker.queues.coordination.coordinator import QueueCoordinator
 from logmq.broker.queues.core.context import QueueContext
-from logmq.broker.queues.core.queue import JOBS_PER_STEP
+from logmq.broker.queues.core.steps import JOBS_PER_STEP
 from logmq.broker.queues.operations.local_queues import existing_queues
 from logmq.broker.queues.operations.matches import LastMatches, Matches
 from logmq.broker.queues.operations.search import JobSearch
@@ -287,8 +287,8 @@ class BulkChanges:
         coordinator = self.coordinators.of(group)
         coordinator.find(group, topic)  # cancelling would create a queue again that was deleted meanwhile
         if not is_retry:
-            return await coordinator.cancel(group, topic, ids, set(states), "", skips_others=True)
-        return await coordinator.retry(
+            return await coordinator.jobs.cancel(group, topic, ids, set(states), "", skips_others=True)
+        return await coordinator.jobs.retry(
             group, topic, ids, set(states), "", skips_others=True, is_fresh=is_fresh, is_out_of_order=is_out_of_order
         )
 

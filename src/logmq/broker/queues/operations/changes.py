@@ -47,12 +47,12 @@ class QueueChanges:
     @routed("queues.open")
     async def _open(self, group: str, topic: str, is_kafka: bool) -> None:
         """On the group's coordinator, create the queue for a topic unless it exists."""
-        await self.coordinators.of(group).open(group, topic, is_kafka=is_kafka)
+        await self.coordinators.of(group).life_cycle.open(group, topic, is_kafka=is_kafka)
 
     @routed("queues.lift_limit")
     async def lift_limit(self, group: str, topic: str) -> None:
         """Let a queue hold its topic back for as long as it needs. Durability: when it returns. Raises: DiskFull."""
-        await self.coordinators.of(group).lift_limit(group, topic)
+        await self.coordinators.of(group).entries.lift_limit(group, topic)
 
     async def start_at_loss(self, group: str, topic: TopicMetadata) -> None:
         """Recreate a Kafka group's queue that the broker has lost, starting at the offsets where data was lost.
@@ -83,7 +83,7 @@ class QueueChanges:
     @routed("queues.set_paused")
     async def _set_paused(self, group: str, topic: str, is_paused: bool) -> None:
         """On the group's coordinator, pause or resume a queue. Cancelling the caller does not stop this."""
-        await uninterrupted(self.coordinators.of(group).set_paused(group, topic, is_paused))
+        await uninterrupted(self.coordinators.of(group).life_cycle.set_paused(group, topic, is_paused))
 
     async def override_limits(self, group: str, changes: Mapping[str, str | None]) -> None:
         """Change those settings of a group that override limits, and return when its queues use them.
@@ -117,7 +117,7 @@ class QueueChanges:
     @routed("queues.seek", once=True)
     async def _seek(self, group: str, topic: str, offsets: dict[int, int], is_kafka: bool) -> None:
         """On the group's coordinator, move a queue to these offsets. Cancelling the caller does not stop this."""
-        await uninterrupted(self.coordinators.of(group).seek(group, topic, offsets, is_kafka=is_kafka))
+        await uninterrupted(self.coordinators.of(group).life_cycle.seek(group, topic, offsets, is_kafka=is_kafka))
 
     async def delete(self, group: str, topic: str | None = None) -> None:
         """Delete a group's queue for one topic, or all its queues. Dead letters stay in their topic.
@@ -133,7 +133,7 @@ class QueueChanges:
     @routed("queues.delete", once=True)
     async def _delete(self, group: str, topic: str | None) -> None:
         """On the group's coordinator, delete one queue or all queues. Cancelling the caller does not stop this."""
-        await uninterrupted(self.coordinators.of(group).delete(group, topic))
+        await uninterrupted(self.coordinators.of(group).life_cycle.delete(group, topic))
 
     # -- jobs ----------------------------------------------------------------------------------------------------------
 
@@ -193,7 +193,7 @@ class QueueChanges:
     ) -> int:
         """On the group's coordinator, make dead or delayed jobs ready, and return their number."""
         coordinator = self.coordinators.of(group)
-        return await coordinator.retry(
+        return await coordinator.jobs.retry(
             group,
             topic,
             ids,
@@ -245,7 +245,7 @@ class QueueChanges:
         are_waiting: bool | None = None,
     ) -> int:
         """On the group's coordinator, drop the jobs with these ids or in these states, and return their number."""
-        return await self.coordinators.of(group).cancel(
+        return await self.coordinators.of(group).jobs.cancel(
             group, topic, ids, set(states), request_id, are_waiting=are_waiting
         )
 

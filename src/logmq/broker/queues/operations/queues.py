@@ -7,7 +7,7 @@ from itertools import chain, repeat
 from msgspec.structs import asdict
 
 from logmq.broker.queues.coordination.coordinator import QueueCoordinator
-from logmq.broker.queues.core.chores import Chore
+from logmq.broker.queues.core.background import BackgroundWork
 from logmq.broker.queues.core.context import QueueContext, QueueServices
 from logmq.broker.queues.core.index_tables import IndexTables
 from logmq.broker.queues.letters.letter_topics import automatic_topics_of
@@ -79,7 +79,7 @@ class Queues:
         self._release_points = ReleasePoints(self.coordinators, context, store)
         self._pending_work = PendingWorkEstimate(context)
 
-        self._tidying = Chore("the periodic work of queues", self._tidy_forever, store.metrics.problems)
+        self._tidying = BackgroundWork("the periodic work of queues", self._tidy_forever, store.metrics.problems)
         self._is_stopped = False
         self._registry.on_change(self._start_tidying)
         if router is None:
@@ -212,7 +212,7 @@ class Queues:
         This also deletes the queues whose topics have been deleted.
         """
         for coordinator in self.coordinators.all().values():
-            await coordinator.tidy(topic)
+            await coordinator.tidying.run(topic)
 
     async def _tidy_forever(self) -> None:
         """At intervals, do the periodic work of the queues and update their holds on retention.

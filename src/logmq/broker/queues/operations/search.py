@@ -168,7 +168,7 @@ async def _with_reason(served: ServedQueue, job: FoundJob) -> FoundJob:
     """Add what needs a read: the uuid of the job that holds a waiting job's key, or the error in a dead letter."""
     id = JobId.parse(job.id)
     if job.waits_for:
-        explanation = await served.queue.gate.explain(served.queue, id)
+        explanation = await served.queue.gate.jobs.explain(served.queue, id)
         return replace(job, waits_for=explanation or job.waits_for)
     if job.state != "failed" or job.ended is not None:
         return job

@@ -64,4 +64,4 @@ class TreeOperations:
 
     @routed("queues.retry_tree", once=True)
     async def _retry(self, group: str, root: str, request_id: str) -> int:
-        return await self.coordinators.of(group).retry_tree(group, root, request_id)
+        return await self.coordinators.of(group).jobs.retry_tree(group, root, request_id)

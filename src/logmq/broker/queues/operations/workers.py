@@ -11,7 +11,7 @@ from logmq.broker.queues.coordination.coordinator import QueueCoordinator
 from logmq.broker.queues.core.acknowledgements import acknowledge, note_runs, release_worker, unknown_attempt
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.demand import Demand
-from logmq.broker.queues.core.queue import TOKEN_MIN
+from logmq.broker.queues.core.locks import TOKEN_MIN
 from logmq.broker.queues.operations.ack_checks import check_acks, with_invalid
 from logmq.broker.queues.operations.preconditions import Preconditions
 from logmq.broker.queues.serving.reservation import Reservation
@@ -103,12 +103,12 @@ class WorkerOperations:
         The worker counts as serving its queues until `Demand.unregister` is called.
         Raises: UnknownQueue, UnknownTopic; NotCoordinator, unless this broker has the group's queues.
         """
-        await self.coordinators.of(group).wait_for_jobs(group, demand)
+        await self.coordinators.of(group).takes.wait_for_jobs(group, demand)
 
     def may_prefetch(self, group: str, topics: Collection[str]) -> bool:
         """Whether a take with `prefetch` could find jobs here."""
         with suppress(LogMQError):
-            return self.coordinators.of(group).may_prefetch(group, topics)
+            return self.coordinators.of(group).takes.may_prefetch(group, topics)
         return False
 
     def unknown_tasks(self, group: str, request: TakeRequest) -> tuple[tuple[str, str], ...]:
@@ -162,11 +162,11 @@ class WorkerOperations:
 
     @routed("queues.return_unanswered")
     async def _return_unanswered(self, group: str, topics: list[str], request_id: int) -> None:
-        self.coordinators.of(group).abandon_take(group, set(topics), request_id)
+        self.coordinators.of(group).takes.abandon_take(group, set(topics), request_id)
 
     @routed("queues.take", once=True)
     async def _take(self, group: str, request: TakeRequest) -> list[Taken]:
-        return await self.coordinators.of(group).take(group, request)
+        return await self.coordinators.of(group).takes.take(group, request)
 
     async def acknowledge(self, group: str, worker: str, acks: Sequence[Ack]) -> list[LogMQError | None]:
         """Apply acknowledgements in order, and return the error of each, or None.
@@ -223,7 +223,7 @@ class WorkerOperations:
         coordinator = self.coordinators.of(group)
         failing: list[ServedQueue] = []
         checked, invalid = check_acks(acks)
-        errors = coordinator.apply(group, "", checked, failing)
+        errors = coordinator.acks.apply(group, "", checked, failing)
         if invalid or any(errors):
             errors = with_invalid(errors, invalid)
             errors = [error and _refusal(ack, error) for ack, error in zip(acks, errors, strict=True)]
@@ -232,7 +232,7 @@ class WorkerOperations:
             self.returning.start(_store_dead_letters(coordinator, failing, errors, then))
         else:
             # In a cluster the worker's next jobs do not wait for this, and their locks should share its commit.
-            holds_up_jobs = self._logs.alone and (reserve() or coordinator.has_backlog(group, topics))
+            holds_up_jobs = self._logs.alone and (reserve() or coordinator.takes.has_backlog(group, topics))
             may_wait = not (is_urgent or holds_up_jobs)
             coordinator.log.when_stored(lambda failure: then(failure or errors), may_wait=may_wait)
 
@@ -281,7 +281,7 @@ class WorkerOperations:
 
     @routed("queues.acknowledge", once=True)
     async def _acknowledge(self, group: str, worker: str, acks: list[Ack]) -> list[EncodedError | None]:
-        errors = await self.coordinators.of(group).acknowledge(group, worker, acks)
+        errors = await self.coordinators.of(group).acks.acknowledge(group, worker, acks)
         return [None if error is None else failure_of(error) for error in errors]
 
     async def report_runs(self, group: str, report: RunReport) -> None:
@@ -314,7 +314,7 @@ class WorkerOperations:
         Durability: when it returns. Raises: UnknownGroup; NotCoordinator, unless this broker has the group's queues.
         """
         await self._preconditions.check_exists(group)
-        return await self.coordinators.of(group).cancellations(group, worker, version, wait_ms)
+        return await self.coordinators.of(group).jobs.cancellations(group, worker, version, wait_ms)
 
     async def release_worker(
         self, group: str, worker: str, outcome: Outcome, partitions: list[TopicPartition] | None = None
@@ -344,7 +344,7 @@ async def _store_dead_letters(
 ) -> None:
     """Store the outcomes and the dead letters of the `failing` queues, and then pass on `errors` or the failure."""
     try:
-        await coordinator.store(failing)
+        await coordinator.acks.store(failing)
     except LogMQError as failure:
         then(failure)
     else:

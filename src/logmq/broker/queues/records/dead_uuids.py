@@ -55,7 +55,7 @@ class DeadUuids:
         self._index: _Index | None = None
         self._reading = asyncio.Lock()
         self._lookup_count = 0
-        self._indexing = queue.chore("indexing failed jobs", self._catch_up)
+        self._indexing = queue.background_work("indexing failed jobs", self._catch_up)
         queue.owner.after(Buried, self._note_buried)
 
     async def find(self, uuids: Collection[str]) -> dict[str, JobId]:

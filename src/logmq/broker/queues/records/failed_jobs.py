@@ -14,7 +14,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.core.steps import JOBS_PER_STEP
 from logmq.broker.queues.letters.dead_letters import DeadLetters, reason_in
 from logmq.broker.queues.state.fact_lists import LastFailure, LastFailures
 from logmq.broker.queues.state.job_list import NEVER, Columns

@@ -95,7 +95,7 @@ class Results:
         self._name = results_topic(queue.state.group, queue.state.topic)
         self.duplicates = DuplicateRange(queue.state.duplicates_start)
         self.summaries = Summaries(queue, dead_letters, self._name, self._oldest())
-        self._mover = queue.chore("moving results", self._run)
+        self._mover = queue.background_work("moving results", self._run)
         self._share = Share(self._logs.transit.answers)
         """For the unmoved results, so that all queues together hand out fewer jobs while there are many."""
         self._moving = asyncio.Lock()

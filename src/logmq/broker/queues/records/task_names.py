@@ -61,7 +61,7 @@ class TaskNames:
         self._lock = asyncio.Lock()
         self._last_ends: dict[int, int] = {}
         """Where the partitions ended when the latest round began."""
-        self._reading = queue.chore("reading the tasks of jobs", self._read_for_a_moment)
+        self._reading = queue.background_work("reading the tasks of jobs", self._read_for_a_moment)
 
     async def queued_jobs(self) -> dict[str, QueuedJobs]:
         """All tasks that were found, each with the count of its jobs that are ready or delayed."""

@@ -38,7 +38,7 @@ class Uuids:
         self._queue = queue
         self._results = results
         self._indexes: dict[int, JobIndex] = {}
-        self._indexing = queue.chore("indexing jobs", self._catch_up)
+        self._indexing = queue.background_work("indexing jobs", self._catch_up)
         self._behind: list[tuple[JobIndex, int]] = []
         """The indexes that it works on, each with its start."""
         self._backlog_since_s: float | None = None

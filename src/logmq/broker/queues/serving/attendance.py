@@ -20,19 +20,19 @@ class Attendance:
     def note_asked(self) -> None:
         """Note that a worker asks for jobs."""
         self._has_been_asked = True
-        if not self._queue.has_worker:
+        if not self._queue.workers.have_asked_lately:
             self._set_has_worker(True)
 
     def _set_has_worker(self, has_worker: bool) -> None:
-        self._queue.has_worker = has_worker
+        self._queue.workers.have_asked_lately = has_worker
         self._queue.gate.review_limits()
 
     def sample(self) -> None:
         """Look for a worker. One that polls shows only by the jobs that it has taken."""
         queue = self._queue
         is_running = any(jobs.running for jobs in queue.state.partitions.values())
-        has_able_worker = any(not demand.request.profile.problem for demand in queue.registered)
-        has_worker = has_able_worker or bool(queue.waiting_workers())
+        has_able_worker = any(not demand.request.profile.problem for demand in queue.workers.registered)
+        has_worker = has_able_worker or bool(queue.workers.waiting_now())
         now_s = queue.context.lock_clock.monotonic()
         if has_worker or is_running or queue.counters.taken != self._taken_count:
             self._attended_s = now_s
@@ -41,9 +41,9 @@ class Attendance:
         if has_worker or self._has_been_asked:
             self._asked_s = now_s
             self._has_been_asked = False
-            if not queue.has_worker:
+            if not queue.workers.have_asked_lately:
                 self._set_has_worker(True)
-        elif queue.has_worker and now_s - self._asked_s >= _ABSENT_S:
+        elif queue.workers.have_asked_lately and now_s - self._asked_s >= _ABSENT_S:
             self._set_has_worker(False)
 
     def unattended_ms(self, oldest_ready_ms: int) -> int:

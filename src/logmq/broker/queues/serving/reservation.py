@@ -28,12 +28,12 @@ class Reservation:
 
     def is_too_late(self) -> bool:
         """Whether one of the jobs has expired while its lock was being stored."""
-        return any(map(self._queue.is_too_late, self._locks))
+        return any(map(self._queue.locks.is_too_late, self._locks))
 
     def deliver(self) -> list[Taken]:
         """Start the timers of the locks, and return the jobs, which the caller sends now."""
         for lock in self._locks:
-            self._queue.deliver(lock)
+            self._queue.locks.deliver(lock)
         return self._taken
 
     def give_back(self) -> None:
@@ -41,6 +41,6 @@ class Reservation:
         queue = self._queue
         if queue.closed is None:
             for lock in self._locks:
-                queue.withdraw(lock)
+                queue.locks.withdraw(lock)
             queue.wake()
         self.deliver()

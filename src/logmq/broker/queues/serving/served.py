@@ -11,10 +11,16 @@ from operator import attrgetter
 from msgspec.structs import replace
 
 from logmq.broker.queues.core.acknowledgements import acknowledge
+from logmq.broker.queues.core.batch_timing import batching_of, full_batch_count
+from logmq.broker.queues.core.choosing import is_suspect, next_ordinary_jobs
 from logmq.broker.queues.core.demand import Demand
+from logmq.broker.queues.core.locking import lock_batch, lock_jobs, lock_reserved, note_batch_read, start_ordinary
 from logmq.broker.queues.core.parking import JobsByKey
 from logmq.broker.queues.core.prefetch import PrefetchRules
 from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.core.taken import build_taken
+from logmq.broker.queues.core.unfit_jobs import park_locked, unpark_for
+from logmq.broker.queues.core.unreadable_jobs import set_aside
 from logmq.broker.queues.intake.damage import Damage
 from logmq.broker.queues.intake.intake import READ_FAILURES, Intake
 from logmq.broker.queues.intake.key_reader import KeyReader
@@ -128,18 +134,18 @@ class Handout:
 
     def is_too_late(self) -> bool:
         """Whether one of the jobs has expired while its lock was being stored, or its message read."""
-        return any(queue.is_too_late(lock) for queue, lock in self.locks)
+        return any(queue.locks.is_too_late(lock) for queue, lock in self.locks)
 
     def deliver(self) -> None:
         """Start the timers of all locks and release the handout's memory, as the jobs are now being sent."""
         self.share.release()
         for queue, lock in self.locks:
-            queue.deliver(lock)
+            queue.locks.deliver(lock)
 
     def give_back(self) -> None:
         """Make the jobs ready again, because the worker will not get them. Those that have expired are dropped."""
         for queue, lock in self.locks:
-            queue.withdraw(lock)
+            queue.locks.withdraw(lock)
 
 
 class ServedQueue:
@@ -175,7 +181,7 @@ class ServedQueue:
         self.dead_letters.close()
         self.results.close()
         self._ask_for_takes()
-        for demand in list(self.queue.registered):
+        for demand in list(self.queue.workers.registered):
             demand.drop_registration(self.queue.state.topic)
 
     @property
@@ -205,14 +211,14 @@ class ServedQueue:
 
     def dismiss_workers(self) -> None:
         """Take the streams of workers out of the line, since the queue falls asleep."""
-        for demand in self.queue.registered:
+        for demand in self.queue.workers.registered:
             demand.remove_queue(self)
 
     def recall_workers(self) -> None:
         """Put the waiting streams back in line, since the queue has woken up."""
-        for demand in sorted(self.queue.registered, key=attrgetter("turn")):
+        for demand in sorted(self.queue.workers.registered, key=attrgetter("turn")):
             if demand.add_queue(self):
-                self._put_in_line(demand)
+                self.queue.workers.add_waiting(demand)
 
     @property
     def secret_parameters(self) -> SecretParameters:
@@ -231,7 +237,7 @@ class ServedQueue:
 
     def _ask_for_takes(self) -> None:
         """Mark every worker of the queue, busy or waiting, so that its next heartbeat or poll makes a take."""
-        for demand in (*self.queue.registered, *self.queue.waiters):
+        for demand in (*self.queue.workers.registered, *self.queue.workers.waiting):
             demand.is_take_due = True
 
     def add_demand(self, demand: Demand) -> None:
@@ -239,7 +245,7 @@ class ServedQueue:
 
         Raises: the reason why the queue has ended.
         """
-        self._put_in_line(demand)
+        self.queue.workers.add_waiting(demand)
         self.attendance.note_asked()
         if self.queue.owner.on_activity is not None:  # as `is_asleep`, but without a call for each job
             return
@@ -250,14 +256,6 @@ class ServedQueue:
         else:  # a take chooses among the worker's queues, and in a cluster it stores the lock first
             self.queue.wake()
         self.intake.watch_again()
-
-    def _put_in_line(self, demand: Demand) -> None:
-        """Add a worker's demand to the queue's waiters, which stay sorted by their turns."""
-        waiters = self.queue.waiters
-        is_in_order = not waiters or next(reversed(waiters)).turn < demand.turn
-        waiters[demand] = None
-        if not is_in_order:
-            self.queue.waiters = dict.fromkeys(sorted(waiters, key=attrgetter("turn")))
 
     def _hand_out(self, topic: TopicMetadata) -> None:
         """Send ready jobs from memory to the waiting workers, and wake workers for the jobs that need a take.
@@ -272,8 +270,8 @@ class ServedQueue:
         if len(ready) > 1:
             ready.sort(key=self._place_in_turn)
         for index in ready:
-            while queue.waiters and partitions[index].ready.count:
-                if not self._send_from_memory(topic, index, next(iter(queue.waiters))):
+            while queue.workers.waiting and partitions[index].ready.count:
+                if not self._send_from_memory(topic, index, next(iter(queue.workers.waiting))):
                     queue.wake()
                     return
                 self._turn = (index + 1) % topic.partition_count
@@ -291,9 +289,9 @@ class ServedQueue:
         """
         queue = self.queue
         request = demand.request
-        batching = queue.batching_of(request) if request.batching else None
+        batching = batching_of(queue, request) if request.batching else None
         wanted_count = demand.credit if batching is None else batching.size
-        if not (offsets := queue.next_ordinary_jobs(index, request, wanted_count, batching)):
+        if not (offsets := next_ordinary_jobs(queue, index, request, wanted_count, batching)):
             return False
         if batching is not None and len(offsets) < batching.size and not self.intake.is_at_end:
             return False  # a take reads more jobs for the batch
@@ -304,7 +302,7 @@ class ServedQueue:
             return False
 
         self.intake.note_take()
-        queue.start_ordinary(index, messages, demand, batching, is_plain=topic.format is Format.PLAIN)
+        start_ordinary(queue, index, messages, demand, batching, is_plain=topic.format is Format.PLAIN)
         return True
 
     def _cached_messages(
@@ -338,12 +336,12 @@ class ServedQueue:
         size_left = min(request.size_max, TRANSIT_SMALL_SIZE)  # which needs no share of the memory for answers
         ready = [index for index, jobs in queue.state.occupied.items() if jobs.ready.count]
         for index in sorted(ready, key=self._place_in_turn):
-            offsets = queue.next_ordinary_jobs(index, request, count - reservation.count, None, will_commit=True)
+            offsets = next_ordinary_jobs(queue, index, request, count - reservation.count, None, will_commit=True)
             messages = self._cached_messages(topic, index, offsets, demand, size_left) if offsets else None
             if messages is None:
                 break
-            lock = queue.lock_reserved(index, offsets, demand)
-            reservation.add(lock, queue.taken(lock, messages, request, is_plain=topic.format is Format.PLAIN))
+            lock = lock_reserved(queue, index, offsets, demand)
+            reservation.add(lock, build_taken(queue, lock, messages, request, is_plain=topic.format is Format.PLAIN))
             size_left -= messages.size
             self._turn = (index + 1) % topic.partition_count
         if not reservation.count:
@@ -355,7 +353,7 @@ class ServedQueue:
 
     def remove_demand(self, demand: Demand) -> None:
         """Take a worker's demand out of the line of those that wait for this queue's jobs, if it is there."""
-        self.queue.waiters.pop(demand, None)
+        self.queue.workers.waiting.pop(demand, None)
 
     async def take(self, handout: Handout) -> None:
         """Lock the jobs that can start now, read their messages, and add them to a handout.
@@ -370,7 +368,7 @@ class ServedQueue:
             if not 0 <= index < topic.partition_count:
                 await queue.context.logs.topics.find_partition(TopicPartition(topic.name, index))
                 topic = queue.topic()
-        queue.last_taker = handout.request.profile
+        queue.workers.last_taker = handout.request.profile
         self.attendance.note_asked()
         self.intake.note_take()
         queue.advance()
@@ -380,7 +378,7 @@ class ServedQueue:
         if (batching := handout.request.batching.get(topic.name)) is not None:
             await self._read_ahead(topic, handout, batching.size)
             with suppress(*READ_FAILURES):  # the take reports it
-                full_count = partial(queue.full_batch_count, request=handout.request, batching=batching)
+                full_count = partial(full_batch_count, queue, request=handout.request, batching=batching)
                 await self._keys.fill_batches(full_count)
                 await self.intake.fill_batches(topic, full_count)
         await self._take_next(topic, partitions, handout)
@@ -392,7 +390,7 @@ class ServedQueue:
         while True:
             handout.has_parked = False
             if queue.parking.is_in_use:
-                queue.unpark_for(handout.request, handout.count_left)
+                unpark_for(queue, handout.request, handout.count_left)
             if queue.settings.is_ordered:
                 await self._keys.read(partitions)
             if any(jobs.conditional.count > jobs.gated.count for jobs in queue.state.occupied.values()):
@@ -405,7 +403,7 @@ class ServedQueue:
                     await queue.gate.settle(queue, until=lambda: queue.ready_count(partitions))
                 if not queue.ready_count(partitions):
                     return
-            if topic.format is Format.BATCH and queue.capacity() > 0:
+            if topic.format is Format.BATCH and queue.capacity.of_queue() > 0:
                 try:
                     await self.intake.find_priorities(topic, partitions, handout.count_left)
                 except READ_FAILURES as error:
@@ -429,7 +427,7 @@ class ServedQueue:
                 await self._take_from(topic, index, handout)
                 if len(handout.taken) > count:
                     self._turn = (indexes.index(index) + 1) % len(indexes)
-                if handout.is_full or queue.capacity() <= 0:
+                if handout.is_full or queue.capacity.of_queue() <= 0:
                     return
 
     async def _take_by_priority(self, topic: TopicMetadata, indexes: Sequence[int], handout: Handout) -> None:
@@ -442,7 +440,7 @@ class ServedQueue:
         used = set[int]()
         in_turn = [*indexes[self._turn :], *indexes[: self._turn]]
         is_occupied = queue.state.occupied.__contains__
-        while not handout.is_full and queue.capacity() > 0:
+        while not handout.is_full and queue.capacity.of_queue() > 0:
             ready = [index for index in filter(is_occupied, in_turn) if partitions[index].ready.count]
             index = max(ready, key=lambda index: partitions[index].most_urgent()[0], default=None)
             if index is None or (index in used and handout.request.is_kafka):  # its response has a partition once
@@ -468,7 +466,7 @@ class ServedQueue:
             return False
         _, ready = jobs.most_urgent()
         offsets, attempts = ready.front(1)
-        return self.queue.is_suspect(index, offsets[0], attempts[0])
+        return is_suspect(self.queue, index, offsets[0], attempts[0])
 
     async def _take_from(self, topic: TopicMetadata, index: int, handout: Handout) -> None:
         """Lock the next jobs of one partition, read their messages, and add them to a handout.
@@ -478,14 +476,14 @@ class ServedQueue:
         """
         queue = self.queue
         jobs = self.queue.state.partitions[index]
-        batching = queue.batching_of(handout.request) if handout.request.batching else None
+        batching = batching_of(queue, handout.request) if handout.request.batching else None
         count_max = handout.count_left
         while count_max > 0:
             ready_count = jobs.ready.count
             if batching is None:
-                lock = queue.lock_jobs(index, handout.request, handout.count_left, count_max)
+                lock = lock_jobs(queue, index, handout.request, credit=handout.count_left, count_max=count_max)
             else:
-                lock = queue.lock_batch(index, handout.request, batching)
+                lock = lock_batch(queue, index, handout.request, batching)
             if lock is None:
                 if jobs.ready.count in {0, ready_count}:
                     return
@@ -520,7 +518,7 @@ class ServedQueue:
         """
         fit_count = len(lock.attempts) - sum(map(len, unfit.values()))
         handout.has_parked = True
-        if self.queue.park_locked(lock, unfit):
+        if park_locked(self.queue, lock, unfit):
             await asyncio.sleep(0)
             return fit_count
         with handout.noting_failure():
@@ -540,10 +538,10 @@ class ServedQueue:
         """Add the jobs of a lock to a handout. `commit` is the result of `_commit_if_last`, if that was called."""
         queue = self.queue
         index = lock.partition
-        taken = queue.taken(lock, selection, handout.request, is_plain=topic.format is Format.PLAIN)
-        is_alone = taken.attempts[0] > 1 and queue.is_suspect(index, taken.offsets[0], taken.attempts[0] - 1)
-        is_suspect = is_alone and queue.has_lost_worker(JobId(index, selection.found[0]))
-        if is_suspect or (takes_batches and queue.batches.failures.is_suspect(index, selection.found[0])):
+        taken = build_taken(queue, lock, selection, handout.request, is_plain=topic.format is Format.PLAIN)
+        is_alone = taken.attempts[0] > 1 and is_suspect(queue, index, taken.offsets[0], taken.attempts[0] - 1)
+        has_lost_worker = is_alone and JobId(index, selection.found[0]) in queue.state.crashes
+        if has_lost_worker or (takes_batches and queue.batches.failures.is_suspect(index, selection.found[0])):
             is_alone = True
             taken = replace(taken, is_suspect=True)
         handout.taken.append(taken)
@@ -577,7 +575,7 @@ class ServedQueue:
         self.intake.note_take()
         queue.advance()
         self.intake.enter_arrivals()
-        if queue.capacity() <= 0 or topic.name in handout.request.batching:
+        if queue.capacity.of_queue() <= 0 or topic.name in handout.request.batching:
             return
         await self._read_ahead(topic, handout, handout.count_left + self.prefetch_rules.idle_slot_count(prefetch))
         if self.requests_lock.locked() or not self.prefetch_rules.allow(prefetch):
@@ -600,7 +598,7 @@ class ServedQueue:
         """Read enough of the topic to know the next `count` jobs, including those that wait for their keys."""
         queue = self.queue
         if queue.parking.is_in_use:
-            queue.unpark_for(handout.request, count)
+            unpark_for(queue, handout.request, count)
         if queue.settings.is_ordered:
             await self._keys.read(None)
         with suppress(*READ_FAILURES):  # the take for a free slot reports it
@@ -642,7 +640,9 @@ class ServedQueue:
             return False
 
         if selection.found:
-            handout.taken.append(queue.taken(lock, selection, handout.request, is_plain=topic.format is Format.PLAIN))
+            handout.taken.append(
+                build_taken(queue, lock, selection, handout.request, is_plain=topic.format is Format.PLAIN)
+            )
         handout.size_left -= handout.size_left if selection.is_full else selection.size
         handout.count_left -= len(selection.found)
         return bool(selection.found) and not unsuited
@@ -656,10 +656,10 @@ class ServedQueue:
         selection = await self._read(topic, lock, handout, needs_one=needs_one)
         if selection.is_full and not needs_one:
             self.queue.outcomes.give_back(lock, list(lock.attempts))
-            self.queue.note_batch_read(lock, locked_count, Selection(0))
+            note_batch_read(self.queue, lock, locked_count, Selection(0))
             self.queue.batches.filling.end_wait(lock.partition)
             return Selection(0, is_full=True)
-        self.queue.note_batch_read(lock, locked_count, selection)
+        note_batch_read(self.queue, lock, locked_count, selection)
         return selection
 
     async def _read(self, topic: TopicMetadata, lock: Lock, handout: Handout, *, needs_one: bool = False) -> Selection:
@@ -734,7 +734,7 @@ class ServedQueue:
             self.damage.note(index, Range(unexplained[0], unexplained[-1] + 1))
         if kept := [offset for offset in kept if offset in lock.attempts]:
             self.queue.outcomes.give_back(lock, kept)
-            self.queue.set_aside(index, kept)
+            set_aside(self.queue, index, kept)
             self.damage.report()
             self.dead_letters.lookup.report()
         if lost := [offset for offset in lost if offset in lock.attempts]:

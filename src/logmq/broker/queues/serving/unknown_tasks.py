@@ -5,7 +5,9 @@ core/parking.py describes the states.
 
 import asyncio
 
-from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.core.steps import JOBS_PER_STEP
+from logmq.broker.queues.core.unfit_jobs import park
 from logmq.broker.queues.records.task_names import TaskNames
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.ranked_list import RankedList
@@ -33,7 +35,7 @@ class UnknownTasks:
         self._clock = queue.context.clock
         self._since_s: dict[str, float] = {}
         """For the tasks of parked jobs, since when the queue has had workers, and all of them have lacked the task."""
-        self._failing = queue.chore("failing the jobs of unknown tasks", self._fail_overdue)
+        self._failing = queue.background_work("failing the jobs of unknown tasks", self._fail_overdue)
         self._busy_since_s = self._clock.monotonic()
         """When a worker was last seen to have a free slot, or to have taken a job."""
         self._taken_count = 0
@@ -51,7 +53,7 @@ class UnknownTasks:
             messages = await queue.context.reader.select(topic, index, sorted(offsets), READ_SIZE)
             queue.topic()  # it may have been replaced while it was read
             unfit = queue.parking.unfit_for(profile, index, messages)
-            has_freed_places = queue.park(index, unfit)
+            has_freed_places = park(queue, index, unfit)
             await asyncio.sleep(0)
 
             if not unfit or has_freed_places or len(messages.found) - sum(map(len, unfit.values())) >= count:
@@ -61,7 +63,7 @@ class UnknownTasks:
     def put_off_count(self) -> int:
         """How many jobs are snoozed with a reason, are parked after a refusal, or have a task that no worker has."""
         queue = self._queue
-        lists = [parked for _, key, parked in queue.parking.lists() if key.shape or not queue.has_worker_for(key.task)]
+        lists = [parked for _, key, parked in queue.parking.lists() if key.shape or not queue.workers.can_run(key.task)]
         if not lists:
             return len(queue.state.snooze_reasons)
         count = sum([parked.count for parked in lists])
@@ -74,7 +76,7 @@ class UnknownTasks:
         """The tasks of parked jobs that neither this worker nor any running worker has."""
         queue = self._queue
         tasks = dict.fromkeys([key.task for _, key, parked in queue.parking.lists() if parked.count])
-        return [task for task in tasks if not (profile.can_run(task) or queue.has_worker_for(task))]
+        return [task for task in tasks if not (profile.can_run(task) or queue.workers.can_run(task))]
 
     def tidy(self, task_names: TaskNames) -> None:
         """Note which tasks are unknown, and fail the jobs that have waited too long. Call it every second or so."""
@@ -100,8 +102,10 @@ class UnknownTasks:
     def _unknown_to_busy_workers(self, task_names: TaskNames, now_s: float) -> list[str]:
         """The unknown tasks of ready jobs, while all workers are busy. Without a take, such jobs are not parked."""
         queue = self._queue
-        may_lack_tasks = bool(queue.registered) and all(one.request.profile.tasks for one in queue.registered)
-        if not may_lack_tasks or queue.waiters or queue.is_asleep or queue.counters.taken != self._taken_count:
+        may_lack_tasks = bool(queue.workers.registered) and all(
+            one.request.profile.tasks for one in queue.workers.registered
+        )
+        if not may_lack_tasks or queue.workers.waiting or queue.is_asleep or queue.counters.taken != self._taken_count:
             self._busy_since_s = now_s
             self._taken_count = queue.counters.taken
         if now_s - self._busy_since_s < _BUSY_S:
@@ -116,13 +120,13 @@ class UnknownTasks:
         tasks = [task for task, since_s in self._since_s.items() if now_s - since_s >= _RECONNECT_S]
         tasks += [task for task in unparked if task not in self._since_s]
         if named := tasks[:UNKNOWN_TASKS_NAMED_MAX]:
-            for demand in queue.registered:
+            for demand in queue.workers.registered:
                 demand.unknown_tasks[queue.state.topic] = named
 
     def _is_unknown(self, task: str) -> bool:
         """A queue that is paused or has no workers keeps its jobs for any length of time."""
         queue = self._queue
-        return bool(queue.registered) and not queue.state.is_paused and not queue.has_worker_for(task)
+        return bool(queue.workers.registered) and not queue.state.is_paused and not queue.workers.can_run(task)
 
     def _is_overdue(self, task: str) -> bool:
         now_s = self._clock.monotonic()

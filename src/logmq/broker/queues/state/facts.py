@@ -106,8 +106,8 @@ class JobFacts:
     before `cleared`, so that stored_limits.py passes them over."""
 
     cleared: Annotated[ExclusiveKeys, Fact(Lifetime.UNTIL_FAILED)]
-    """The jobs in `conditional` whose parents have ended, and that are no duplicates. gate/passage.py says which of
-    them hold their keys and places."""
+    """The jobs in `conditional` whose parents have ended, and that are no duplicates. gate/keys_and_places.py says
+    which of them hold their keys and places."""
 
     kept_keys: Annotated[KeptKeys, Fact(Lifetime.UNTIL_FAILED)]
     """The jobs in `cleared` that have got their exclusive keys, and were at the gate afterwards for lack of a place."""

@@ -44,7 +44,7 @@ async def bring_up_to_date(served: ServedQueue, *, reads_ahead: bool = True, syn
         await served.intake.read_ahead()
     await served.dead_letters.forget_deleted()
     served.queue.advance()
-    while served.queue.has_due_jobs:
+    while served.queue.timer.has_due_jobs:
         await asyncio.sleep(0)
         served.queue.topic()
         served.queue.advance()

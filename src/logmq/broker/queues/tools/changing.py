@@ -6,7 +6,8 @@ from itertools import groupby
 from operator import attrgetter
 from typing import NamedTuple
 
-from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.core.steps import JOBS_PER_STEP
 from logmq.broker.queues.intake.unstable import UnstableJobs
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.changes import Buried, FactsSet, MessagesRead, Purged, Requeued
@@ -160,7 +161,7 @@ async def _purge(served: ServedQueue) -> int:
         records = queue.context.logs.records
         ends = {partition.index: intake.backlog.end_of(records.bounds(partition)) for partition in topic.partitions()}
         unread_counts = {index: intake.backlog.count(topic, index) for index in ends}  # more may arrive in the search
-        await queue.gate.give_up_unread(queue, ends)
+        await queue.trees.give_up_unread(queue, ends)
         for index, end in ends.items():
             jobs = queue.state.partitions[index]
             purged_count = jobs.waiting_count + unread_counts[index]

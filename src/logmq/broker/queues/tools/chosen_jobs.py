@@ -123,7 +123,7 @@ class ChosenJobs:
         queue = self._served.queue
         jobs = queue.state.partitions[index]
         gated = jobs.gated.get_many(offsets).offsets
-        waiting = {offset for offset in gated if queue.gate.is_waiting(queue, JobId(index, offset))}
+        waiting = {offset for offset in gated if queue.gate.jobs.is_waiting(queue, JobId(index, offset))}
         if not self._are_waiting:
             return [offset for offset in offsets if offset not in waiting]
 

@@ -26,7 +26,7 @@ async def busiest_keys(served: ServedQueue, count_max: int) -> KeyList:
     await bring_up_to_date(served)
     queue = served.queue
     lines = []
-    async for key in in_turns(await queue.gate.busiest_keys(queue, count_max), _DESCRIBED_PER_TURN):
+    async for key in in_turns(await queue.gate.jobs.busiest_keys(queue, count_max), _DESCRIBED_PER_TURN):
         message = await message_of(served, key.first)
         line = KeyLine(
             hash=shown_key(key.hash),

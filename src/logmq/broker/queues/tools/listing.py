@@ -74,7 +74,10 @@ async def _delayed_page(served: ServedQueue, start: JobId, count: int, *, are_wa
     """The first jobs of a partition from `start` on that wait for other jobs, or else only for their due times."""
     queue = served.queue
     index = start.partition
-    gated = await queue.gate.gated_jobs(queue, start, count, are_waiting=are_waiting)
+    if are_waiting:
+        gated = await queue.gate.jobs.waiting(queue, start, count)
+    else:
+        gated = queue.gate.jobs.delayed(queue, start, count)
     queue.topic()  # a queue that was closed meanwhile has forgotten its jobs
 
     not_gated = [] if are_waiting else [queue.state.partitions[index].delayed, unstable_jobs(served, index).delayed]

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 
 from logmq.broker.consuming.chunks import read
 from logmq.broker.consuming.keys import Keys, keys_of
-from logmq.broker.queues.core.queue import JOBS_PER_STEP
+from logmq.broker.queues.core.steps import JOBS_PER_STEP
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.partition_state import PartitionState

@@ -53,7 +53,7 @@ def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueRepo
         counters=replace(queue.counters, running_counts=list(queue.counters.running_counts)),
         problems=[
             *queue.problems.values(),
-            *queue.backpressure_problems(),
+            *queue.capacity.backpressure_problems(),
             *hold_problems,
             *_failing_jobs(queue),
             *_stuck_jobs(queue),
@@ -69,8 +69,8 @@ def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueRepo
         failing_tasks=failing_tasks,
         broken_tasks=activity.broken_tasks(failing_tasks),
         stalled_tasks=queue.runs.stalled_tasks(),
-        waiting=queue.gate.waiting_count(queue),
-        oldest_key_wait_ms=queue.gate.oldest_key_wait_ms(queue),
+        waiting=queue.gate.jobs.waiting_count(queue),
+        oldest_key_wait_ms=queue.gate.jobs.oldest_key_wait_ms(queue),
     )
 
 
@@ -88,7 +88,11 @@ def _oldest_ready_ms(partitions: list[PartitionState], unstable: list[UnstableJo
 
 def _next_due_ms(queue: Queue, partitions: list[PartitionState], unstable: list[UnstableJobs]) -> int:
     """When the next delayed job is due; NEVER if there is none."""
-    lists = [jobs.delayed for jobs in partitions] + [jobs.delayed for jobs in unstable] + queue.gate.early_jobs(queue)
+    lists = (
+        [jobs.delayed for jobs in partitions]
+        + [jobs.delayed for jobs in unstable]
+        + queue.gate.jobs.delayed_lists(queue)
+    )
     return min([one.lowest_value() for one in lists])
 
 
@@ -123,7 +127,7 @@ def _unable_workers(workers: list[WorkerReport]) -> list[str]:
 
 def _failing_jobs(queue: Queue) -> list[str]:
     """A queue that never skips a job has no failed ones to show, so it reports those that keep failing."""
-    if not (queue.settings.never_skips or queue.keeps_keyed):
+    if not (queue.settings.never_skips or queue.workers.keep_keyed):
         return []
     state = queue.state
     failing = [
@@ -162,7 +166,7 @@ def _workers(queue: Queue, lists_tasks: bool) -> list[WorkerReport]:
                 since_ms[name] = lock.started_ms
 
     reports = []
-    for name, profile in sorted(queue.workers().items()):
+    for name, profile in sorted(queue.workers.by_name().items()):
         shown = profile if lists_tasks else replace(profile, tasks=None, schedules=None)
         reports.append(WorkerReport(name, counts[name], since_ms.get(name), shown))
     return reports

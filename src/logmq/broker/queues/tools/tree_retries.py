@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack
 
-from logmq.broker.queues.core.queue import JOBS_PER_STEP
+from logmq.broker.queues.core.steps import JOBS_PER_STEP
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.tools.changing import make_ready
 from logmq.runtime.turns import in_turns

@@ -3,8 +3,9 @@
 import asyncio
 from collections.abc import Callable, Mapping
 
-from logmq.broker.queues.core.chores import Chore
-from logmq.broker.queues.core.queue import JOBS_PER_STEP, Queue
+from logmq.broker.queues.core.background import BackgroundWork
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.core.steps import JOBS_PER_STEP
 from logmq.broker.queues.state.values import TreePart
 from logmq.diagnostics.problems import Problems
 
@@ -17,7 +18,7 @@ class Cancelling:
         self._tell_workers = tell_workers
         self._wanted: dict[Queue, set[str]] = {}
         """The roots of the trees whose members have yet to be looked for."""
-        self._sweeping = Chore(f"cancelling the members of trees in group {group}", self._run, problems)
+        self._sweeping = BackgroundWork(f"cancelling the members of trees in group {group}", self._run, problems)
 
     def close(self) -> None:
         """Stop the background work. The marks are stored, so whoever loads the queues goes on."""

@@ -3,7 +3,7 @@
     a run  ---->  an outbox  ---->  an unread message  ---->  a job in a queue
 
     1. no member is unfinished, so no run can add another: the tree is *quiet*
-    2. a look that began afterwards shows no member in the outboxes that the runs have used
+    2. a check that began afterwards shows no member in the outboxes that the runs have used
     3. a search that began after that shows no member among the unread messages
 
 Any change of the tree's members starts this again. Members in a topic without a queue may never run, so they hold
@@ -11,19 +11,19 @@ their tree open only for some seconds, and then make it fail.
 """
 
 import asyncio
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from itertools import islice
 
 from msgspec import Struct
 
-from logmq.broker.queues.core.chores import Chore
+from logmq.broker.queues.core.background import BackgroundWork
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.trees.expiry import Expiry
 from logmq.broker.queues.trees.ledger import Ledger
-from logmq.broker.queues.trees.looks import Look, Looks
-from logmq.broker.queues.trees.strays import Strays
+from logmq.broker.queues.trees.outbox_checks import OutboxCheck, OutboxChecks
+from logmq.broker.queues.trees.unqueued import UnqueuedMembers
 from logmq.broker.queues.trees.unread import UnreadMembers
 from logmq.errors import LogMQError
 from logmq.limits import QUEUE_RETRY_S
@@ -35,12 +35,12 @@ _TREES_PER_STEP = 500
 class _Quiet(Struct, eq=False):
     """One period in which a tree has no unfinished member."""
 
-    look: Look | None = None
+    outbox_check: OutboxCheck | None = None
 
     @property
     def obstacle(self) -> str | None:
         """In words, why members may be in an outbox."""
-        return None if self.look is None else self.look.obstacle
+        return None if self.outbox_check is None else self.outbox_check.obstacle
 
 
 class Endings:
@@ -50,19 +50,23 @@ class Endings:
         self,
         group: str,
         queues: Callable[[], list[Queue]],
+        *,
         ledger: Ledger,
+        outbox_checks: OutboxChecks,
+        unread: UnreadMembers,
+        unqueued: UnqueuedMembers,
+        expiry: Expiry,
         context: QueueContext,
         on_ended: Callable[[list[str]], None],
-        expiry: Expiry,
     ) -> None:
         """`queues` returns none until all are loaded. `on_ended` gets the roots of trees that have passed a check."""
-        self.active: set[str] = set()
+        self._active: set[str] = set()
         """The trees with unfinished members."""
-        self.unsure: set[str] = set()
+        self._unsure: set[str] = set()
         """The trees that may have had runs of which a crash has left no trace, so that any outbox may have members."""
-        self.looks = Looks(group, context)
-        self.unread = UnreadMembers()
-        self.strays = Strays(group, context)
+        self._outbox_checks = outbox_checks
+        self._unread = unread
+        self._unqueued = unqueued
         self._queues = queues
         self._ledger = ledger
         self._clock = context.clock
@@ -75,29 +79,32 @@ class Endings:
         self._held: dict[str, None] = {}
         """The quiet trees that have failed step 3."""
         problems = context.logs.store.metrics.problems
-        self._checking = Chore(f"checking whether trees of group {group} have ended", self._run, problems)
+        self._checking = BackgroundWork(f"checking whether trees of group {group} have ended", self._run, problems)
 
     def close(self) -> None:
         """Stop the background work."""
         self._checking.cancel()
-        self.looks.close()
+
+    def doubt_outboxes(self, roots: Iterable[str]) -> None:
+        """Note that these trees may have had runs that have left no trace, so that any outbox may have members."""
+        self._unsure.update(roots)
 
     def note(self, root: str) -> None:
         """Note that the members of a tree have changed."""
-        if (quiet := self._quiet.pop(root, None)) is not None and quiet.look is not None:
-            quiet.look.is_withdrawn = True
+        if (quiet := self._quiet.pop(root, None)) is not None and quiet.outbox_check is not None:
+            quiet.outbox_check.is_withdrawn = True
 
         parts = self._ledger.parts_of(root).values()
         if any(part.unfinished for part in parts):
-            self.active.add(root)
+            self._active.add(root)
             return
-        self.active.discard(root)
+        self._active.discard(root)
         if not parts:
             return
 
         quiet = self._quiet[root] = _Quiet()
         if outboxes := self._outboxes_of(root):
-            quiet.look = self.looks.ask(root, outboxes, partial(self.confirm, root))
+            quiet.outbox_check = self._outbox_checks.ask(root, outboxes, partial(self.confirm, root))
         else:
             self.confirm(root)
 
@@ -109,14 +116,14 @@ class Endings:
     def _outboxes_of(self, root: str) -> Collection[str]:
         """The outboxes to which runs of a tree's members may have written, or which may still have its root."""
         named = frozenset[str]().union(*[part.outboxes for part in self._ledger.parts_of(root).values()])
-        is_sure = root not in self.unsure and self._ledger.has_root(root) and not self._ledger.is_older_than_loss(root)
+        is_sure = root not in self._unsure and self._ledger.has_root(root) and not self._ledger.is_older_than_loss(root)
         return named if is_sure else named | {ALL_OUTBOXES}
 
     def tidy(self) -> None:
         """Check the held trees again, and search new backlogs while there are open trees. Call it every second."""
         self._due |= self._held
         self._held = {}
-        if self._due or self.active:
+        if self._due or self._active:
             self._checking.start()
 
     # -- what the gate and the tools ask -------------------------------------------------------------------------------
@@ -128,28 +135,28 @@ class Endings:
     @property
     def open_count(self) -> int:
         """How many trees have not ended."""
-        return len(self.active) + len(self._quiet)
+        return len(self._active) + len(self._quiet)
 
     def ended_ms(self, root: str) -> int | None:
         """When a tree has ended; None if it is open as far as the last check knows, or is unknown."""
-        return None if root in self.unread.counts else self._ledger.ended_ms(root)
+        return None if root in self._unread.counts else self._ledger.ended_ms(root)
 
     def may_have_more(self, root: str) -> bool:
         """Whether a tree may have members that no queue has read."""
-        if root in self.unread.counts or self.unread.damage or self.strays.is_waiting(root):
+        if root in self._unread.counts or self._unread.damage or self._unqueued.is_waiting(root):
             return True
         return self.obstacle(root) is not None if root in self._quiet else bool(self._outboxes_of(root))
 
     def obstacle(self, root: str) -> str | None:
         """In words, what keeps a tree without unfinished members from ending, if anything."""
-        if root in self.active:
+        if root in self._active:
             return None
-        if root in self.unread.counts:
+        if root in self._unread.counts:
             return "members that their queue has not read yet"
-        if root in self._quiet and self.strays.is_waiting(root):
+        if root in self._quiet and self._unqueued.is_waiting(root):
             return "members in a topic that has no queue"
-        if root in self._quiet and self.unread.damage:
-            return f"messages that cannot be read, and may be members: {self.unread.damage}"
+        if root in self._quiet and self._unread.damage:
+            return f"messages that cannot be read, and may be members: {self._unread.damage}"
         return self._quiet[root].obstacle if root in self._quiet else None
 
     # -- checking ------------------------------------------------------------------------------------------------------
@@ -175,12 +182,12 @@ class Endings:
         if not (queues := self._queues()):
             self._held |= dict.fromkeys(roots)
             return
-        inactive = [root for root in roots if root not in self.active]
+        inactive = [root for root in roots if root not in self._active]
         periods = {root: self._quiet.get(root) for root in inactive}  # None for a tree that has ended before
         periods = {root: quiet for root, quiet in periods.items() if quiet is None or quiet.obstacle is None}
-        await self.strays.search(queues)
-        self._mark_strays()
-        await self.unread.search(queues)
+        await self._unqueued.search(queues)
+        self._mark_lost_members()
+        await self._unread.search(queues)
 
         unchanged = [root for root, quiet in periods.items() if self._is_unchanged(root, quiet)]
         has_other_queues = self._queues() != queues  # a new queue may have members that neither search has counted
@@ -188,22 +195,22 @@ class Endings:
         self._held |= held
         self._end([root for root in unchanged if root not in held])
 
-    def _mark_strays(self) -> None:
+    def _mark_lost_members(self) -> None:
         """Store which open trees have members that no queue reads, since those messages may be deleted at any time."""
-        found = self.strays.lost
-        for root in sorted((found & self.active) | (found & self._quiet.keys())):
+        found = self._unqueued.lost
+        for root in sorted((found & self._active) | (found & self._quiet.keys())):
             if self._ledger.parts_of(root):
                 self._ledger.mark_incomplete(root)
                 found.remove(root)
 
     def _is_unchanged(self, root: str, quiet: _Quiet | None) -> bool:
         """Whether a tree is known, and none of its members has changed since this period began."""
-        return self._quiet.get(root) is quiet and root not in self.active and bool(self._ledger.parts_of(root))
+        return self._quiet.get(root) is quiet and root not in self._active and bool(self._ledger.parts_of(root))
 
     def _is_held(self, root: str) -> bool:
         """Whether unread messages are members of a tree, or may be members of a tree that has not ended yet."""
-        is_in_doubt = bool(self.unread.damage) or self.strays.is_waiting(root)
-        return root in self.unread.counts or (is_in_doubt and self._ledger.ended_ms(root) is None)
+        is_in_doubt = bool(self._unread.damage) or self._unqueued.is_waiting(root)
+        return root in self._unread.counts or (is_in_doubt and self._ledger.ended_ms(root) is None)
 
     def _may_have_lost_rows(self, root: str) -> bool:
         """Whether a loss of data may have undone runs of a tree, and with them members that have left an outbox.
@@ -211,7 +218,7 @@ class Endings:
         Nothing says which outboxes those runs have used, and a repeated run may skip what its database shows as done.
         """
         quiet = self._quiet.get(root)
-        has_outbox = quiet is not None and quiet.look is not None and quiet.look.concerns_outbox
+        has_outbox = quiet is not None and quiet.outbox_check is not None and quiet.outbox_check.concerns_outbox
         return has_outbox and self._ledger.is_older_than_loss(root)
 
     def _end(self, roots: list[str]) -> None:
@@ -219,7 +226,7 @@ class Endings:
             if self._may_have_lost_rows(root):
                 self._ledger.mark_incomplete(root)
             self._quiet.pop(root, None)
-            self.unsure.discard(root)
+            self._unsure.discard(root)
 
         now_ms = self._clock.now_ms()
         new = [root for root in roots if self._ledger.ended_ms(root) is None]

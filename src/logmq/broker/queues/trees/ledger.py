@@ -94,13 +94,14 @@ class Ledger:
         parts = [(_part_in(queue, root), count) for root, count in counts.items()]
         _store(queue, [replace(part, cancelled=part.cancelled + count, ended_ms=None) for part, count in parts])
 
-    def inherit(self, heir: Queue, deleted: Queue, unread: Counter[str], ends: list[PartitionEnd]) -> list[str]:
+    def take_over(self, queue: Queue, *, deleted: Queue, unread: Counter[str], ends: list[PartitionEnd]) -> list[str]:
         """Add the parts of a deleted queue to those of another queue, and return their roots.
 
         The members that the deleted queue held or had not read count as cancelled. They are those before `ends`.
         """
         roots = list(dict.fromkeys([*deleted.state.trees.by_root, *unread]))
-        _store(heir, [_joined(_part_in(heir, root), _part_in(deleted, root), unread[root], ends) for root in roots])
+        parts = [_joined(_part_in(queue, root), _part_in(deleted, root), unread[root], ends) for root in roots]
+        _store(queue, parts)
         return roots
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import partial
 
 from logmq.broker.queues.core.context import QueueContext
@@ -12,13 +13,16 @@ from logmq.broker.queues.trees.cancelling import Cancelling
 from logmq.broker.queues.trees.endings import Endings
 from logmq.broker.queues.trees.expiry import Expiry
 from logmq.broker.queues.trees.ledger import Ledger
+from logmq.broker.queues.trees.outbox_checks import OutboxChecks
+from logmq.broker.queues.trees.unqueued import UnqueuedMembers
+from logmq.broker.queues.trees.unread import UnreadMembers
 from logmq.broker.waiting import KeyedWaiters
-from logmq.errors import UnknownJob
+from logmq.errors import LogMQError, UnknownJob
 from logmq.limits import OPEN_TREES_MAX, OUTBOX_REPORT_INTERVAL_S
 from logmq.wire.jobs import JobId
 from logmq.wire.trees import ALL_OUTBOXES, TreeCounts, TreeReport
 
-_LOOK_TIME_MAX_S = OUTBOX_REPORT_INTERVAL_S + 1
+_CHECK_TIME_MAX_S = OUTBOX_REPORT_INTERVAL_S + 1
 """How long a question about an unknown tree waits for the relays of the group's outboxes."""
 _UNKNOWN_PAUSE_S = 0.05
 
@@ -31,6 +35,7 @@ class Trees:
         group: str,
         queues: Callable[[], list[Queue]],
         context: QueueContext,
+        *,
         on_ended: Callable[[list[str]], None],
         tell_workers: Callable[[], None],
     ) -> None:
@@ -41,7 +46,20 @@ class Trees:
         """
         self.ledger = Ledger()
         self._expiry = Expiry(self.ledger)
-        self.endings = Endings(group, queues, self.ledger, context, self._note_ended, self._expiry)
+        self.outbox_checks = OutboxChecks(group, context)
+        self._unread = UnreadMembers()
+        self._unqueued = UnqueuedMembers(group, context)
+        self.endings = Endings(
+            group,
+            queues,
+            ledger=self.ledger,
+            outbox_checks=self.outbox_checks,
+            unread=self._unread,
+            unqueued=self._unqueued,
+            expiry=self._expiry,
+            context=context,
+            on_ended=self._note_ended,
+        )
         self.since_ms = NEVER
         """Since when the group has had trees without a break; 0 if they were loaded, and NEVER if it has none."""
         self._group = group
@@ -54,23 +72,27 @@ class Trees:
     def close(self) -> None:
         """Stop the background work, and wake the requests that wait for trees."""
         self.endings.close()
+        self.outbox_checks.close()
         self._cancelling.close()
         self._waiters.wake(list(self._waiters.by_key))
 
     # -- listening to the queues ---------------------------------------------------------------------------------------
 
-    def load(self, queues: list[Queue]) -> None:
-        """Take up the trees that these queues had when they were loaded."""
+    def load(self) -> None:
+        """Take up the trees that the group's queues have, once all of them have been loaded."""
+        queues = [queue for queue in self._queues() if queue.state.trees.by_root]
+        if not queues:
+            return
         for queue in queues:
             self.follow(queue)
             parts = queue.state.trees.by_root.values()
-            self.endings.strays.skip({end for part in parts for end in part.inherited_ends})
+            self._unqueued.skip({end for part in parts for end in part.inherited_ends})
         self.since_ms = 0
         for root in dict.fromkeys([root for queue in queues for root in queue.state.trees.by_root]):
             if (ended_ms := self.ledger.ended_ms(root)) is not None:
                 self._expiry.add(root, ended_ms)
                 continue
-            self.endings.unsure.add(root)
+            self.endings.doubt_outboxes([root])
             self._note_changed(root, may_have_grown=True)
 
     def follow(self, queue: Queue) -> None:
@@ -85,13 +107,13 @@ class Trees:
         queue.owner.after(MessagesRead, partial(self._cancel_arrivals, queue))
 
     def _note_news(self, queue: Queue, change: object) -> None:
-        """Look at the trees whose members a change has moved."""
+        """OutboxCheck at the trees whose members a change has moved."""
         trees = queue.state.trees
         if not (news := trees.news):
             return
         trees.news = {}
         if isinstance(change, MessagesRead) and (end := queue.unread_ends.get(change.partition)):
-            self.endings.unsure.update([root for root, new in change.new_members.items() if new and new[0] < end])
+            self.endings.doubt_outboxes([root for root, new in change.new_members.items() if new and new[0] < end])
 
         for root, were_retried in news.items():
             self._note_changed(root, may_have_grown=were_retried)
@@ -125,15 +147,14 @@ class Trees:
         """Do the periodic work. `has_child` takes a root and the end of its tree, and says whether a job needs it."""
 
         def is_needed(root: str, ended_ms: int) -> bool:
-            return root in self.endings.unread.counts or (has_child is not None and has_child(root, ended_ms))
+            return root in self._unread.counts or (has_child is not None and has_child(root, ended_ms))
 
         self.endings.tidy()
         await self._expiry.tidy(self._context.clock.now_ms(), is_needed)
         if not self.is_in_use:
             self.since_ms = NEVER
 
-    @property
-    def room(self) -> int:
+    def room_for_roots(self) -> int:
         """How many more trees may be open. It is negative while roots wait for room."""
         return OPEN_TREES_MAX - self.endings.open_count
 
@@ -150,29 +171,41 @@ class Trees:
         The caller must hold the lock of the queue's intake, and skip those messages before it next awaits.
         Raises: LogMQError.
         """
-        await self.endings.unread.search([queue])
-        if counts := await self.endings.unread.count_before(queue, ends):
+        if not self._may_have_members(queue):
+            return
+        await self._unread.search([queue])
+        if counts := await self._unread.count_before(queue, ends):
             self.follow(queue)
             self.ledger.add_cancelled(queue, counts)
             for root in counts:
                 self._note_changed(root)
+
+    async def prepare_deletion(self, queue: Queue) -> None:
+        """Count the unread members of a queue that is about to be deleted, as far as its topic can be read."""
+        if self._may_have_members(queue):
+            with suppress(LogMQError):
+                await self._unread.search([queue])
+
+    def _may_have_members(self, queue: Queue) -> bool:
+        """Whether a queue's unread messages are worth a search. Among tasks, they may have the group's first root."""
+        return queue.settings.keeps_records or self.is_in_use
 
     def note_deleted(self, queue: Queue) -> None:
         """Let another queue of the group take over the counts of a queue that is about to be closed for good.
 
         Ordering: before the deletion is stored, so that no crash lets a tree end as done without those members.
         """
-        ends = self.endings.unread.ends_of(queue)
-        self.endings.strays.skip(ends)
-        unread = self.endings.unread.forget(queue)
+        ends = self._unread.ends_of(queue)
+        self._unqueued.skip(ends)
+        unread = self._unread.forget(queue)
         self.ledger.queues.pop(queue, None)
-        heir = next((other for other in self._queues() if other is not queue), None)
-        if heir is None or not (unread or queue.state.trees.by_root):
+        other = next((one for one in self._queues() if one is not queue), None)
+        if other is None or not (unread or queue.state.trees.by_root):
             return
-        self.follow(heir)
-        for root in self.ledger.inherit(heir, queue, unread, ends):
+        self.follow(other)
+        for root in self.ledger.take_over(other, deleted=queue, unread=unread, ends=ends):
             if self.ledger.ended_ms(root) is None:
-                self.endings.unsure.add(root)
+                self.endings.doubt_outboxes([root])
                 self._note_changed(root)
 
     # -- what the tools ask --------------------------------------------------------------------------------------------
@@ -195,10 +228,10 @@ class Trees:
         if ended_ms is not None and not self.ledger.has_root(root) and self.ledger.outcome_of(root) == "done":
             raise UnknownJob(f"group {self._group} has no tree {root}: some jobs name it, but it is not a known root")
 
-        queues = [*self.ledger.parts_of(root), *endings.unread.queues_with(root)]
+        queues = [*self.ledger.parts_of(root), *self._unread.queues_with(root)]
         return TreeReport(
             root,
-            self.ledger.counts_of(root, endings.unread.counts[root]),
+            self.ledger.counts_of(root, self._unread.counts[root]),
             is_exact=not (self.ledger.may_lack_members(root) or (ended_ms is None and endings.may_have_more(root))),
             outcome=None if ended_ms is None else self.ledger.outcome_of(root),
             is_cancelled=self.ledger.is_cancelled(root),
@@ -214,19 +247,19 @@ class Trees:
         for queue in queues:
             if queue.closed is not None:  # it has forgotten its jobs
                 raise queue.closed.with_traceback(None)
-        return bool(self.ledger.parts_of(root)) or root in self.endings.unread.counts
+        return bool(self.ledger.parts_of(root)) or root in self._unread.counts
 
     async def _wait_for_arrival(self, root: str) -> str | None:
         """Wait a moment for an unknown tree, which may be in an outbox. Raises: UnknownJob, if it is in none.
 
         Returns None if the tree is known now, and otherwise what it waits for.
         """
-        look = self.endings.looks.ask(root, [ALL_OUTBOXES], lambda: None)
-        deadline_s = look.asked_s + _LOOK_TIME_MAX_S
+        check = self.outbox_checks.ask(root, [ALL_OUTBOXES], lambda: None)
+        deadline_s = check.asked_s + _CHECK_TIME_MAX_S
         try:
             while self._context.clock.monotonic() < deadline_s:
                 await asyncio.sleep(_UNKNOWN_PAUSE_S)
-                is_in_no_outbox = look.obstacle is None
+                is_in_no_outbox = check.obstacle is None
                 if await self._is_known(root):
                     return None
                 if is_in_no_outbox:
@@ -235,8 +268,8 @@ class Trees:
                     )
                     raise UnknownJob(f"group {self._group} has no tree {root}; {reasons}")
         finally:
-            look.is_withdrawn = True
-        return look.obstacle or "its root"
+            check.is_withdrawn = True
+        return check.obstacle or "its root"
 
     async def cancel(self, root: str) -> TreeReport:
         """Mark a tree as cancelled, unless it is done, and start to cancel its members. Raises: as `report`."""
@@ -245,10 +278,10 @@ class Trees:
             return report
 
         parts = self.ledger.parts_of(root)
-        queue = next(iter([*parts, *self.endings.unread.queues_with(root), *self._queues()]))
+        queue = next(iter([*parts, *self._unread.queues_with(root), *self._queues()]))
         self.follow(queue)
         self.ledger.change(queue, root, is_cancelled=True, ended_ms=None)
         if not parts:
-            self.endings.unsure.add(root)
+            self.endings.doubt_outboxes([root])
         self._note_changed(root, may_have_grown=True)
         return await self._report_now(root)

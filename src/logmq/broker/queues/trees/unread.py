@@ -10,16 +10,14 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.messages.reading import damaged_range
 from logmq.broker.queues.messages.scanning import members_in
+from logmq.broker.queues.messages.stretches import read_stretch, reveal_acknowledged
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.values import PartitionEnd, Range
-from logmq.errors import Damaged, OffsetOutOfRange, UnknownTopic
-from logmq.limits import READ_SIZE
-from logmq.model import Format, TopicMetadata, TopicPartition
+from logmq.errors import UnknownTopic
+from logmq.model import Format, TopicPartition
 
 
 class Chunk(NamedTuple):
@@ -60,9 +58,7 @@ class UnreadMembers:
         if not partitions:
             return
         logs = queues[0].context.logs
-        if logs.has_sync_interval:
-            await logs.sync_acknowledged(partitions.values())
-        await logs.refresh_bounds(partitions.values())
+        await reveal_acknowledged(logs, partitions.values())
 
         async with self._lock:
             for (queue, index), partition in partitions.items():
@@ -77,7 +73,7 @@ class UnreadMembers:
                 if chunk.span.end <= end:
                     counts += chunk.counts
                 elif chunk.span.start < end:
-                    first = await read_chunk(queue.context, queue.topic(), index, Range(chunk.span.start, end))
+                    first = await _search_chunk(queue, index, Range(chunk.span.start, end))
                     counts += first.counts
         return counts
 
@@ -119,7 +115,7 @@ class UnreadMembers:
             if (span := _first_unread(jobs, search.pending[0])) is None:
                 search.pending.popleft()
                 continue
-            chunk = await read_chunk(queue.context, queue.topic(), index, span)
+            chunk = await _search_chunk(queue, index, span)
             queue.topic()
             search.pending[0] = Range(chunk.span.end, search.pending[0].end)
             if chunk.counts or chunk.damage:
@@ -168,14 +164,9 @@ def _first_unread(jobs: PartitionState, span: Range) -> Range | None:
     return next((part for part in parts if part.start < part.end), None)
 
 
-async def read_chunk(context: QueueContext, topic: TopicMetadata, index: int, span: Range) -> Chunk:
+async def _search_chunk(queue: Queue, index: int, span: Range) -> Chunk:
     """Search the first messages of a range, also those of open transactions. Raises: Unavailable, UnknownTopic."""
-    try:
-        window = await context.reader.read(topic, index, span.start, READ_SIZE, uncommitted=True)
-    except Damaged as error:
-        return Chunk(Range(span.start, min(span.end, damaged_range(error, span.start).end)), Counter(), str(error))
-    except OffsetOutOfRange as error:
-        return Chunk(Range(span.start, max(span.start + 1, error.log_start_offset)), Counter())
-
-    searched = Range(span.start, min(span.end, max(span.start + 1, window.chunk.next_offset)))
-    return Chunk(searched, await members_in(window, searched))
+    stretch = await read_stretch(queue.context.reader, queue.topic(), index, span)
+    if stretch.window is None:
+        return Chunk(stretch.span, Counter(), damage=str(stretch.damage or ""))
+    return Chunk(stretch.span, await members_in(stretch.window, stretch.span))

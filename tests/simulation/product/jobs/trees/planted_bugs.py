@@ -111,7 +111,7 @@ def runs_that_a_restore_has_undone_have_used_no_outbox(patch: Patch) -> None:
     outboxes_of = Endings._outboxes_of
 
     def named_outboxes(endings: Endings, root: str) -> Any:
-        endings.unsure.discard(root)
+        endings._unsure.discard(root)
         return outboxes_of(endings, root)
 
     patch.setattr(Endings, "_outboxes_of", named_outboxes)
@@ -149,7 +149,7 @@ def a_restore_undoes_no_retry(patch: Patch) -> None:
     may_have_lost_rows = Endings._may_have_lost_rows
 
     def only_if_loaded_open(endings: Endings, root: str) -> bool:
-        return root in endings.unsure and may_have_lost_rows(endings, root)
+        return root in endings._unsure and may_have_lost_rows(endings, root)
 
     patch.setattr(Endings, "_may_have_lost_rows", only_if_loaded_open)
 

@@ -10,7 +10,7 @@ from logmq.limits import QUEUE_RETRY_S
 _log = logger(__name__)
 
 
-class Chore:
+class BackgroundWork:
     """Work that runs once at a time. If it raises, that is logged and shown as a problem, and it runs again.
 
     The work itself handles the errors that it expects. Not thread-safe.

@@ -1,6 +1,6 @@
 """The way of a cleared job through the rest of the gate:
 
-    early --it is due--> exclusion.py --it has its exclusive key--> limits.py --it has a place--> ready
+    delayed --it is due--> exclusion.py --it has its exclusive key--> limits.py --it has a place--> ready
 
 All of this follows from the queues' states, so a key or a place never outlives its job, whatever happens to a worker or
 to the broker. A job that is not at the gate has both. A job at the gate has no place, and has its exclusive key only if
@@ -28,11 +28,11 @@ _SORTED_COUNT = 10_000
 _JOBS_PER_TURN = 500
 
 
-class Passage:
+class KeysAndPlaces:
     """The cleared jobs of a group. Not thread-safe."""
 
     def __init__(self, numbers: LimitNumbers, clock: Clock) -> None:
-        self.early: dict[Source, DueList] = {}
+        self.delayed: dict[Source, DueList] = {}
         """The jobs that are not in a line yet, with their due times. A source leaves when it has none."""
         self.sources = Sources()
         self.exclusion = Exclusion(self.sources)
@@ -49,7 +49,7 @@ class Passage:
         self.sources.add(source)
         jobs = source.jobs
         gated = jobs.gated.get_many(offsets)
-        self.early.setdefault(source, DueList()).update(gated)
+        self.delayed.setdefault(source, DueList()).update(gated)
 
         passed = []
         if len(gated.offsets) < len(offsets):
@@ -66,8 +66,8 @@ class Passage:
         """
         jobs = source.jobs
         parked = _parked_at_gate(source, offsets)
-        if source in self.early:
-            self.early[source].remove(parked)
+        if source in self.delayed:
+            self.delayed[source].remove(parked)
 
         at_gate = sorted([*jobs.gated.get_many(offsets).offsets, *parked])
         self.exclusion.withdraw(source, [offset for offset in at_gate if not jobs.kept_keys.has_key(offset)])
@@ -76,8 +76,8 @@ class Passage:
 
     def remove(self, source: Source, offsets: list[int]) -> None:
         """Forget jobs that are about to end. Call this while the state still has them, and `pass_on` afterwards."""
-        if source in self.early and self.early[source].count:
-            self.early[source].remove(offsets)
+        if source in self.delayed and self.delayed[source].count:
+            self.delayed[source].remove(offsets)
         self.exclusion.remove(source, offsets)
         self.limits.remove(source, offsets)
 
@@ -101,7 +101,7 @@ class Passage:
         return 0 if self._unreviewed or self.limits.changed else self._next_due_ms()
 
     def _next_due_ms(self) -> int:
-        return min([early.wake_ms() for early in self.early.values()], default=NEVER)
+        return min([delayed.wake_ms() for delayed in self.delayed.values()], default=NEVER)
 
     async def start_due(self) -> None:
         """Let the jobs that have become due ask for their keys and places, and release those that get them."""
@@ -117,20 +117,20 @@ class Passage:
             due = self._pop_due(now_ms)
             async for start in in_turns(range(0, len(due), _JOBS_PER_TURN), 1):
                 self._line_up(due[start : start + _JOBS_PER_TURN])
-        self.early = {source: early for source, early in self.early.items() if early.count}
+        self.delayed = {source: delayed for source, delayed in self.delayed.items() if delayed.count}
 
     def _pop_due(self, now_ms: int) -> list[tuple[int, int, int]]:
-        """Remove about `_SORTED_COUNT` due jobs at most from `early`.
+        """Remove about `_SORTED_COUNT` due jobs at most from `delayed`.
 
         Returns the due time, the number of the source and the offset of each, with the earliest first.
         """
         due: list[tuple[int, int, int]] = []
-        sources = [source for source, early in self.early.items() if early.wake_ms() <= now_ms]
+        sources = [source for source, delayed in self.delayed.items() if delayed.wake_ms() <= now_ms]
         while sources and len(due) < _SORTED_COUNT:
-            source = min(sources, key=lambda one: self.early[one].wake_ms())
+            source = min(sources, key=lambda one: self.delayed[one].wake_ms())
             number = source.number
-            due += [(due_ms, number, offset) for offset, due_ms, _ in self.early[source].pop_due(now_ms).entries()]
-            if self.early[source].wake_ms() > now_ms:
+            due += [(due_ms, number, offset) for offset, due_ms, _ in self.delayed[source].pop_due(now_ms).entries()]
+            if self.delayed[source].wake_ms() > now_ms:
                 sources.remove(source)
         return sorted(due)
 

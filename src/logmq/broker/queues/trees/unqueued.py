@@ -8,13 +8,14 @@ only if no queue has come for them within some seconds.
 """
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.messages.scanning import members_in
+from logmq.broker.queues.messages.stretches import read_stretch, reveal_acknowledged
 from logmq.broker.queues.state.values import PartitionEnd, Range
-from logmq.broker.queues.trees.unread import read_chunk
 from logmq.config.groups import is_task_queue
 from logmq.model import Format, TopicMetadata
 
@@ -28,7 +29,7 @@ class _Waiting(NamedTuple):
     roots: set[str]
 
 
-class Strays:
+class UnqueuedMembers:
     """The members in those topics of one group's tasks that have no queue. Not thread-safe."""
 
     def __init__(self, group: str, context: QueueContext) -> None:
@@ -80,16 +81,19 @@ class Strays:
     async def _search_topic(self, topic: TopicMetadata) -> None:
         logs = self._context.logs
         partitions = list(topic.partitions())
-        if logs.has_sync_interval:
-            await logs.sync_acknowledged(partitions)
-        await logs.refresh_bounds(partitions)
+        await reveal_acknowledged(logs, partitions)
 
         for partition in partitions:
             end = logs.records.bounds(partition).high_watermark
             while (start := self._ends.get((topic.id, partition.index), 0)) < end:
-                chunk = await read_chunk(self._context, topic, partition.index, Range(start, end))
-                if chunk.counts:
-                    new = _Waiting(self._context.clock.monotonic() + _PATIENCE_S, set())
-                    self._waiting.setdefault(topic.id, new).roots.update(chunk.counts)
-                self.skip([PartitionEnd(topic.id, partition.index, chunk.span.end)])
+                stretch = await read_stretch(self._context.reader, topic, partition.index, Range(start, end))
+                if stretch.window is not None:
+                    self._note_members(topic, await members_in(stretch.window, stretch.span))
+                self.skip([PartitionEnd(topic.id, partition.index, stretch.span.end)])
                 await asyncio.sleep(0)
+
+    def _note_members(self, topic: TopicMetadata, roots: Collection[str]) -> None:
+        """Wait for a queue that reads these members of trees. The wait begins with the topic's first members."""
+        if roots:
+            new = _Waiting(self._context.clock.monotonic() + _PATIENCE_S, set())
+            self._waiting.setdefault(topic.id, new).roots.update(roots)

@@ -1,0 +1,113 @@
+"""Applies the acknowledgements of workers to their queues, and waits until they are stored."""
+
+from collections.abc import Mapping, Sequence
+from itertools import groupby
+
+from msgspec.structs import replace
+
+from logmq.broker.queues.coordination.directory import Directory
+from logmq.broker.queues.core import acknowledgements
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.storing.state_log import StateLog
+from logmq.errors import (
+    LogMQError,
+)
+from logmq.wire.jobs import LOCK_AND_OUTCOME, Ack, Outcome
+
+
+class Acks:
+    """The acknowledgements that reach one coordinator. core/acknowledgements.py checks each one."""
+
+    def __init__(self, log: StateLog, directory: Directory) -> None:
+        self._log = log
+        self._directory = directory
+
+    async def acknowledge(self, group: str, worker: str, acks: Sequence[Ack]) -> list[LogMQError | None]:
+        """Apply acknowledgements, and return the error of each. Durability: when it returns. Raises: Unavailable."""
+        failing: list[ServedQueue] = []
+        errors = self.apply(group, worker, acks, failing)
+
+        if acks and not (failing or any(errors)):
+            last = acks[-1]
+            senders = self._directory.queues[group, last.topic].senders
+            if senders.will_commit_soon(last):
+                await senders.share_commit(last.partition)
+                return errors
+        await self.store(failing)
+        return errors
+
+    async def store(self, failing: list[ServedQueue]) -> None:
+        """Wait until acknowledgements are durable, and their dead letters are stored. Raises: Unavailable."""
+        await self._log.flush()  # also for a refusal: a client may take "already finished" for a confirmation
+        for served in failing:
+            await served.dead_letters.wait()
+
+    def apply(
+        self, group: str, worker: str, acks: Sequence[Ack], failing: list[ServedQueue]
+    ) -> list[LogMQError | None]:
+        """Apply acknowledgements in memory, without waiting until they are stored. Returns the error of each, or None.
+
+        The queues in which they make dead letters are added to `failing`.
+        """
+        if len(acks) == 1:
+            return [self._apply(group, worker, acks[0], failing)]
+        errors: list[LogMQError | None] = []
+        for _, run in groupby(acks, key=LOCK_AND_OUTCOME):
+            alike = list(run)
+            if self._apply_together(group, worker, alike):
+                errors += [None] * len(alike)
+            else:
+                errors += [self._apply(group, worker, ack, failing) for ack in alike]
+        return errors
+
+    def _apply_together(self, group: str, worker: str, alike: list[Ack]) -> bool:
+        """Apply the acknowledgements of one lock as a single one. False if none has been applied."""
+        merged = _merged(alike)
+        if merged is None:
+            return False
+        results = {ack.offsets[0]: ack.json for ack in alike if ack.json is not None}
+        if 0 < len(results) < len(alike):  # only some have results
+            return False
+        return self._apply(group, worker, merged, [], results) is None
+
+    def _apply(
+        self, group: str, worker: str, ack: Ack, failing: list[ServedQueue], results: Mapping[int, bytes] | None = None
+    ) -> LogMQError | None:
+        """Apply all of an acknowledgement or none. If it makes dead letters, its queue is added to `failing`."""
+        try:
+            served = self._directory.find(group, ack.topic)
+            served.queue.advance()
+            dead_before = served.queue.counters.dead
+            acknowledgements.acknowledge(served.queue, worker, ack, results)
+        except LogMQError as error:
+            return error
+        if served.queue.counters.dead > dead_before:
+            failing.append(served)
+        return None
+
+
+def _is_plain_return(ack: Ack) -> bool:
+    """Whether an acknowledgement that returns jobs asks for nothing else."""
+    return not (ack.duration_ms or ack.is_snooze or ack.is_interrupted) and ack.json is None
+
+
+def _merged(alike: list[Ack]) -> Ack | None:
+    """One acknowledgement in place of several, without their results, if they finish or return different jobs."""
+    outcome = alike[0].outcome
+    are_plain_returns = outcome is Outcome.RETURN and all(map(_is_plain_return, alike))
+    if len(alike) == 1 or not (outcome is Outcome.DONE or are_plain_returns):
+        return None
+
+    offsets: list[int] = []
+    ran_ms: list[int] = []
+    for ack in alike:
+        if ack.builds_on or ack.outboxes != alike[0].outboxes:  # that has to be checked for each job
+            return None
+        offsets += ack.offsets
+        ran_ms += ack.ran_ms
+
+    has_repeats = len(set(offsets)) < len(offsets)
+    lacks_some_times = len(ran_ms) not in {0, len(offsets)}
+    if has_repeats or lacks_some_times:
+        return None
+    return replace(alike[0], offsets=offsets, json=None, ran_ms=ran_ms)

@@ -1,0 +1,121 @@
+"""Chooses the ready jobs of a partition that start next. locking.py then locks them for a worker."""
+
+from collections.abc import Callable
+from itertools import takewhile
+
+from logmq.broker.queues.core.batch_timing import may_delay
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.core.steps import JOBS_PER_STEP
+from logmq.wire.jobs import Batching, TakeRequest
+
+_PACING_WEIGHT = 4
+"""Pacing a job takes as long as making this many jobs ready."""
+_SUSPECT_ATTEMPTS = 2
+
+
+def next_jobs(queue: Queue, index: int, count: int, *, is_batch: bool = False) -> tuple[list[int], list[int]]:
+    """Drop the jobs that have expired while a take was waiting for a read, and choose the take's next jobs.
+
+    Returns the offsets and the used attempts of up to `count` jobs of a partition. This may wake waiting workers.
+    """
+    if queue.state.partitions[index].deadlines.count:
+        queue.advance()
+    return _choose(queue, index, count, is_batch=is_batch)
+
+
+def next_ordinary_jobs(
+    queue: Queue, index: int, request: TakeRequest, count: int, batching: Batching | None, *, will_commit: bool = False
+) -> list[int]:
+    """The offsets of up to `count` jobs that a worker gets next from a partition; empty if they need a take.
+
+    A take is needed to compare priorities, to offer parked jobs, and for a job that has had an attempt, which may
+    have to run alone. A take also waits for a commit if a job has passed the gate, or the queue runs keys in order.
+    With `will_commit`, the caller does so for jobs that have passed the gate. Unique jobs still need a take, which
+    first reads the calls that may be merged into them. With `batching`, the jobs are one batch, unless a take has
+    to choose the jobs of that batch or its time.
+
+    Call `Queue.advance` before choosing the worker. Nothing may wake that worker until `start_ordinary` has served it.
+    """
+    partitions = request.topics[queue.state.topic]
+    if partitions is not None and index not in partitions:
+        return []
+    if batching is not None and (may_delay(queue, batching) or queue.batches.may_choose(index)):
+        return []
+    if queue.settings.is_ordered or (queue.state.has_priorities and _may_have_ranked_jobs(queue)):
+        return []
+    if queue.parking.is_in_use and queue.workers.first_for_parked() is not None:
+        return []
+
+    offsets, attempts = _choose(queue, index, count)
+    jobs = queue.state.partitions[index]
+    need_take = jobs.unique_keys if will_commit else jobs.conditional
+    if any(attempts) or (need_take.count and any(map(need_take.get, offsets))):
+        return []
+    return sorted(offsets)
+
+
+def is_suspect(queue: Queue, index: int, offset: int, attempts: int) -> bool:
+    """Whether a job with this many used attempts may be crashing its workers, and so is handed out alone."""
+    jobs = queue.state.partitions[index]
+    harmless_count = jobs.setbacks.of(offset).harmless if jobs.setbacks.count else 0
+    attempts_min = max(1, min(_SUSPECT_ATTEMPTS, queue.settings.attempts_max - 1))
+    return attempts - harmless_count >= attempts_min
+
+
+def _may_have_ranked_jobs(queue: Queue) -> bool:
+    """Whether the next job of any partition has a priority, or the gate may be about to release such a job."""
+    if queue.gate.has_unexamined_jobs:
+        return True
+    return any(jobs.ready.count and jobs.most_urgent()[0] for jobs in queue.state.occupied.values())
+
+
+def _choose(queue: Queue, index: int, count: int, *, is_batch: bool = False) -> tuple[list[int], list[int]]:
+    """The offsets and the used attempts of up to `count` of a partition's most urgent jobs that can start now.
+
+    The jobs are in the order in which they start. Ready jobs whose keys are at their rate limits are paced. If that
+    takes too long, no jobs are returned, and another call goes on.
+    """
+    jobs = queue.state.partitions[index]
+    count_max = min(count, queue.capacity.eligible_count(jobs, is_batch=is_batch))
+    budget = JOBS_PER_STEP
+    while count_max > 0 and jobs.ready.count and budget > 0:
+        if queue.settings.is_ordered or queue.chains.orders is not None:
+            offsets, attempts = _front_in_key_order(queue, index, count_max)
+        else:
+            _, ready = jobs.most_urgent()
+            offsets, attempts = ready.front(count_max)
+
+        paced_before = jobs.paced.count
+        has_paced_some = jobs.limit_keys.count and queue.gate.rates.hold_back(jobs, offsets, queue.wake)
+        if not has_paced_some:
+            return offsets, attempts
+        budget -= _PACING_WEIGHT * (jobs.paced.count - paced_before) + len(offsets)
+    return [], []
+
+
+def _front_in_key_order(queue: Queue, index: int, count_max: int) -> tuple[list[int], list[int]]:
+    """The offsets and the used attempts of the next ready jobs of a partition, of which there must be some.
+
+    Jobs are left out until the keys before them have been read, and ready jobs that turn out to be behind another
+    job with their key are blocked.
+    """
+    chains = queue.chains
+    _, ready = queue.state.partitions[index].most_urgent()
+    offsets, attempts = ready.front(count_max)
+
+    has_blocked_some = chains.orders is not None and chains.block_followers(index, sorted(offsets))
+    if has_blocked_some:  # more followers are likely, so a whole step of jobs is checked
+        checked, _ = ready.front(count_max + JOBS_PER_STEP)
+        chains.block_followers(index, sorted(checked))
+        offsets, attempts = ready.front(count_max)
+        _keep_while(set(checked).__contains__, offsets, attempts)
+
+    if queue.settings.is_ordered:
+        _keep_while(chains.known_end(index).__gt__, offsets, attempts)  # those before the first unknown key
+    return offsets, attempts
+
+
+def _keep_while(is_kept: Callable[[int], bool], offsets: list[int], attempts: list[int]) -> None:
+    """Cut the offsets and the attempts of some jobs off before the first offset for which `is_kept` is false."""
+    count = len(list(takewhile(is_kept, offsets)))
+    del offsets[count:], attempts[count:]

@@ -1,0 +1,50 @@
+"""Reads a partition in stretches, for the searches through messages that no queue has read yet.
+
+A search looks only at the bytes of messages, for a priority, a parent or a tree. It passes over what retention has
+deleted, and learns which offsets are damaged.
+"""
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+from logmq.broker.queues.messages.reading import JobReader, Window, damaged_range
+from logmq.broker.queues.state.values import Range
+from logmq.broker.topic_logs import TopicLogs
+from logmq.errors import Damaged, OffsetOutOfRange
+from logmq.limits import READ_SIZE
+from logmq.model import TopicMetadata, TopicPartition
+
+
+class Stretch(NamedTuple):
+    """What one read has found. It covers at least one offset, so a search always advances."""
+
+    span: Range
+    window: Window | None = None
+    """None if the messages are deleted or damaged. The window may have more messages than `span`."""
+    damage: Damaged | None = None
+
+
+async def read_stretch(
+    reader: JobReader, topic: TopicMetadata, index: int, span: Range, *, uncommitted: bool = True
+) -> Stretch:
+    """Read the first messages of a range, by default also those of open transactions.
+
+    Raises: Unavailable, UnknownTopic.
+    """
+    start = span.start
+    try:
+        window = await reader.read(topic, index, start, READ_SIZE, uncommitted=uncommitted)
+    except Damaged as error:
+        return Stretch(Range(start, min(span.end, damaged_range(error, start).end)), damage=error)
+    except OffsetOutOfRange as error:
+        return Stretch(Range(start, max(start + 1, error.log_start_offset)))
+
+    end = max(start + 1, window.chunk.next_offset)
+    return Stretch(Range(start, min(span.end, end)), window)
+
+
+async def reveal_acknowledged(logs: TopicLogs, partitions: Collection[TopicPartition]) -> None:
+    """Make the known ends of these partitions include every message that was acknowledged before this call."""
+    if logs.has_sync_interval:
+        await logs.sync_acknowledged(partitions)
+    await logs.refresh_bounds(partitions)

@@ -55,7 +55,7 @@ async def measure(broker: OldBroker) -> dict[str, float]:
     figures: dict[str, float] = {
         "segments": len(list(broker.path.glob("*.log"))),
         "packs in the backup": len(broker.bucket.under("packs/")),
-        "dead letters": (await broker.report()).dead,
+        "dead letters": (await broker.report()).failed,
         **await broker.remembered(),
         "GETs of the backup in a day": broker.bucket.requests["get"],
         "a state in the backup, KiB": len(broker.bucket.objects[broker.bucket.under("states/")[-1]]) / KIB,

@@ -221,7 +221,6 @@ export interface components {
             partitioner: "crc32" | "fnv1a" | "murmur2";
             has_strays: boolean;
             version: number;
-            exact_hash?: string | null;
             warning?: string | null;
         };
         NewTransaction: {

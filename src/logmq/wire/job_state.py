@@ -34,17 +34,17 @@ class JobState(StrEnum):
     DELAYED = "delayed"
     """It waits for its due time, its next attempt, or other jobs."""
     RUNNING = "running"
-    DEAD = "dead"
+    FAILED = "dead"
     """It has failed, and can still be retried."""
 
     @property
     def word(self) -> CountedState:
         """What users call a job that is held like this, unless the job waits for others or was cancelled."""
-        return "failed" if self is JobState.DEAD else cast(CountedState, self.value)
+        return "failed" if self is JobState.FAILED else cast(CountedState, self.value)
 
 
-ENDED_STATES = frozenset({None, JobState.DEAD})
-"""A job has ended if it is dead, or has left its queue and so has no state."""
+ENDED_STATES = frozenset({None, JobState.FAILED})
+"""A job has ended if it has failed, or has left its queue and so has no state."""
 
 HELD_AS = {
     "ready": JobState.READY,
@@ -52,7 +52,7 @@ HELD_AS = {
     "waiting": JobState.DELAYED,
     "running": JobState.RUNNING,
     "cancelled": JobState.RUNNING,
-    "failed": JobState.DEAD,
+    "failed": JobState.FAILED,
 }
 """How a queue holds a job in each state, for as long as it does."""
 

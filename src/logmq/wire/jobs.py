@@ -481,8 +481,8 @@ LOCK_AND_OUTCOME = attrgetter("topic", "partition", "token", "outcome")
 # -- tools -------------------------------------------------------------------------------------------------------------
 
 
-NOT_RUNNING = (JobState.READY, JobState.DELAYED, JobState.DEAD)
-NOT_READY = (JobState.DELAYED, JobState.DEAD)
+NOT_RUNNING = (JobState.READY, JobState.DELAYED, JobState.FAILED)
+NOT_READY = (JobState.DELAYED, JobState.FAILED)
 
 
 class JobReport(Struct, frozen=True, array_like=True):
@@ -580,7 +580,7 @@ class QueueCounters(Struct, array_like=True):
     retried: int = 0
     """Failed attempts after which the job was scheduled again, including expired locks."""
     expired: int = 0
-    dead: int = 0
+    failed: int = 0
     cancelled: int = 0
     duplicates: int = 0
     lost: int = 0
@@ -691,7 +691,7 @@ class QueueReport(Struct, frozen=True, array_like=True):
     delayed: int
     """Includes the `waiting` jobs."""
     running: int
-    dead: int
+    failed: int
     oldest_ready_ms: int | None
     """Since when the oldest ready job has been waiting."""
     next_due_ms: int | None
@@ -727,7 +727,7 @@ class QueueReport(Struct, frozen=True, array_like=True):
             "delayed": self.delayed - self.waiting,
             "waiting": self.waiting,
             "running": self.running,
-            "failed": self.dead,
+            "failed": self.failed,
         }
 
 

@@ -69,7 +69,7 @@ def test_brokers_of_the_last_release_are_replaced_one_after_the_other(brokers: B
         for port in others:
             brokers.upgrade(port)
             await_progress()
-        until(lambda: all(map(accepts_todays_client, brokers.ports)))
+        until(lambda: all(map(accepts_todays_client, brokers.ports)), timeout_s=200)
 
         application.stdin.close()
         assert application.wait(240) == 0

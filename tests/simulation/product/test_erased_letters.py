@@ -121,7 +121,7 @@ def served_queue(simulation: Simulation):
 async def test_a_letter_is_found_although_it_is_copied_during_the_read(simulation):
     await fail(simulation, ["failed", "cancelled"])
     served = served_queue(simulation)
-    [destination] = served.queue.state.partitions[0].dead
+    [destination] = served.queue.state.partitions[0].buried
     await change(simulation, "cancel", 1)
     await pass_minutes(simulation, 2)
 
@@ -159,7 +159,7 @@ async def test_the_letters_of_jobs_that_a_queue_has_forgotten_stay(simulation):
 async def test_a_queue_that_has_forgotten_the_copies_finds_them_again(simulation):
     await fail(simulation, ["failed", "retried", "cancelled"])
     state = served_queue(simulation).queue.state
-    [destination] = state.partitions[0].dead
+    [destination] = state.partitions[0].buried
     await change(simulation, "retry", 1)
     await change(simulation, "cancel", 2)
     await pass_minutes(simulation, 2)
@@ -206,7 +206,7 @@ async def test_many_failed_jobs_are_not_copied_for_each_job_that_ends(simulation
         await fail(simulation, ["cancelled"])
         await change(simulation, "cancel", offset)
         await pass_minutes(simulation, 2)
-    [dead] = served_queue(simulation).queue.state.partitions[0].dead.values()
+    [dead] = served_queue(simulation).queue.state.partitions[0].buried.values()
     assert dead.highest_value() < 16  # eight letters, and two copies of four
 
     await pass_minutes(simulation, 10)

@@ -17,7 +17,7 @@ from tests.support.brokers import store_on
 
 from logmq.broker.broker import BrokerCore
 from logmq.broker.queues.intake import intake, lookahead
-from logmq.broker.queues.messages import scanning
+from logmq.broker.queues.messages import scanning, stretches
 from logmq.broker.queues.state import job_list, zones
 from logmq.broker.queues.storing import state_log
 from logmq.config import Config, SyncMode
@@ -56,7 +56,8 @@ def _short_read_ahead(random: Random) -> Iterator[None]:
     catch_up_s = random.choice([0, 3, 3])
     with (
         patch.multiple(intake, QUEUE_READ_AHEAD_COUNT=1, _READ_AHEAD_MIN=1, READ_SIZE=1, QUEUE_CATCH_UP_S=catch_up_s),
-        patch.multiple(lookahead, READ_SIZE=random.choice([1, 1000]), _GAPS_MAX=random.choice([2, 50])),
+        patch.multiple(stretches, READ_SIZE=random.choice([1, 1000])),
+        patch.multiple(lookahead, _GAPS_MAX=random.choice([2, 50])),
         patch.multiple(scanning, _STEP_COUNT=random.choice([2, 500])),
         patch.multiple(zones, _COUNT_MAX=random.choice([5, 1000])),
     ):

@@ -269,10 +269,10 @@ class Clients:
         while not self.is_calm and not self.plan.is_ordered:  # both would change the order
             await asyncio.sleep(self._random.uniform(0, 1))
             async with attempt():
-                queues, state = self._choose().queues, self._random.choice([JobState.DEAD, JobState.DELAYED])
+                queues, state = self._choose().queues, self._random.choice([JobState.FAILED, JobState.DELAYED])
                 if jobs := [job for job in await queues.jobs(GROUP, TOPIC, state) if job.record is not None]:
                     job = self._random.choice(jobs)
-                    if state is JobState.DEAD:
+                    if state is JobState.FAILED:
                         self.history.sent_back[job.record.value].append(self._clock.monotonic())
                         await queues.retry(GROUP, TOPIC, [job.id], [state], is_out_of_order=True)
                         continue

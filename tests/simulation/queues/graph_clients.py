@@ -155,8 +155,8 @@ class GraphClients:
                 queues, topic, state = self._choose().queues, random.choice(_TOPICS), random.choice(list(JobState))
                 if jobs := [job for job in await queues.jobs(GROUP, topic, state) if job.record is not None]:
                     job = random.choice(jobs)
-                    if state is JobState.DEAD or (state is JobState.DELAYED and random.random() < 0.6):
-                        self.history.jobs[json.loads(job.record.value)["id"]].was_retried |= state is JobState.DEAD
+                    if state is JobState.FAILED or (state is JobState.DELAYED and random.random() < 0.6):
+                        self.history.jobs[json.loads(job.record.value)["id"]].was_retried |= state is JobState.FAILED
                         await queues.retry(GROUP, topic, [job.id], [state], is_out_of_order=True)
                     else:
                         await queues.cancel(GROUP, topic, [job.id], [state])

@@ -38,7 +38,7 @@ class GraphJob:
 
     @property
     def outcome(self) -> str | None:
-        if self.final is not None and self.final.state is JobState.DEAD:
+        if self.final is not None and self.final.state is JobState.FAILED:
             return "failed"
         return self.final and self.final.ended and self.final.ended.outcome
 

@@ -40,7 +40,7 @@ class ResultHistory(JobHistory):
         for id, job in self.final.items():
             if id in self.cancelled and not job.is_cancelled:
                 yield f"not cancelled: {job}"
-            if job.is_cancelled or job.state is JobState.DEAD:
+            if job.is_cancelled or job.state is JobState.FAILED:
                 continue
             if job.result is None:
                 if id in self.stored or not (self.has_reported_loss and self.offered[id]):

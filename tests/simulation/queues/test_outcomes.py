@@ -170,7 +170,7 @@ async def test_a_result_that_cannot_be_stored_fails_only_its_own_job(
     jobs = await reports(rig, 4)
     assert [(job.state, job.result) for job in jobs] == [
         (None, b"0"),
-        (JobState.DEAD, None),
+        (JobState.FAILED, None),
         (None, b"2"),
         (None, None),
     ]

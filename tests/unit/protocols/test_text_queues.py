@@ -80,7 +80,7 @@ async def test_delays_retries_and_dead_letters(site: AdminSession) -> None:
     (running,) = await site.broker.queues.jobs("g", "t", JobState.RUNNING)
     assert (attempt, running.worker, running.record.key) == ("2", "w 1", b"a b")
     assert await client.say(f"REJECT g t {receipt} -- delay=1s  is text\n") == ["OK"]
-    assert [job.error for job in await site.broker.queues.jobs("g", "t", JobState.DEAD)] == ["delay=1s  is text"]
+    assert [job.error for job in await site.broker.queues.jobs("g", "t", JobState.FAILED)] == ["delay=1s  is text"]
 
 
 async def test_wrong_acknowledgements_are_refused_and_lose_no_job(site: AdminSession) -> None:

@@ -19,7 +19,7 @@ def report(state: JobState | None = None, recorded: str | None = None, **fields:
         (report(JobState.DELAYED, waits_for="its parent"), "waiting"),
         (report(JobState.RUNNING), "running"),
         (report(JobState.RUNNING, is_cancelled=True), "cancelled"),
-        (report(JobState.DEAD), "failed"),
+        (report(JobState.FAILED), "failed"),
         (report(recorded="failed"), "failed"),
         (report(recorded="expired"), "expired"),
         (report(result=b"7"), "done"),

@@ -174,9 +174,6 @@ class Route:
         if answer.warning not in {None, self._warning}:
             self._warning = answer.warning
             _log.warning("%s", answer.warning)
-        if answer.exact_hash == "fnv1a":
-            self._adopt(answer.version, "fnv1a", has_strays=False)
-            return
 
         self._adopt(answer.version, answer.partitioner, has_strays=answer.has_strays)
         homes = partitions_of(keys, self.partition_count, answer.partitioner)

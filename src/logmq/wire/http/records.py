@@ -258,7 +258,6 @@ class PlacementAnswer(Struct, frozen=True, omit_defaults=True):
     partitioner: KeyHash
     has_strays: Annotated[bool, Meta(description="whether some keys are not where the hash leads, so ask for each")]
     version: Annotated[int, Meta(description="changes whenever keys are placed differently")]
-    exact_hash: Annotated[str | None, Meta(description="never sent")] = None
     warning: Annotated[str | None, Meta(description="why other producers may place the same keys elsewhere")] = None
 
 

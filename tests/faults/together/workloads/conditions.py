@@ -49,7 +49,7 @@ class Conditions(Workload):
         for job in self._history.jobs.values():
             found = self.stage.deployment.call("GET", f"/groups/{_GROUP}/jobs/{job.uuid}")
             ended = msgspec.convert(found["ended"], JobRecord)
-            state = JobState.DEAD if found["in_queue"] else None
+            state = JobState.FAILED if found["in_queue"] else None
             job.final = JobReport(JobId.parse(found["id"]), state, ended.attempts, None, ended=ended)
         print(f"{len(self._history.jobs)} jobs with conditions")
         return self._history.anomalies()

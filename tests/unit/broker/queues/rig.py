@@ -100,7 +100,7 @@ class Rig:
     async def counts(self, group: str = GROUP) -> tuple[int, int, int, int]:
         """Ready, delayed, running and dead."""
         report = await self.report(group)
-        return report.ready, report.delayed, report.running, report.dead
+        return report.ready, report.delayed, report.running, report.failed
 
     async def read(self, topic: str = DEAD) -> list[BatchRecord]:
         broker, partition = self.broker, TopicPartition(topic, 0)

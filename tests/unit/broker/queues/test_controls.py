@@ -156,7 +156,7 @@ async def test_one_job_is_found_in_every_state(rig: Rig) -> None:
     jobs = [await rig.broker.queues.job(GROUP, TOPIC, JobId(0, offset)) for offset in range(6)]
     assert [(job.record.value, job.state, job.error) for job in jobs] == [
         (b"done", None, ""),
-        (b"dead", JobState.DEAD, "no such user"),
+        (b"dead", JobState.FAILED, "no such user"),
         (b"retried", JobState.DELAYED, "busy"),
         (b"running", JobState.RUNNING, ""),
         (b"ready", JobState.READY, ""),

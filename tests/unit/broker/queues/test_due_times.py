@@ -84,7 +84,7 @@ async def test_a_stored_malformed_due_time_makes_a_dead_letter(rig: Rig) -> None
     await rig.broker.records.append([Append(PARTITION, data, (0,), (0,), 2)])
     assert await rig.values() == [b"b"]
     await asyncio.sleep(1)
-    (dead,) = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.DEAD)
+    (dead,) = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.FAILED)
     assert dead.error.startswith("header logmq-job-due cannot be 'soon'")
 
 

@@ -50,7 +50,10 @@ def test_a_snapshot_has_every_fact() -> None:
     state = queue_with_a_job()
     give_facts(state, set(Lifetime))
     assert facts_of(state).keys() == FACTS.keys()
-    assert facts_of(reloaded(state)) == facts_of(state)
+
+    loaded = reloaded(state)
+    state.partitions[0].lines.remove([4])  # as it is loaded, it replaces the key in `cleared`
+    assert facts_of(loaded) == facts_of(state)
 
 
 def test_a_snapshot_has_the_reasons_for_which_a_job_waits() -> None:
@@ -66,7 +69,7 @@ def test_facts_follow_a_job_that_fails_and_is_sent_back() -> None:
     state.apply(FAILED)
     assert facts_of(state).keys() == {"priorities", "conditional", "deadlines", "batch_limits", "members", *BY_OFFSET}
 
-    give_facts(state, {Lifetime.WHILE_DEAD})
+    give_facts(state, {Lifetime.WHILE_FAILED})
     state.apply(BURIED)
     of_dead = {"dead_priorities", "dead_conditional", "dead_kinds", "dead_members", "last_steps"}
     assert facts_of(state).keys() == {*of_dead, *BY_OFFSET}

@@ -231,7 +231,7 @@ async def test_jobs_that_vanish_free_their_keys_and_fail_their_children(
     assert await run_all(rig) == [[2]]
     if action != "purge":  # then the wait for a missing parent begins again
         await asyncio.sleep(600)
-    (child,) = await queues.jobs(GROUP, TOPIC, JobState.DEAD)
+    (child,) = await queues.jobs(GROUP, TOPIC, JobState.FAILED)
     assert child.error.startswith(f"its parent {uuid(1)}")
 
 
@@ -305,7 +305,7 @@ async def test_a_job_beyond_the_limit_notices_a_failed_parent(rig: Rig) -> None:
 
     assert await run_all(rig) == [[7]]
     failed = await rig.broker.queues.job(GROUP, TOPIC, JobId(0, 5))
-    assert (failed.state, failed.error) == (JobState.DEAD, f"its parent {uuid(2)} of task step has failed")
+    assert (failed.state, failed.error) == (JobState.FAILED, f"its parent {uuid(2)} of task step has failed")
 
 
 @pytest.mark.usefixtures("four_watched_parents")

@@ -16,7 +16,8 @@ from logmq.broker.queues.core.key_lines import KeyLines
 from logmq.broker.queues.gate import conditions, keys_and_places, parent_watch, uniqueness
 from logmq.broker.queues.gate.jobs import Job
 from logmq.broker.queues.gate.lines import Lines
-from logmq.broker.queues.intake import intake, lookahead
+from logmq.broker.queues.intake import intake
+from logmq.broker.queues.messages import stretches
 from logmq.broker.queues.storing import state_log
 from logmq.broker.queues.tools import changing
 from logmq.broker.queues.tools.selection import JobSelection
@@ -69,7 +70,7 @@ async def test_an_urgent_job_in_a_backlog_overtakes_only_if_it_cannot_be_in_line
         (intake, "QUEUE_READ_AHEAD_COUNT"),
         (intake, "_READ_AHEAD_MIN"),
         (intake, "READ_SIZE"),
-        (lookahead, "READ_SIZE"),
+        (stretches, "READ_SIZE"),
     ]:
         monkeypatch.setattr(module, name, 1)
     await prepare(rig)
@@ -353,7 +354,7 @@ async def test_a_job_names_the_outbox_that_keeps_it_waiting_for_a_missing_parent
 
     await rig.broker.outboxes.forget(GROUP, "old")
     await asyncio.sleep(5)
-    (failed,) = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.DEAD)
+    (failed,) = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.FAILED)
     assert "was not found" in failed.error
 
 
@@ -409,7 +410,7 @@ async def test_one_retry_recovers_a_chain_across_partitions_and_queues(
     assert await retrying == 40
     await asyncio.sleep(5)
     reports = await queues.reports(GROUP)
-    assert [sum(one.dead for one in reports), sum(one.waiting for one in reports)] == [0, 39]
+    assert [sum(one.failed for one in reports), sum(one.waiting for one in reports)] == [0, 39]
 
 
 # -- rare ways to wait for ever, or to keep the broker busy ------------------------------------------------------------
@@ -434,7 +435,7 @@ async def test_a_child_fails_if_its_parent_is_deleted_before_it_is_read(rig: Sin
     await rig.store.trim(TopicPartition(OTHER, 0), 4)
     assert await rig.take(topic=OTHER) == []
     await asyncio.sleep(603)
-    assert [report.dead for report in await rig.broker.queues.reports(GROUP)] == [1, 0]
+    assert [report.failed for report in await rig.broker.queues.reports(GROUP)] == [1, 0]
 
 
 @pytest.mark.usefixtures("short_read_ahead")
@@ -449,7 +450,7 @@ async def test_a_job_fails_if_it_begins_to_wait_for_itself_after_its_deadline(ri
     await asyncio.sleep(700)
     assert list(chain(*await run_all(rig))) == [10, 11, 12]
     await asyncio.sleep(61)
-    assert [report.dead for report in await rig.broker.queues.reports(GROUP)] == [1, 0]
+    assert [report.failed for report in await rig.broker.queues.reports(GROUP)] == [1, 0]
 
 
 @on_one_broker

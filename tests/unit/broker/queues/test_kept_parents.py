@@ -306,7 +306,7 @@ async def test_a_late_copy_does_not_hide_a_newer_end(rig: Rig) -> None:
     assert copies
     assert not any(map(stored_end_of, copies))
 
-    await rig.broker.queues.retry(GROUP, TOPIC, None, [JobState.DEAD])
+    await rig.broker.queues.retry(GROUP, TOPIC, None, [JobState.FAILED])
     await rig.ack(*await rig.take(), outcome=Outcome.REJECT, reason="again")
     await asyncio.sleep(1)
     await append(rig, RESULTS, copies[-1])

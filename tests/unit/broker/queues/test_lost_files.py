@@ -320,7 +320,7 @@ async def test_only_its_own_letter_stands_in_for_a_job(rig: SingleRig, kept: str
     assert f"dead letters are missing from {DEAD}" in await problems(rig)
     await bury(rig, b"second")
     await rig.restart(crash=True)
-    dead = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.DEAD)
+    dead = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.FAILED)
     assert [job.record and job.record.value for job in dead] == [None, b"second"]
     assert await rig.broker.queues.retry(GROUP, TOPIC, None) == 2
     assert await work(rig) == [b"second"]

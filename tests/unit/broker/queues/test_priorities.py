@@ -20,7 +20,7 @@ from tests.unit.broker.queues.test_open_transactions import begin
 
 from logmq.broker.producing.contents import Content
 from logmq.broker.queues.intake import intake, lookahead
-from logmq.broker.queues.messages import scanning
+from logmq.broker.queues.messages import scanning, stretches
 from logmq.broker.queues.state import zones
 from logmq.broker.queues.state.job_list import NEVER, JobList
 from logmq.broker.queues.state.partition_state import PartitionState
@@ -56,7 +56,7 @@ def short_read_ahead(monkeypatch: pytest.MonkeyPatch) -> None:
     """A queue keeps about 20 ready jobs, and reads one batch at a time."""
     for name, value in ("QUEUE_READ_AHEAD_COUNT", 20), ("_READ_AHEAD_MIN", 20), ("READ_SIZE", 1):
         monkeypatch.setattr(intake, name, value)
-    monkeypatch.setattr(lookahead, "READ_SIZE", 1)
+    monkeypatch.setattr(stretches, "READ_SIZE", 1)
 
 
 async def send_backlog(rig: Rig, **headers: object) -> None:
@@ -428,7 +428,7 @@ class Model:
     async def purge(self) -> None:
         queues = self.rig.broker.queues
         await queues.cancel(GROUP, TOPIC, None, [JobState.READY, JobState.DELAYED])
-        self.ready, self.parked = set(), {job.id.offset for job in await queues.jobs(GROUP, TOPIC, JobState.DEAD)}
+        self.ready, self.parked = set(), {job.id.offset for job in await queues.jobs(GROUP, TOPIC, JobState.FAILED)}
 
     async def restart(self) -> None:
         await self.rig.restart()

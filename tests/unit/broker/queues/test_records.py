@@ -212,7 +212,7 @@ async def test_a_dead_job_is_found_after_its_record_has_expired_and_ends_anew(ri
     await asyncio.sleep(70)
 
     job = await find(rig, uuid)
-    assert (job.state, job.ended) == (JobState.DEAD, None)
+    assert (job.state, job.ended) == (JobState.FAILED, None)
     await rig.broker.queues.retry(GROUP, TOPIC, [job.id])
     assert (await find(rig, uuid)).state is JobState.READY
     await rig.ack(*await rig.take())
@@ -304,7 +304,7 @@ async def test_other_messages_in_a_queue_of_tasks_get_no_records(rig: Rig, monke
 
 @on_one_broker
 async def test_records_that_cannot_be_stored_do_not_stop_the_queue(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in ("records.results", "core.queue"):
+    for module in ("records.results", "core.capacity"):
         monkeypatch.setattr(f"logmq.broker.queues.{module}.JOB_RESULTS_UNMOVED_SIZE", 2_000)
     await set_up(rig)
     monkeypatch.setattr(results.Results, "_open_topic", lambda _: rig.broker.topics.find("missing"))
@@ -372,7 +372,7 @@ async def test_damaged_records_hide_no_job_that_the_queue_knows(rig: SingleRig) 
 
     assert (await rig.broker.queues.job(GROUP, TOPIC, second.id)).error == "no"
     assert (await rig.broker.queues.job(GROUP, TOPIC, JobId(0, 2))).outcome == "cancelled"
-    assert [(await report(uuid)).state for uuid in (dead, ready)] == [JobState.DEAD, JobState.READY]
+    assert [(await report(uuid)).state for uuid in (dead, ready)] == [JobState.FAILED, JobState.READY]
     for uuid in (done, cancelled):
         with pytest.raises(Damaged):
             await report(uuid)

@@ -63,7 +63,7 @@ async def test_a_malformed_record_becomes_a_dead_letter(rig: Rig, name: str, cou
     assert [job.id.offset for job in listed if job.record] == [0, 2]
     assert [job.id.offset for _ in range(3) for job in await rig.take(count)] == [0, 2]
     await rig.restart()
-    (dead,) = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.DEAD)
+    (dead,) = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.FAILED)
     assert (dead.id.offset, await rig.counts()) == (1, (0, 0, 2, 1))
     assert dead.error.startswith("the message cannot be decoded: ")
 
@@ -107,7 +107,7 @@ async def test_a_batch_that_cannot_be_decompressed_becomes_one_dead_letter(rig: 
     body = b"not gzip" * 1000  # a small one is refused
     await produce(rig, batch_of(body=body, last_offset_delta=2, record_count=3, **header))
     assert await rig.take() == []
-    (dead,) = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.DEAD)
+    (dead,) = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.FAILED)
     assert "from offset 0 to 3 cannot be decoded" in dead.error
 
 
@@ -121,8 +121,8 @@ async def test_extreme_times_null_values_and_binary_headers_are_jobs(rig: Rig) -
         await produce(rig, batch(record(0, headers=(("logmq-job-due", due),))))
     jobs = await rig.take(9)
     await rig.ack(*jobs, outcome=Outcome.REJECT)
-    assert len(await rig.broker.queues.jobs(GROUP, TOPIC, JobState.DEAD)) == 4
-    await rig.broker.queues.retry(GROUP, TOPIC, None, [JobState.DEAD])
+    assert len(await rig.broker.queues.jobs(GROUP, TOPIC, JobState.FAILED)) == 4
+    await rig.broker.queues.retry(GROUP, TOPIC, None, [JobState.FAILED])
     listed = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.READY)
     assert [job.record for job in listed] == [job.record for job in jobs]
     assert (await rig.report()).next_due_ms == YEAR_10000_MS - 1

@@ -77,11 +77,11 @@ class Acks:
         try:
             served = self._directory.find(group, ack.topic)
             served.queue.advance()
-            dead_before = served.queue.counters.dead
+            failed_before = served.queue.counters.failed
             acknowledgements.acknowledge(served.queue, worker, ack, results)
         except LogMQError as error:
             return error
-        if served.queue.counters.dead > dead_before:
+        if served.queue.counters.failed > failed_before:
             failing.append(served)
         return None
 

@@ -56,7 +56,7 @@ class JobChanges:
         served = self._directory.find(group, topic)
 
         async def change() -> int:
-            if JobState.DEAD in states and not is_out_of_order:
+            if JobState.FAILED in states and not is_out_of_order:
                 await check_not_overtaken(served, ids)
             try:
                 return await self._retry(served, ids, states, skips_others, is_fresh, are_waiting)
@@ -77,7 +77,7 @@ class JobChanges:
         are_waiting: bool | None = None,
     ) -> int:
         """The dead letters are held first, as they may have to stand in for their jobs."""
-        async with self._holding_letters([served] if JobState.DEAD in states else []):
+        async with self._holding_letters([served] if JobState.FAILED in states else []):
             return await changing.retry(served, ids, states, skips_others, is_fresh=is_fresh, are_waiting=are_waiting)
 
     @asynccontextmanager
@@ -88,7 +88,7 @@ class JobChanges:
         try:
             for served in queues:
                 await self._entries.update(served)
-                await self._context.renew_holds(list(served.dead_letters.needed(with_dead=True)))
+                await self._context.renew_holds(list(served.dead_letters.needed(with_failed=True)))
             yield
         finally:
             for served in queues:

@@ -295,7 +295,7 @@ def _refusal(queue: Queue, jobs: PartitionState, id: JobId, token: int) -> LogMQ
     state = jobs.state_of(id.offset)
     if state is JobState.RUNNING:
         return LockLost(job, "the job has been handed out again since")
-    if state is JobState.DEAD:
+    if state is JobState.FAILED:
         return LockLost(job, "the job has failed for good")
     tried = jobs.waiting_attempts(id.offset)
     ending = queue.state.endings.get((token, id.offset))

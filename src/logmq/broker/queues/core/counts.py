@@ -21,17 +21,17 @@ class Counting:
         if change.outcome == "done":
             self.counters.done += len(change.offsets)
         elif change.outcome == "failed":
-            self.counters.dead += len(change.offsets)
+            self.counters.failed += len(change.offsets)
         elif change.outcome == "duplicate":
             self.counters.duplicates += len(change.offsets)
 
     def _count_failed(self, change: Failed) -> None:
         """Count the jobs as dead that have failed for good."""
-        self.counters.dead += len(change.failures)
+        self.counters.failed += len(change.failures)
 
     def _count_malformed(self, change: MessagesRead) -> None:
         """Count the jobs as dead that have failed as soon as their messages were read."""
-        self.counters.dead += len(change.failed)
+        self.counters.failed += len(change.failed)
 
     def _count_retried(self, change: Requeued) -> None:
         """Count the jobs as retried that wait again after a failed attempt."""

@@ -68,7 +68,7 @@ class Recorder:
             return []
         jobs = self._state.partitions[index]
         end = JobEnd(
-            index, offsets, "cancelled", letters=_letters(jobs.dead, offsets) + _letters(jobs.revived, offsets)
+            index, offsets, "cancelled", letters=_letters(jobs.buried, offsets) + _letters(jobs.revived, offsets)
         )
         return self._records(index, b"!", [end])
 

@@ -62,7 +62,7 @@ class Child(Struct, eq=False):
     def are_failures_current(self) -> bool:
         """Whether all of `failed_parents` are still failed, so that none has been retried."""
         return all(
-            source.jobs.state_of(offset) is JobState.DEAD
+            source.jobs.state_of(offset) is JobState.FAILED
             for source, offsets in self.failed_parents.items()
             for offset in offsets
         )

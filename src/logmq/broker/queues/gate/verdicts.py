@@ -47,7 +47,7 @@ def verdict_on_found(uuid: str, parent: Parent) -> Verdict:
     job = parent.job
     outcome = None if job.ended is None else job.ended.outcome
     place = None
-    if job.state is JobState.DEAD:
+    if job.state is JobState.FAILED:
         outcome = "failed"
         place = Source(parent.served.queue, job.id.partition), job.id.offset
     elif job.is_cancelled:

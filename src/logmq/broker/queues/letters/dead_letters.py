@@ -391,14 +391,14 @@ class DeadLetters:
 
     # -- keeping -------------------------------------------------------------------------------------------------------
 
-    def needed(self, *, with_dead: bool) -> dict[str, dict[int, int]]:
+    def needed(self, *, with_failed: bool) -> dict[str, dict[int, int]]:
         """By topic and partition, the offset from which retention has to keep this queue's dead letters.
 
-        The letters of jobs that were sent back count, and with `with_dead` also those of jobs that are still dead.
+        The letters of jobs that were sent back count, and with `with_failed` also those of jobs that are still dead.
         """
         needed: dict[str, dict[int, int]] = {}
         for jobs in self._state.partitions.values() if self._queue.may_hold else ():
-            for (topic, _, index), letters in [*jobs.revived.items(), *(jobs.dead.items() if with_dead else ())]:
+            for (topic, _, index), letters in [*jobs.revived.items(), *(jobs.buried.items() if with_failed else ())]:
                 if letters.count:
                     offsets = needed.setdefault(topic, {})
                     offsets[index] = min(offsets.get(index, NEVER), letters.lowest_value())
@@ -417,7 +417,7 @@ class DeadLetters:
     async def forget_deleted(self) -> None:
         """Forget the dead jobs whose dead letters have been deleted. Raises: Unavailable."""
         partitions = self._state.partitions
-        in_use = {one for jobs in partitions.values() for one, dead in jobs.dead.items() if dead.count}
+        in_use = {one for jobs in partitions.values() for one, dead in jobs.buried.items() if dead.count}
         for destination in sorted([one for one in in_use if not one.is_lost]):
             partition = TopicPartition(destination.topic, destination.partition)
             start = NEVER
@@ -432,7 +432,7 @@ class DeadLetters:
 
     async def _forget_before(self, index: int, destination: Destination, start: int) -> None:
         """Finish the dead jobs of a partition whose letters in `destination` were before the offset `start`."""
-        dead = self._state.partitions[index].dead[destination]
+        dead = self._state.partitions[index].buried[destination]
         offset = 0
         while some := list(islice(dead.entries(offset), JOBS_PER_STEP)):
             if gone := [job for job, at, _ in some if at < start]:

@@ -87,7 +87,7 @@ class LetterLookup:
     async def letters_of_dead(self, index: int, offsets: list[int]) -> dict[int, BatchRecord]:
         """The letters of those of these jobs that are dead, and whose letters can be read. The offsets must ascend."""
         found: dict[int, BatchRecord] = {}
-        for destination, letters in list(self._state.partitions[index].dead.items()):
+        for destination, letters in list(self._state.partitions[index].buried.items()):
             if places := {offset: at for offset, at, _ in letters.get_many(offsets).entries()}:
                 found |= await self.read(index, destination, places)
         return found
@@ -203,7 +203,7 @@ class LetterLookup:
 
 def letter_lists(jobs: PartitionState) -> list[tuple[Destination, JobList]]:
     """The lists that have dead letters, of dead jobs and of those that were sent back."""
-    return [pair for pair in (*jobs.dead.items(), *jobs.revived.items()) if pair[1].count]
+    return [pair for pair in (*jobs.buried.items(), *jobs.revived.items()) if pair[1].count]
 
 
 def all_letter_lists(state: QueueState) -> list[tuple[Destination, JobList]]:

@@ -90,7 +90,7 @@ async def _message_and_letter(served: ServedQueue, id: JobId) -> tuple[BatchReco
     The message of such a job is taken from its letter, which is kept for longer.
     """
     jobs = served.queue.state.partitions[id.partition]
-    has_letter = any(letters.get(id.offset) for letters in jobs.dead.values())
+    has_letter = any(letters.get(id.offset) for letters in jobs.buried.values())
     if has_letter:
         letter = await served.dead_letters.lookup.letter_of(id)
         if letter is not None:
@@ -100,7 +100,7 @@ async def _message_and_letter(served: ServedQueue, id: JobId) -> tuple[BatchReco
 
 def _with_letter(job: JobReport, letter: BatchRecord | None) -> JobReport:
     """Add the time and the reason of the failure from a dead job's letter to the job's report."""
-    if letter is None or job.state is not JobState.DEAD:
+    if letter is None or job.state is not JobState.FAILED:
         return job
     return replace(job, time_ms=letter.timestamp_ms, error=reason_in(letter))
 
@@ -115,12 +115,12 @@ async def _end_of(
     queue = served.queue
     if state not in ENDED_STATES:
         return None
-    if state is JobState.DEAD and not queue.settings.keeps_records:
+    if state is JobState.FAILED and not queue.settings.keeps_records:
         return None
     try:
         return await last_end(served, id, message)
     except Damaged:
-        if state is JobState.DEAD or id in queue.cancelled:
+        if state is JobState.FAILED or id in queue.cancelled:
             return None
         raise
 

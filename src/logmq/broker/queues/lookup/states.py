@@ -54,7 +54,7 @@ def report_of(
     state = state_of(served, id)
     if state is None:
         return finished_report(id, message, end, is_cancelled=id in queue.cancelled)
-    if state is JobState.DEAD:
+    if state is JobState.FAILED:
         return _with_runs(queue, _dead_report(queue, id, message, end))
     if state is JobState.RUNNING:
         return _with_runs(queue, _running_report(queue, id, message))
@@ -142,14 +142,14 @@ def _dead_report(queue: Queue, id: JobId, message: BatchRecord | None, end: Stor
     failure = jobs.failed.get(id.offset)
     if failure is not None:
         return JobReport(
-            id, JobState.DEAD, failure.attempts, failure.time_ms, message, error=failure.reason, ended=record
+            id, JobState.FAILED, failure.attempts, failure.time_ms, message, error=failure.reason, ended=record
         )
 
-    entries = [letters.get(id.offset) for letters in jobs.dead.values()]
+    entries = [letters.get(id.offset) for letters in jobs.buried.values()]
     _, _, attempts = next(filter(None, entries))
     if record is None:
-        return JobReport(id, JobState.DEAD, attempts, None, message)
-    return JobReport(id, JobState.DEAD, attempts, record.finished_ms, message, error=record.error or "", ended=record)
+        return JobReport(id, JobState.FAILED, attempts, None, message)
+    return JobReport(id, JobState.FAILED, attempts, record.finished_ms, message, error=record.error or "", ended=record)
 
 
 def _unread_report(id: JobId, message: BatchRecord | None, now_ms: int) -> JobReport:

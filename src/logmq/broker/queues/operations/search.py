@@ -174,7 +174,7 @@ async def _with_reason(served: ServedQueue, job: FoundJob) -> FoundJob:
         return job
 
     report = report_of(served, id)
-    if report.state is not JobState.DEAD:  # it has moved on since it was found
+    if report.state is not JobState.FAILED:  # it has moved on since it was found
         return job
     report = await with_message(served, report)
     return replace(job, error=report.error or None)

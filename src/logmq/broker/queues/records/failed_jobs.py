@@ -172,13 +172,13 @@ class FailedJobs:
         time_min_ms = 0 if self.has_matched_queue else 1
         for index, state in list(self._partitions.items()):
             known = state.dead_kinds
-            if known.count == state.dead_count and known.lowest_value() >= time_min_ms:
+            if known.count == state.failed_count and known.lowest_value() >= time_min_ms:
                 continue
             start = 0
             while start < NEVER:
-                offsets = [one.offsets_in(start, NEVER, JOBS_PER_STEP) for one in state.dead.values()]
+                offsets = [one.offsets_in(start, NEVER, JOBS_PER_STEP) for one in state.buried.values()]
                 end = min([some[-1] + 1 for some in offsets if len(some) == JOBS_PER_STEP], default=NEVER)
-                buried = [one.offsets_in(start, end) for one in state.dead.values()]
+                buried = [one.offsets_in(start, end) for one in state.buried.values()]
                 dead = {offset for offset in state.failed if start <= offset < end}.union(*buried)
                 have = {offset for offset, time_ms in known.values_in(start, end).items() if time_ms >= time_min_ms}
 
@@ -212,7 +212,7 @@ class FailedJobs:
     def _failure_of(self, index: int, offset: int) -> object:
         """Something that changes when a job fails again, and is false if it is not dead."""
         state = self._queue.state.partitions[index]
-        return state.failed.get(offset) or [one for letters in state.dead.values() if (one := letters.get(offset))]
+        return state.failed.get(offset) or [one for letters in state.buried.values() if (one := letters.get(offset))]
 
     async def tidy(self, expired_ms: int) -> None:
         """Forget the finished jobs that no longer count, and the old kinds that no job has."""

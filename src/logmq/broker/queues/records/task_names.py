@@ -196,7 +196,7 @@ class TaskNames:
         queue = self._queue
         jobs = queue.state.partitions[index]
         start, end = within
-        lists = [*jobs.due, jobs.delayed, jobs.gated, *jobs.dead.values()]
+        lists = [*jobs.due, jobs.delayed, jobs.gated, *jobs.buried.values()]
         known = [one.offsets_in(start, end, _JOBS_PER_TURN) for one in lists]
         known.append([offset for offset in chain(jobs.running, jobs.failed) if start <= offset < end])
 

@@ -18,7 +18,7 @@ class History:
     def sample(self, counters: QueueCounters, now_ms: int) -> None:
         """Add what has happened since the last sample to the current interval."""
         done = counters.done - self._done_total
-        failed = counters.retried + counters.dead - self._failed_total
+        failed = counters.retried + counters.failed - self._failed_total
         if not done and not failed:
             return
         self._done_total += done

@@ -134,7 +134,7 @@ class ReleasePoints:
 
         queue = self._queue
         holds_failed = queue.may_hold and queue.settings.holds_failed
-        needed = self._dead_letters.needed(with_dead=holds_failed or self.retry_count > 0)
+        needed = self._dead_letters.needed(with_failed=holds_failed or self.retry_count > 0)
         if holds_failed and (move := queue.state.move) is not None:  # the state lacks the offsets of these letters
             needed.setdefault(move.destination.topic, {})[move.destination.partition] = 0
 

@@ -204,7 +204,7 @@ class ServedQueue:
         if has_memories or queue.problems or self.results.has_size_limit:
             return False
         for jobs in state.partitions.values():
-            if jobs.waiting_count or jobs.running or jobs.dead_count or jobs.gaps or jobs.cancellations.count:
+            if jobs.waiting_count or jobs.running or jobs.failed_count or jobs.gaps or jobs.cancellations.count:
                 return False
         has_unstable_jobs = any(map(self.intake.unstable.jobs, state.partitions))
         return not has_unstable_jobs and self.letter_erasure.is_settled

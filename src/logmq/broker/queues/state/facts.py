@@ -37,14 +37,14 @@ class Lifetime(Enum):
     |-- UNTIL_FAILED ------>|
     |-- UNTIL_BURIED ------------------>|
     |-- UNTIL_FINISHED ---------------------------->|
-                            |-- WHILE_DEAD -------->|      These two also end
+                            |-- WHILE_FAILED -------->|      These two also end
                                         |-- BURIED >|      if the job is sent back.
     """
 
     UNTIL_FAILED = auto()
     UNTIL_BURIED = auto()
     UNTIL_FINISHED = auto()
-    WHILE_DEAD = auto()
+    WHILE_FAILED = auto()
     BURIED = auto()
     UNTIL_EXPIRED = auto()
     """It outlives its job, and is removed by its age."""
@@ -94,7 +94,7 @@ class JobFacts:
     dead_members: Annotated[TreeNumbers, Fact(Lifetime.BURIED)]
     """The members of trees. trees.py counts them."""
 
-    last_steps: Annotated[TreeNumbers, Fact(Lifetime.WHILE_DEAD)]
+    last_steps: Annotated[TreeNumbers, Fact(Lifetime.WHILE_FAILED)]
     """The jobs that have failed because a tree has, and that are retried with that tree."""
 
     computed_headers: Annotated[ComputedHeaders, Fact(Lifetime.UNTIL_FINISHED)]
@@ -145,7 +145,7 @@ class JobFacts:
     """Jobs that were cancelled lately, with the time until which that is remembered. Some may still be running."""
 
     retrying_kinds: Annotated[LastFailures, Fact(Lifetime.UNTIL_FAILED, fate="retrying")]
-    dead_kinds: Annotated[LastFailures, Fact(Lifetime.WHILE_DEAD, fate="dead")]
+    dead_kinds: Annotated[LastFailures, Fact(Lifetime.WHILE_FAILED, fate="dead")]
     finished_kinds: Annotated[LastFailures, Fact(Lifetime.UNTIL_EXPIRED, fate="finished")]
     """Why the last attempts of jobs failed."""
 

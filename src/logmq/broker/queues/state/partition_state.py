@@ -30,9 +30,9 @@ class PartitionState(JobFacts):
         "_other_facts",
         "anchors",
         "blocked",
+        "buried",
         "cancelled",
         "cursor",
-        "dead",
         "delayed",
         "failed",
         "gaps",
@@ -72,13 +72,13 @@ class PartitionState(JobFacts):
         """Jobs that wait for other jobs (gate.py), with their due times. They are shown as delayed."""
         self.running: dict[int, Lock] = {}
         self.failed: dict[int, Failure] = {}
-        self.dead: defaultdict[Destination, JobList] = defaultdict(JobList)
+        self.buried: defaultdict[Destination, JobList] = defaultdict(JobList)
         self.revived: defaultdict[Destination, JobList] = defaultdict(JobList)
         """The dead letters of jobs that were sent back, and so are also in another collection. They stand in for
         messages that the topic no longer has."""
 
         # Every job passes these, so they are looked up only once.
-        self._dead_facts = self.facts_lasting(Lifetime.WHILE_DEAD)
+        self._dead_facts = self.facts_lasting(Lifetime.WHILE_FAILED)
         self._other_facts = self.facts_lasting(*_LIVING, Lifetime.UNTIL_FINISHED, Lifetime.BURIED)
 
     @property
@@ -107,9 +107,9 @@ class PartitionState(JobFacts):
         return bool(self.running or self.failed or any(map(_has_values, self.waiting)))
 
     @property
-    def dead_count(self) -> int:
+    def failed_count(self) -> int:
         """How many jobs are dead, whether or not they have reached the dead-letter topic."""
-        return len(self.failed) + sum([jobs.count for jobs in self.dead.values()])
+        return len(self.failed) + sum([jobs.count for jobs in self.buried.values()])
 
     @property
     def gaps_length(self) -> int:
@@ -156,8 +156,8 @@ class PartitionState(JobFacts):
             return JobState.READY
         if self.delayed.get(offset) or self.gated.get(offset):
             return JobState.DELAYED
-        if offset in self.failed or any(one.get(offset) for one in self.dead.values()):
-            return JobState.DEAD
+        if offset in self.failed or any(one.get(offset) for one in self.buried.values()):
+            return JobState.FAILED
         return None
 
     def is_unstarted(self, offset: int) -> bool:
@@ -217,7 +217,7 @@ class PartitionState(JobFacts):
 
         The message of a job in the dead-letter topic is needed only if the job's letter is lost.
         """
-        lists = [*self.waiting, *[jobs for destination, jobs in self.dead.items() if destination.is_lost]]
+        lists = [*self.waiting, *[jobs for destination, jobs in self.buried.items() if destination.is_lost]]
         firsts = [jobs.first_offset() for jobs in lists] + [gap.start for gap in self.gaps[:1]]
         return min(self.cursor, *firsts, min(self.running, default=NEVER), min(self.failed, default=NEVER))
 
@@ -237,7 +237,7 @@ class PartitionState(JobFacts):
                 if values.count:
                     values.remove(offsets)
             offsets = [offset for offset in offsets if self.failed.pop(offset, None) is None]
-            for jobs in (*self.waiting[1:], *self.dead.values()):  # the first is `ready`
+            for jobs in (*self.waiting[1:], *self.buried.values()):  # the first is `ready`
                 offsets = jobs.remove(offsets)
 
     def forget(self, offsets: list[int]) -> None:
@@ -268,13 +268,13 @@ class PartitionState(JobFacts):
 
         for values, entries in kept:
             values.update(entries)
-        self.dead[destination].add(letters)
+        self.buried[destination].add(letters)
 
     def revive(self, offsets: list[int], time_ms: int) -> None:
         """Make jobs from the dead-letter topic ready again. Those with conditions go to the gate instead."""
         for values, buried in self.buried_counterparts:
             values.add(buried.pop(offsets))
-        for dead in (*self.dead.values(), *self._dead_facts):
+        for dead in (*self.buried.values(), *self._dead_facts):
             dead.remove(offsets)
 
         ready = Columns()
@@ -285,7 +285,7 @@ class PartitionState(JobFacts):
 
     def forget_buried(self, start: int) -> None:
         """Remove the buried jobs from an offset on. Ordering: before `forget_waiting`, which has their other facts."""
-        for dead in (*self.dead.values(), *self.facts_lasting(Lifetime.WHILE_DEAD, Lifetime.BURIED)):
+        for dead in (*self.buried.values(), *self.facts_lasting(Lifetime.WHILE_FAILED, Lifetime.BURIED)):
             dead.remove_range(start)
 
     def forget_waiting(self, start: int, end: int) -> None:
@@ -366,6 +366,6 @@ class PartitionState(JobFacts):
 
     def relocate_letters(self, offsets: list[int], old: Destination, new: Destination) -> None:
         """Note that the dead letters of these jobs are lost, or are back."""
-        for lists in (self.dead, self.revived):
+        for lists in (self.buried, self.revived):
             if old in lists and (moved := lists[old].pop(offsets)).offsets:
                 lists[new].add(moved)

@@ -163,7 +163,9 @@ class QueueState:
 
     def uses(self, topic: str) -> bool:
         """Whether the queue's jobs or any of its dead letters are in this topic."""
-        return topic == self.topic or any(one.topic == topic for jobs in self.partitions.values() for one in jobs.dead)
+        return topic == self.topic or any(
+            one.topic == topic for jobs in self.partitions.values() for one in jobs.buried
+        )
 
     def is_moving(self, index: int, offset: int) -> bool:
         """Whether a job is in the batch that is on its way to the dead-letter topic."""
@@ -218,7 +220,7 @@ class QueueState:
 
     def _refer_to_copies(self, jobs: PartitionState, destination: Destination, copies: dict[int, int]) -> None:
         """Give the letters of dead and of revived jobs their new offsets."""
-        for lists in (jobs.dead, jobs.revived):
+        for lists in (jobs.buried, jobs.revived):
             if (letters := lists.get(destination)) is not None:
                 known = letters.get_many(sorted(copies)).entries()
                 letters.update(Columns.of((offset, copies[offset], attempts) for offset, _, attempts in known))

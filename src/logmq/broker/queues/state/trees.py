@@ -27,7 +27,7 @@ class Tally(NamedTuple):
     """How many of some jobs are members of each tree, by the number of its part."""
 
     unfinished: Counter[int]
-    dead: Counter[int]
+    failed: Counter[int]
 
     @classmethod
     def of(cls, jobs: PartitionState, offsets: list[int]) -> Tally:
@@ -35,7 +35,7 @@ class Tally(NamedTuple):
         offsets = sorted(offsets)
         tally = cls(Counter(jobs.members.get_many(offsets).values), Counter())
         if jobs.dead_members.count:
-            tally.dead.update(jobs.dead_members.get_many(offsets).values)
+            tally.failed.update(jobs.dead_members.get_many(offsets).values)
         return tally._with_failed(jobs, filter(jobs.failed.__contains__, offsets)) if jobs.failed else tally
 
     @classmethod
@@ -47,11 +47,11 @@ class Tally(NamedTuple):
     def _with_failed(self, jobs: PartitionState, offsets: Iterable[int]) -> Tally:
         """Count these jobs as dead, which are still in `members` since their letters have yet to be stored."""
         failed = Counter(jobs.members.get_many(sorted(offsets)).values)
-        return Tally(self.unfinished - failed, self.dead + failed)
+        return Tally(self.unfinished - failed, self.failed + failed)
 
     def without(self, other: Tally) -> Tally:
         """The members that this tally has and the other lacks."""
-        return Tally(self.unfinished - other.unfinished, self.dead - other.dead)
+        return Tally(self.unfinished - other.unfinished, self.failed - other.failed)
 
 
 class QueueTrees:
@@ -136,30 +136,30 @@ class QueueTrees:
                     pass
                 case _:
                     part.cancelled += count
-        for number, count in tally.dead.items():
+        for number, count in tally.failed.items():
             part = self._changing(number)
-            part.dead -= count
+            part.failed -= count
             part.cancelled += count
 
     def uncount(self, tally: Tally) -> None:
         """Stop counting members whose messages will be read again."""
         for number, count in tally.unfinished.items():
             self._changing(number).unfinished -= count
-        for number, count in tally.dead.items():
-            self._changing(number).dead -= count
+        for number, count in tally.failed.items():
+            self._changing(number).failed -= count
 
     def count_failed(self, tally: Tally) -> None:
         """Count unfinished members as dead."""
         for number, count in tally.unfinished.items():
             part = self._changing(number)
             part.unfinished -= count
-            part.dead += count
+            part.failed += count
 
     def count_retried(self, tally: Tally) -> None:
         """Count dead members as unfinished again."""
-        for number, count in tally.dead.items():
+        for number, count in tally.failed.items():
             part = self._changing(number)
-            part.dead -= count
+            part.failed -= count
             part.unfinished += count
             self.news[part.root] = True
 

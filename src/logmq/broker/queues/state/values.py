@@ -155,7 +155,7 @@ class TreePart(Struct, array_like=True, gc=False):
     number: int = 0
     """Names the part in the facts about the queue's jobs. With 0, the queue chooses it."""
     unfinished: int = 0
-    dead: int = 0
+    failed: int = 0
     done: int = 0
     discarded: int = 0
     """The members that have failed in a queue without dead letters, and so cannot be retried."""

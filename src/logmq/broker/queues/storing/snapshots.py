@@ -144,7 +144,7 @@ def _rows_of_partition(number: int, index: int, jobs: PartitionState) -> Iterato
     failed = in_pieces(jobs.failed)
     attempts = [lock.attempts.copy() for lock in locks]
     position = Scanned(number, index, cursor, gaps=jobs.gaps, anchors=jobs.anchors, zones=list(jobs.zones))
-    buried = [(one, letters.packed(), False) for one, letters in jobs.dead.items()]
+    buried = [(one, letters.packed(), False) for one, letters in jobs.buried.items()]
     buried += [(one, letters.packed(), True) for one, letters in jobs.revived.items()]
     parked_at_gate = jobs.parked_at_gate
     ready = chain(*[one.packed() for one in reversed(jobs.due) if one not in parked_at_gate])

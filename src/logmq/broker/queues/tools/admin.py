@@ -75,8 +75,8 @@ def lists_of(served: ServedQueue, index: int, states: Collection[JobState]) -> l
         lists += [*jobs.due, unstable.ready]
     if JobState.DELAYED in states:
         lists += [jobs.delayed, jobs.gated, unstable.delayed]
-    if JobState.DEAD in states:
-        lists += jobs.dead.values()
+    if JobState.FAILED in states:
+        lists += jobs.buried.values()
     return lists
 
 

@@ -60,7 +60,7 @@ async def retry(
 def _may_be_unread(served: ServedQueue, ids: list[JobId] | None, states: Collection[JobState]) -> bool:
     """Whether any of these jobs may be in the backlog. If not, a request need not wait until that has been read."""
     if ids is None:
-        return set(states) != {JobState.DEAD}
+        return set(states) != {JobState.FAILED}
     partitions = served.queue.state.partitions
     return not all(index in partitions and partitions[index].has_read(offset) for index, offset in ids)
 
@@ -102,7 +102,7 @@ def make_ready(served: ServedQueue, index: int, offsets: list[int]) -> None:
 
 def _revive(queue: Queue, index: int, offsets: list[int], now_ms: int) -> None:
     """Bring those of these jobs back into their queue that are in a dead-letter topic."""
-    for destination, dead in list(queue.state.partitions[index].dead.items()):
+    for destination, dead in list(queue.state.partitions[index].buried.items()):
         revived = Columns.of(filter(None, map(dead.get, offsets)))
         if revived.offsets:
             queue.apply(Buried(queue.state.number, index, destination, revived.pack(), True, now_ms))
@@ -199,7 +199,7 @@ def _last_offsets(served: ServedQueue, request: _Request) -> dict[int, int]:
                 last_offsets[index] = offset
         return last_offsets
 
-    if set(request.states) == {JobState.DEAD}:
+    if set(request.states) == {JobState.FAILED}:
         return {}
     if request.action == _RETRIED and not served.queue.state.has_priorities:
         return {}
@@ -303,7 +303,7 @@ def _check_named(served: ServedQueue, id: JobId, states: Collection[JobState], a
         raise JobFinished(job)
     if state not in states:
         raise WrongJobState(job, state.word, action)
-    if state is JobState.DEAD and queue.state.is_moving(*id):
+    if state is JobState.FAILED and queue.state.is_moving(*id):
         raise WrongJobState(job, "on its way to the dead-letter topic", action)
 
 

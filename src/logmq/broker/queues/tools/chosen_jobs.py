@@ -111,7 +111,7 @@ class ChosenJobs:
                 yield some
                 position = some[-1] + 1
 
-            if JobState.DEAD in self._states:
+            if JobState.FAILED in self._states:
                 failed = sorted([offset for offset in jobs.failed if start <= offset < end])
                 for first in range(0, len(failed), count):
                     yield failed[first : first + count]

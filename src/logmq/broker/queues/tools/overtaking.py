@@ -43,7 +43,7 @@ async def check_not_overtaken(served: ServedQueue, ids: Collection[JobId] | None
 def _failed(jobs: PartitionState) -> Iterator[list[int]]:
     """The offsets of all failed jobs, in ascending lists."""
     yield sorted(jobs.failed)
-    for dead in list(jobs.dead.values()):
+    for dead in list(jobs.buried.values()):
         start = 0
         while offsets := dead.offsets_in(start, NEVER, JOBS_PER_STEP):
             yield offsets
@@ -51,7 +51,7 @@ def _failed(jobs: PartitionState) -> Iterator[list[int]]:
 
 
 def _failed_among(jobs: PartitionState, index: int, ids: Collection[JobId]) -> list[int]:
-    return sorted({id.offset for id in ids if id.partition == index and jobs.state_of(id.offset) is JobState.DEAD})
+    return sorted({id.offset for id in ids if id.partition == index and jobs.state_of(id.offset) is JobState.FAILED})
 
 
 class _Search:

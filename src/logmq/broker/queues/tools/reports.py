@@ -44,7 +44,7 @@ def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueRepo
         ready=_count(served, indexes, JobState.READY) + sum(unread),
         delayed=_count(served, indexes, JobState.DELAYED),
         running=sum([len(jobs.running) for jobs in partitions]),
-        dead=sum([jobs.dead_count for jobs in partitions]),
+        failed=sum([jobs.failed_count for jobs in partitions]),
         oldest_ready_ms=None if oldest_ms == NEVER else oldest_ms,
         next_due_ms=None if due_ms == NEVER else due_ms,
         dead_letter_topic=served.dead_letters.topic_name(),

@@ -87,7 +87,7 @@ class Unfinished(SearchedLog):
         offsets = [offset for one in lists for offset in one.offsets_before(self._end, count)]
         if JobState.RUNNING in states:
             offsets += jobs.running
-        if JobState.DEAD in states:
+        if JobState.FAILED in states:
             offsets += jobs.failed
         return nlargest(count, [offset for offset in offsets if self._start <= offset < self._end])
 
@@ -116,7 +116,7 @@ class Unfinished(SearchedLog):
                 if error and prefilter.needle.is_in(error.encode()):
                     kept.add(offset)
 
-        for destination, dead in list(jobs.dead.items()):
+        for destination, dead in list(jobs.buried.items()):
             by_letter = {letter: offset for offset, letter, _ in dead.get_many(offsets).entries()}
             topic = await self.served.dead_letters.lookup.topic_of(destination)
             if topic is None or destination.is_lost:
@@ -133,8 +133,8 @@ class Unfinished(SearchedLog):
             return False
         if not self._needs_failures:
             return True
-        if not self._wanted.retrying and jobs.state_of(offset) is not JobState.DEAD:
-            return self._wanted.job_states() != {JobState.DEAD}
+        if not self._wanted.retrying and jobs.state_of(offset) is not JobState.FAILED:
+            return self._wanted.job_states() != {JobState.FAILED}
         failure = self.served.results.summaries.failed.get(JobId(self.number, offset))
         if failure is None:  # the job has failed since the search began
             return False

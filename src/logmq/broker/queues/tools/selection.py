@@ -41,7 +41,7 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
         """Whether it depends on why or when dead or retrying jobs have failed."""
         if self.retrying:
             return self._needs_end
-        return JobState.DEAD in self.job_states() and (self._needs_end or self.failed_by_ms is not None)
+        return JobState.FAILED in self.job_states() and (self._needs_end or self.failed_by_ms is not None)
 
     @property
     def _needs_end(self) -> bool:
@@ -52,9 +52,9 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
         """The states in which queues hold the jobs that this selection finds."""
         states = super().job_states()
         if self.retrying:
-            return states - {JobState.DEAD}
+            return states - {JobState.FAILED}
         if self._needs_end:
-            return states & {JobState.DEAD}
+            return states & {JobState.FAILED}
         return states
 
     def outcomes(self) -> set[str]:

@@ -52,9 +52,9 @@ class Expiry:
             if self._ledger.ended_ms(root) != ended_ms:
                 continue
             parts = self._ledger.parts_of(root)
-            has_dead = any(part.dead for part in parts.values())  # when the last of them goes, the tree ends anew
-            is_kept = has_dead or is_needed(root, ended_ms)
-            if is_kept and not has_dead:
+            has_failed = any(part.failed for part in parts.values())  # when the last of them goes, the tree ends anew
+            is_kept = has_failed or is_needed(root, ended_ms)
+            if is_kept and not has_failed:
                 heappush(self._ends, (before_ms + 1 + round((now_ms - ended_ms) * _PAUSE_SHARE), ended_ms, root))
             for queue in parts:
                 if not is_kept:

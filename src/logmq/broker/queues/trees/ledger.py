@@ -54,7 +54,9 @@ class Ledger:
             return "failed"
         parts = self.parts_of(root).values()
         return (
-            "failed" if any(part.dead or part.discarded or part.cancelled or part.expired for part in parts) else "done"
+            "failed"
+            if any(part.failed or part.discarded or part.cancelled or part.expired for part in parts)
+            else "done"
         )
 
     def counts_of(self, root: str, unread_count: int) -> TreeCounts:
@@ -65,7 +67,7 @@ class Ledger:
             pending=sum([part.unfinished for part in parts.values()]) - running + unread_count,
             running=running,
             done=sum([part.done for part in parts.values()]),
-            failed=sum([part.dead + part.discarded for part in parts.values()]),
+            failed=sum([part.failed + part.discarded for part in parts.values()]),
             cancelled=sum([part.cancelled for part in parts.values()]),
             expired=sum([part.expired for part in parts.values()]),
         )
@@ -124,7 +126,7 @@ def _store(queue: Queue, parts: list[TreePart]) -> None:
 
 def _joined(own: TreePart, deleted: TreePart, unread_count: int, ends: list[PartitionEnd]) -> TreePart:
     """The sum of a queue's own part of a tree and the part in a deleted queue."""
-    lost_count = deleted.unfinished + deleted.dead + unread_count
+    lost_count = deleted.unfinished + deleted.failed + unread_count
     is_unchanged = not lost_count and (own.ended_ms is not None or not own.number)
     return replace(
         own,

@@ -150,12 +150,12 @@ def _line_fields(report: QueueReport) -> dict[str, Any]:
 
 
 def _answer(report: QueueReport) -> QueueAnswer:
-    counters = {name: getattr(report.counters, name) for name in CountersAnswer.__struct_fields__ if name != "failed"}
+    counters = {name: getattr(report.counters, name) for name in CountersAnswer.__struct_fields__}
     return QueueAnswer(
         **_line_fields(report),
         partitions=[QueuePartition(one.partition, one.start_offset, one.unfinished) for one in report.partitions],
         workers=[WorkerAnswer(one.name, one.running, one.since_ms) for one in report.workers],
-        counters=CountersAnswer(**counters, failed=report.counters.dead),
+        counters=CountersAnswer(**counters),
         version=report.version,
         priorities=[PriorityCount(priority, count) for priority, count in report.priorities.items()],
     )

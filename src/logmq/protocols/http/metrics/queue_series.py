@@ -37,7 +37,7 @@ _COUNTERS = {
     "logmq_queue_retries_total": "retried",
     "logmq_queue_failed_batches_total": "failed_batches",
     "logmq_queue_locks_expired_total": "expired",
-    "logmq_queue_dead_letters_total": "dead",
+    "logmq_queue_dead_letters_total": "failed",
     "logmq_queue_jobs_cancelled_total": "cancelled",
     "logmq_queue_duplicates_total": "duplicates",
     "logmq_queue_jobs_lost_total": "lost",

@@ -357,15 +357,15 @@ async def test_a_last_step_does_not_take_the_root_of_an_expired_tree_for_the_tre
     await forest.add_last_step()
     assert await forest.run(LAST) == []
     step = await forest.job(STEP)
-    assert step.state is JobState.DEAD
+    assert step.state is JobState.FAILED
     assert "no longer known" in step.error
 
 
 @pytest.mark.parametrize("ended_ms", [None, 5])
 def test_the_parts_for_a_snapshot_stay_as_they_were(ended_ms: int | None) -> None:
     trees = QueueTrees()
-    trees.apply(TreesSet(1, [TreePart("root", dead=1, ended_ms=ended_ms)]))
+    trees.apply(TreesSet(1, [TreePart("root", failed=1, ended_ms=ended_ms)]))
     parts = trees.parts_now()
     trees.count_retried(Tally(Counter(), Counter([1])))
-    assert parts == [TreePart("root", 1, dead=1, ended_ms=ended_ms)]
+    assert parts == [TreePart("root", 1, failed=1, ended_ms=ended_ms)]
     assert trees.parts_now() == [trees.by_root["root"]] == [TreePart("root", 1, unfinished=1)]

@@ -9,7 +9,6 @@ import json
 import struct
 from collections.abc import Iterator
 from datetime import timedelta
-from types import UnionType
 from typing import Any, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
 
@@ -129,7 +128,7 @@ def _sample(message_type: Any) -> Any:
 
 def _value(name: str, hint: Any) -> Any:
     origin, args = get_origin(hint), get_args(hint)
-    if origin in {Union, UnionType}:
+    if origin is Union:
         if name in _NAMED and _NAMED[name] is None:
             return None
         return _value(name, next(each for each in args if each is not type(None)))

@@ -90,7 +90,7 @@ def _validator(schema: Any, read: Callable[[str], bytes], prepare: Callable[[Any
         file = uri.rpartition("/")[2]  # whatever the address is, nothing is fetched
         try:
             return prepare(msgspec.json.decode(read(file)))
-        except (msgspec.DecodeError, ValueError) as error:
+        except ValueError as error:
             reasons.append(f"{file}, to which it refers: {error}")
             raise
 

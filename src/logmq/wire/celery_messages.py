@@ -88,7 +88,7 @@ def whole_arguments_in(headers: _Headers, body: bytes) -> tuple[list[Raw], dict[
         return None
     try:
         return _BODY_DECODER.decode(body)[:2]
-    except ValueError, msgspec.DecodeError, RecursionError:
+    except ValueError, RecursionError:
         return None
 
 
@@ -116,7 +116,7 @@ def hides_arguments(headers: _Headers, body: bytes, *, if_unknown: bool) -> bool
         if envelope.hides_arguments:
             return True
         return not (describes(described.argsrepr, args) and describes(described.kwargsrepr, kwargs))
-    except ValueError, msgspec.DecodeError, RecursionError:
+    except ValueError, RecursionError:
         return if_unknown
 
 
@@ -155,7 +155,7 @@ def _envelope_in[T](headers: _Headers, decoder: msgspec.json.Decoder[_Envelope[T
         if name == CELERY_HEADER and value:
             try:
                 return decoder.decode(value)
-            except ValueError, msgspec.DecodeError, RecursionError:
+            except ValueError, RecursionError:
                 return None
     return None
 

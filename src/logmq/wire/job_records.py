@@ -155,7 +155,7 @@ def _json_call(value: bytes | None) -> tuple[str, object] | None:
         except msgspec.DecodeError:  # Django allows NaN
             call = msgspec.convert(json.loads(value), _Call)
             call.task.encode()  # which refuses half of a surrogate pair
-    except ValueError, msgspec.DecodeError, RecursionError:
+    except ValueError, RecursionError:
         return None
     return call.task, call.id
 

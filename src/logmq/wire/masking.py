@@ -84,7 +84,7 @@ def _secrets_in(value: bytes) -> list[JsonPath]:
         return []
     try:
         paths = _decode_call(value).secrets
-    except ValueError, msgspec.DecodeError, RecursionError:  # an application's own JSON
+    except ValueError, RecursionError:  # an application's own JSON
         return []
     return [path for path in paths if len(path) > 1 and path[0] in {"args", "kwargs"}]
 
@@ -95,7 +95,7 @@ def _announced_in(value: bytes, announced: SecretParameters) -> list[JsonPath]:
         return []
     try:
         call = _decode_arguments(value)
-    except ValueError, msgspec.DecodeError, RecursionError:
+    except ValueError, RecursionError:
         return []
     if call.names is not None or not (secret := announced.get(call.task[:TASK_NAME_LENGTH_MAX])):
         return []
@@ -117,7 +117,7 @@ def _masked_json(value: bytes, paths: list[JsonPath]) -> bytes:
         for path in paths:
             _mask(call, path)
         return msgspec.json.encode(call)
-    except ValueError, msgspec.DecodeError, RecursionError:
+    except ValueError, RecursionError:
         return msgspec.json.encode(MASK)
 
 

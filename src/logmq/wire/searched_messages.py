@@ -67,7 +67,7 @@ def _value_without_names(message: BatchRecord) -> bytes | None:
         return value
     try:
         call = _decode_call(value)
-    except ValueError, msgspec.DecodeError, RecursionError:
+    except ValueError, RecursionError:
         return value
 
     # An application's own JSON can have such fields too.

@@ -83,7 +83,7 @@ def _source(table: RegistryTable, content: Content) -> schemas.Source:
 def _without_layout(content: Content) -> Content:
     """The content without white space, if its text is JSON."""
     if len(content.text) <= SCHEMA_SIZE_MAX:
-        with suppress(msgspec.DecodeError, ValueError, RecursionError):
+        with suppress(ValueError, RecursionError):
             return msgspec.structs.replace(content, text=msgspec.json.format(content.text, indent=-1))
     return content
 

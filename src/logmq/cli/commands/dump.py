@@ -163,7 +163,7 @@ def _queue_row(frame: Row) -> Row:
     try:
         change = decode_row(frame["payload"].fields[0][1])
         fields = _readable(change)
-    except (msgspec.DecodeError, ValueError) as error:
+    except ValueError as error:
         return {**unreadable, "fields": f"({error})"}
     queue = fields.pop("queue", "")
     return {"offset": frame["offset"], "change": type(change).__name__, "queue": queue, "fields": fields}

@@ -64,7 +64,7 @@ def _value(value: bytes | None) -> str:
         return f',"_base64":"{base64.b64encode(value).decode()}"'
     try:
         return _json_fields(text.strip(" \t\r\n"))
-    except msgspec.DecodeError, ValueError, RecursionError:
+    except ValueError, RecursionError:
         return f',"_value":{encode_basestring(text)}'
 
 

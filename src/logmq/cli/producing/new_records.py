@@ -157,7 +157,7 @@ def is_exported_record(line: bytes) -> bool:
     """Whether a line looks like one that `logmq consume --format json` prints."""
     try:
         names = _OBJECT.decode(line).keys()
-    except msgspec.DecodeError, ValueError, RecursionError:
+    except ValueError, RecursionError:
         return False
     return {"offset", "partition"} < names <= _EXPORTED_FIELDS
 
@@ -179,7 +179,7 @@ def _heads_of(lines: Sequence[bytes]) -> list[_Head]:
         if not all(map(bytes.isascii, lines)):
             b"\n".join(lines).decode()
         return list(map(_HEAD.decode, lines))
-    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+    except (ValueError, RecursionError) as error:
         _each(_fields_in, lines)
         raise UnusableLine(f"a partition or timestamp in this line or a later one is invalid: {error}") from None
 
@@ -193,7 +193,7 @@ def _object_in(line: bytes, if_no_object: str) -> dict[str, Raw]:
         if not line.isascii():
             line.decode()  # msgspec does not check the strings that it skips
         return _OBJECT.decode(line)
-    except msgspec.DecodeError, ValueError, RecursionError:
+    except ValueError, RecursionError:
         _check_json(line)
         raise UnusableLine(if_no_object) from None
 

@@ -146,7 +146,7 @@ def _json_of(output: bytes, result_format: ResultFormat) -> msgspec.Raw:
             msgspec.json.decode(output)
             return msgspec.Raw(output.strip())
         encoded = msgspec.json.encode(output.decode())
-    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+    except (ValueError, RecursionError) as error:
         raise _UnusableOutput(f"its output is not {'JSON' if result_format == 'json' else 'UTF-8'}: {error}") from None
     if len(encoded) > JOB_RESULT_SIZE_MAX:
         raise too_large

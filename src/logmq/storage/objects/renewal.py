@@ -116,7 +116,7 @@ class RenewedCredentials:
     def _renew(self) -> Issued:
         try:
             self._issued = msgspec.json.decode(self._fetch(), type=Issued)
-        except (OSError, HTTPException, ValueError, msgspec.DecodeError) as error:
+        except (OSError, HTTPException, ValueError) as error:
             raise OSError(
                 f"the agent that issues credentials cannot be used ({error}): check it and this machine's role, or set"
                 " AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"

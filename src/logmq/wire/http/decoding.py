@@ -6,7 +6,7 @@ enumerations, which are kept as strings.
 
 from enum import Enum
 from functools import cache
-from types import NoneType, UnionType
+from types import NoneType
 from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
 import msgspec
@@ -52,7 +52,7 @@ def _essence(kind: Any) -> Any:
     """A type without its annotations. Of a union, the last alternative other than None and UNSET."""
     if get_origin(kind) is Annotated:
         return _essence(get_args(kind)[0])
-    if get_origin(kind) in {Union, UnionType}:
+    if get_origin(kind) is Union:
         return _essence([one for one in get_args(kind) if one not in {NoneType, UnsetType}][-1])
     return kind
 

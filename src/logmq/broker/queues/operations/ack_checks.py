@@ -82,7 +82,7 @@ def _check_json(ack: Ack, json: bytes) -> None:
         raise InvalidJobRequest(f"{what} must be JSON of at most {JSON_DEPTH_MAX} levels")
     try:
         msgspec.json.decode(json)
-    except (msgspec.DecodeError, ValueError) as error:
+    except ValueError as error:
         raise InvalidJobRequest(f"{what} must be JSON: {error}") from None
 
 

@@ -41,7 +41,7 @@ def arguments_of(message: BatchRecord, announced: SecretParameters) -> list[str]
     value = masked(message, announced).value or b""
     try:
         call = _decode_call(value)
-    except ValueError, msgspec.DecodeError, RecursionError:
+    except ValueError, RecursionError:
         return [_readable(value)]
     if value == msgspec.json.encode({"task": call.task}):  # as a schedule sends it
         return []

@@ -4,7 +4,6 @@
 64 bits wide, which many client generators do not assume.
 """
 
-import types
 from collections.abc import Iterable
 from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
@@ -46,7 +45,7 @@ class JsonSchemas:
         if origin is Annotated:
             return Annotated[(self._described(kind.__origin__), *kind.__metadata__)]
         arguments = tuple(self._described(each) for each in get_args(kind))
-        return Union[arguments] if origin in {Union, types.UnionType} else origin[arguments]  # noqa: UP007
+        return Union[arguments] if origin is Union else origin[arguments]  # noqa: UP007
 
     def _struct(self, kind: type[msgspec.Struct]) -> type:
         if kind not in self._structs:

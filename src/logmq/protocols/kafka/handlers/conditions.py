@@ -25,7 +25,7 @@ def append_if_frame(frame: Frame, context: KafkaContext) -> asyncio.Task[bytes]:
         bucket.spend(len(frame.data))
     try:
         request = _DECODER.decode(memoryview(frame.data)[frame.position :])
-    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+    except (ValueError, RecursionError) as error:
         raise BadFrame(f"malformed AppendIf request: {error}") from None
     return _answering.start(_answer(frame, request, context))
 

@@ -16,7 +16,7 @@ async def get_fencing_tokens_frame(frame: Frame, context: KafkaContext) -> bytes
     """Answer with the tokens of the topic's partitions that this broker leads."""
     try:
         request = msgspec.msgpack.decode(memoryview(frame.data)[frame.position :], type=TokensRequest)
-    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+    except (ValueError, RecursionError) as error:
         raise BadFrame(f"malformed GetFencingTokens request: {error}") from None
 
     try:

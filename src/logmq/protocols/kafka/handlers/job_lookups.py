@@ -20,7 +20,7 @@ async def look_up_job_frame(frame: Frame, context: KafkaContext) -> bytes:
     """Answer with the state of a job, or decline."""
     try:
         request = _DECODER.decode(memoryview(frame.data)[frame.position :])
-    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+    except (ValueError, RecursionError) as error:
         raise BadFrame(f"malformed LookUpJob request: {error}") from None
     return respond(frame, _ENCODER.encode(JobLookupResponse(await _look_up(request, context))))
 

@@ -169,7 +169,7 @@ def _request(frame: Frame, ack_count_max: int) -> JobsRequest:
         if len(body) > TRANSIT_SMALL_SIZE:
             _check_parts(_PARTS.decode(body))
         request = _DECODER.decode(body)
-    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+    except (ValueError, RecursionError) as error:
         raise BadFrame(f"malformed {OWN_APIS[frame.key].title} request: {error}") from None
     if len(request.acks) > ack_count_max:
         raise InvalidJobRequest(f"this request can have {ack_count_max} acknowledgements, not {len(request.acks)}")

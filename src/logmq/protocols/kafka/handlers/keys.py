@@ -155,5 +155,5 @@ def _request[R](frame: Frame, decoder: msgspec.msgpack.Decoder[R]) -> R:
     """Decode the MessagePack body of one of LogMQ's own requests. Raises: BadFrame."""
     try:
         return decoder.decode(memoryview(frame.data)[frame.position :])
-    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+    except (ValueError, RecursionError) as error:
         raise BadFrame(f"malformed {OWN_APIS[frame.key].title} request: {error}") from None

@@ -16,7 +16,7 @@ async def get_topic_version_frame(frame: Frame, context: KafkaContext) -> bytes:
     """Answer with the version of a topic."""
     try:
         request = _DECODER.decode(memoryview(frame.data)[frame.position :])
-    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+    except (ValueError, RecursionError) as error:
         raise BadFrame(f"malformed GetTopicVersion request: {error}") from None
 
     try:

@@ -96,7 +96,7 @@ async def _read(objects: Objects, names: Iterable[str]) -> dict[str, Note]:
     """The notes of these names that still exist. Raises: ServiceTimeout."""
     found: dict[str, Note] = {}
     for name in names:
-        with suppress(ObjectMissing, msgspec.DecodeError, ValueError):  # replaced in the meantime, or damaged
+        with suppress(ObjectMissing, ValueError):  # replaced in the meantime, or damaged
             found[name] = msgspec.json.decode(await objects.get(name, 0, _SIZE_MAX), type=Note)
     return found
 

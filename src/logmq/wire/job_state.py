@@ -24,6 +24,8 @@ DroppedState = Literal["ready", "delayed", "waiting", "failed"]
 """The states in which all jobs of a queue can be retried, and cancelled."""
 RETRIED_BY_DEFAULT = ("failed",)
 CANCELLED_BY_DEFAULT = ("ready", "delayed", "waiting")
+RETRIED_STATES: tuple[CountedState, ...] = get_args(RetriedState)
+DROPPED_STATES: tuple[CountedState, ...] = get_args(DroppedState)
 
 
 class JobState(StrEnum):
@@ -57,10 +59,31 @@ HELD_AS = {
 """How a queue holds a job in each state, for as long as it does."""
 
 
-def waiting_filter(states: Collection[str]) -> bool | None:
-    """Which of the jobs held as `DELAYED` are in these states: the waiting ones, the others, or with None all."""
-    has_waiting = "waiting" in states
-    return None if has_waiting == ("delayed" in states) else has_waiting
+def held_as(states: Collection[CountedState]) -> set[JobState]:
+    """How a queue holds the jobs in these states."""
+    return {HELD_AS[state] for state in states}
+
+
+def tells_waiting_apart(states: Collection[CountedState]) -> bool:
+    """Whether these states have only one of `delayed` and `waiting`, which a queue holds in the same way."""
+    return ("waiting" in states) != ("delayed" in states)
+
+
+def states_to_wire(states: Collection[CountedState]) -> tuple[list[JobState], bool | None]:
+    """Some states as brokers send them to each other: how the jobs are held, and whether those `DELAYED` are waiting.
+
+    The second value is None if it does not matter.
+    """
+    are_waiting = "waiting" in states if tells_waiting_apart(states) else None
+    return sorted(held_as(states)), are_waiting
+
+
+def states_from_wire(held: Collection[JobState], are_waiting: bool | None = None) -> set[CountedState]:
+    """The states that `states_to_wire` was given."""
+    states = {state for state in COUNTED_STATES if HELD_AS[state] in held}
+    if are_waiting is not None:
+        states.discard("delayed" if are_waiting else "waiting")
+    return states
 
 
 class RunCounts(Protocol):

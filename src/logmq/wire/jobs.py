@@ -481,10 +481,6 @@ LOCK_AND_OUTCOME = attrgetter("topic", "partition", "token", "outcome")
 # -- tools -------------------------------------------------------------------------------------------------------------
 
 
-NOT_RUNNING = (JobState.READY, JobState.DELAYED, JobState.FAILED)
-NOT_READY = (JobState.DELAYED, JobState.FAILED)
-
-
 class JobReport(Struct, frozen=True, array_like=True):
     """One job, as it is listed."""
 

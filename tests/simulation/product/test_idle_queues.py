@@ -10,7 +10,6 @@ from tests.unit.broker.queues.rig import record_calls
 
 from logmq.broker.queues.operations import pending_work
 from logmq.runtime.clock import SYSTEM_CLOCK
-from logmq.wire.jobs import JobState
 
 QUEUES = [f"other{number}" for number in range(6)]
 TOPIC = "tasks.queue.other3"
@@ -88,7 +87,7 @@ async def test_a_slow_clock_cannot_make_a_job_seem_as_old_as_its_queue_has_been_
     await asyncio.sleep(idle_s)
 
     await mq.topic("events").send(b"late", partition=2, timestamp=datetime(2001, 1, 1, tzinfo=UTC))
-    (job,) = await simulation.hosts[0].broker.queues.jobs("audit", "events", JobState.READY)
+    (job,) = await simulation.hosts[0].broker.queues.jobs("audit", "events", "ready")
     assert SYSTEM_CLOCK.now_ms() - job.time_ms < 2000
 
 

@@ -20,6 +20,7 @@ from logmq.model import Format, TopicPartition
 from logmq.records.job_headers import DEDUP_ID, DUE, PRIORITY
 from logmq.storage.calls import all_stored
 from logmq.storage.waiters import set_outcome
+from logmq.wire.job_state import states_from_wire
 from logmq.wire.jobs import Ack, JobReceipt, JobState, Outcome, Taken, TakeRequest
 
 GROUP, TOPIC, DEAD = "workers", "jobs", "dlq.jobs.workers"
@@ -270,15 +271,15 @@ class Clients:
             await asyncio.sleep(self._random.uniform(0, 1))
             async with attempt():
                 queues, state = self._choose().queues, self._random.choice([JobState.FAILED, JobState.DELAYED])
-                if jobs := [job for job in await queues.jobs(GROUP, TOPIC, state) if job.record is not None]:
+                if jobs := await jobs_held_as(queues, TOPIC, state):
                     job = self._random.choice(jobs)
                     if state is JobState.FAILED:
                         self.history.sent_back[job.record.value].append(self._clock.monotonic())
-                        await queues.retry(GROUP, TOPIC, [job.id], [state], is_out_of_order=True)
+                        await queues.retry(GROUP, TOPIC, [job.id], states_from_wire([state]), is_out_of_order=True)
                         continue
                     ending = Ending(job.record.value, "cancel", float("inf"), self._clock.monotonic())
                     self.history.endings.append(ending)
-                    await queues.cancel(GROUP, TOPIC, [job.id], [state])
+                    await queues.cancel(GROUP, TOPIC, [job.id], states_from_wire([state]))
                     ending.confirmed_s = self._clock.monotonic()
 
     async def finish(self) -> None:
@@ -297,3 +298,9 @@ class Clients:
         with suppress(UnknownTopic):
             letters = await find_records(self._choose(), TopicPartition(DEAD, 0), 0, 1 << 30, 1 << 30)
             self.history.dead_letters = [letter.value for letter in letters.records]
+
+
+async def jobs_held_as(queues, topic: str, held: JobState) -> list:
+    """The first jobs with messages that the queue holds in this way, such as both the delayed and the waiting ones."""
+    pages = [await queues.jobs(GROUP, topic, state) for state in sorted(states_from_wire([held]))]
+    return sorted([job for page in pages for job in page if job.record is not None], key=lambda job: job.id)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from random import Random
 from uuid import UUID
 
-from tests.simulation.queues.clients import GROUP, LOCK_S, TOPIC, SteppingClock, attempt
+from tests.simulation.queues.clients import GROUP, LOCK_S, TOPIC, SteppingClock, attempt, jobs_held_as
 from tests.simulation.queues.graph_history import GraphHistory, GraphJob, Run
 
 from logmq.broker.broker import BrokerCore
@@ -16,6 +16,7 @@ from logmq.errors import LogMQError, UnknownJob
 from logmq.model import Format, TopicPartition
 from logmq.records.job_headers import AFTER, DUE, EVEN_IF_FAILED, EXCLUSIVE, EXPIRES, PRIORITY, UNIQUE
 from logmq.storage.calls import all_stored
+from logmq.wire.job_state import states_from_wire
 from logmq.wire.jobs import Ack, JobId, JobState, Outcome, Taken, TakeRequest
 
 _TOPICS = [TOPIC, "more-jobs"]
@@ -153,13 +154,13 @@ class GraphClients:
         while not self._is_calm:
             async with attempt():
                 queues, topic, state = self._choose().queues, random.choice(_TOPICS), random.choice(list(JobState))
-                if jobs := [job for job in await queues.jobs(GROUP, topic, state) if job.record is not None]:
+                if jobs := await jobs_held_as(queues, topic, state):
                     job = random.choice(jobs)
                     if state is JobState.FAILED or (state is JobState.DELAYED and random.random() < 0.6):
                         self.history.jobs[json.loads(job.record.value)["id"]].was_retried |= state is JobState.FAILED
-                        await queues.retry(GROUP, topic, [job.id], [state], is_out_of_order=True)
+                        await queues.retry(GROUP, topic, [job.id], states_from_wire([state]), is_out_of_order=True)
                     else:
-                        await queues.cancel(GROUP, topic, [job.id], [state])
+                        await queues.cancel(GROUP, topic, [job.id], states_from_wire([state]))
             await asyncio.sleep(random.uniform(0, 0.5))
 
     async def finish(self) -> None:

@@ -13,6 +13,9 @@ from tests.simulation.queues.clients import GROUP, LOCK_S, TOPIC, Clients, attem
 
 from logmq.broker.broker import BrokerCore
 from logmq.errors import JobFinished, LockLost, UnknownJob, WrongJobState
+from logmq.wire.job_state import (
+    COUNTED_STATES,
+)
 from logmq.wire.jobs import Ack, JobId, JobReceipt, JobReport, JobState, Outcome
 
 _ACTIONS = {"done": 55, "retry": 12, "snooze": 15, "die": 6, "stall": 8}
@@ -118,7 +121,7 @@ class ResultClients(Clients):
     # -- callers -----------------------------------------------------------------------------------------------------
 
     async def _running_job(self) -> JobReport | None:
-        jobs = [job for job in await self._choose().queues.jobs(GROUP, TOPIC, JobState.RUNNING) if job.record]
+        jobs = [job for job in await self._choose().queues.jobs(GROUP, TOPIC, "running") if job.record]
         return self._random.choice(jobs) if jobs else None
 
     async def _administer(self) -> None:
@@ -132,7 +135,7 @@ class ResultClients(Clients):
         ending = Ending(job.record.value, "cancel", inf, self._clock.monotonic())
         self.history.endings.append(ending)
         try:
-            await self._choose().queues.cancel(GROUP, TOPIC, [job.id], list(JobState))
+            await self._choose().queues.cancel(GROUP, TOPIC, [job.id], COUNTED_STATES)
         except JobFinished, WrongJobState:
             self.history.endings.remove(ending)
         else:

@@ -16,7 +16,10 @@ from logmq.broker.queues.messages import stretches
 from logmq.broker.queues.storing import state_log
 from logmq.errors import LogMQError
 from logmq.model import QUEUES_TOPIC
-from logmq.wire.jobs import JobState, Outcome
+from logmq.wire.job_state import (
+    COUNTED_STATES,
+)
+from logmq.wire.jobs import Outcome
 
 Scenario = Callable[..., Awaitable[None]]
 
@@ -95,7 +98,7 @@ async def snapshot_after_an_urgent_job(rig: Rig) -> None:
 
 async def snapshot_with_a_cancelled_job(rig: Rig) -> None:
     job = await _running_job(rig)
-    await rig.broker.queues.cancel(GROUP, TOPIC, [job.id], list(JobState))
+    await rig.broker.queues.cancel(GROUP, TOPIC, [job.id], COUNTED_STATES)
     await _restart_from_a_snapshot(rig)
     await rig.ack(job, outcome=Outcome.RETRY, duration_ms=0)
     assert await rig.values() == []

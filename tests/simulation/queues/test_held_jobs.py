@@ -10,14 +10,17 @@ from logmq.api.jobs.attempt import Attempt
 from logmq.api.jobs.worker_state import WorkPlan
 from logmq.protocols.kafka.handlers import jobs as handlers
 from logmq.runtime.liveness import POLL_S
-from logmq.wire.jobs import JobId, JobState, Outcome
+from logmq.wire.job_state import (
+    COUNTED_STATES,
+)
+from logmq.wire.jobs import JobId, Outcome
 
 LOCK_S = 3
 PLAN = WorkPlan(GROUP, "w", LOCK_S * 1000, topics=[TOPIC])
 
 
 async def running(rig: SingleRig) -> list[bytes | None]:
-    return [job.record.value for job in await rig.broker.queues.jobs(GROUP, TOPIC, JobState.RUNNING)]
+    return [job.record.value for job in await rig.broker.queues.jobs(GROUP, TOPIC, "running")]
 
 
 @pytest.mark.parametrize("way", ["stream", "poll", "renewed"])
@@ -75,12 +78,12 @@ async def test_a_job_does_not_return_to_the_worker_that_it_has_frozen(rig: Singl
         await asyncio.sleep(1.4)
         await rig.send(b"job")
         await asyncio.sleep(20)
-        (job,) = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.READY)
+        (job,) = await rig.broker.queues.jobs(GROUP, TOPIC, "ready")
         assert job.attempts == 1
 
 
 async def cancel(rig: SingleRig, attempt: Attempt) -> None:
-    await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(attempt.partition, attempt.record.offset)], list(JobState))
+    await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(attempt.partition, attempt.record.offset)], COUNTED_STATES)
 
 
 @on_one_broker
@@ -134,7 +137,7 @@ async def test_a_restarted_broker_lists_a_cancelled_job_until_its_attempt_ends(r
     await rig.create()
     await rig.send(b"job")
     (job,) = await rig.take()
-    await rig.broker.queues.cancel(GROUP, TOPIC, [job.id], list(JobState))
+    await rig.broker.queues.cancel(GROUP, TOPIC, [job.id], COUNTED_STATES)
     await rig.restart(crash=True)
     assert (await rig.broker.queues.workers.cancellations(GROUP, "w", 0, 60_000)).jobs == [(TOPIC, job.token, 0)]
     await rig.ack(job, outcome=Outcome.RETURN)

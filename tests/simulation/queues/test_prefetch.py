@@ -9,7 +9,10 @@ from tests.unit.broker.queues.rig import GROUP, TOPIC, SingleRig, on_one_broker
 
 from logmq.api.jobs.attempt import Attempt
 from logmq.api.worker import machine
-from logmq.wire.jobs import JobId, JobState
+from logmq.wire.job_state import (
+    COUNTED_STATES,
+)
+from logmq.wire.jobs import JobId
 
 LOCK_S = 3
 
@@ -22,7 +25,7 @@ def freeze(network: Network) -> None:
 
 
 async def running(rig: SingleRig) -> list[int]:
-    return [job.id.offset for job in await rig.broker.queues.jobs(GROUP, TOPIC, JobState.RUNNING)]
+    return [job.id.offset for job in await rig.broker.queues.jobs(GROUP, TOPIC, "running")]
 
 
 @pytest.mark.parametrize("prefetch", [0, 3])
@@ -122,7 +125,7 @@ async def test_a_cancelled_job_does_not_start(rig: SingleRig) -> None:
     async with connected(rig) as network:
         worker = Worker(network, prefetch=2)
         await asyncio.sleep(0.5)
-        await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, 1)], list(JobState))
+        await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, 1)], COUNTED_STATES)
         await asyncio.sleep(0.1)
         assert await running(rig) == [0, 2, 3]
         await asyncio.sleep(10)

@@ -20,7 +20,6 @@ from logmq.errors import DiskFull
 from logmq.protocols.text.gathering import Gatherer
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.security.rule_filter import EVERY_RULE
-from logmq.wire.jobs import JobState
 
 
 @pytest.fixture
@@ -77,10 +76,10 @@ async def test_delays_retries_and_dead_letters(site: AdminSession) -> None:
     assert await client.say(f"RETRY g t {receipt} delay=10s\nTAKE g t\n", 2) == ["OK", "NONE"]
     move(site, 10)
     _, receipt, attempt, *_ = (await client.say("TAKE g t worker=w%201\n"))[0].split()
-    (running,) = await site.broker.queues.jobs("g", "t", JobState.RUNNING)
+    (running,) = await site.broker.queues.jobs("g", "t", "running")
     assert (attempt, running.worker, running.record.key) == ("2", "w 1", b"a b")
     assert await client.say(f"REJECT g t {receipt} -- delay=1s  is text\n") == ["OK"]
-    assert [job.error for job in await site.broker.queues.jobs("g", "t", JobState.FAILED)] == ["delay=1s  is text"]
+    assert [job.error for job in await site.broker.queues.jobs("g", "t", "failed")] == ["delay=1s  is text"]
 
 
 async def test_wrong_acknowledgements_are_refused_and_lose_no_job(site: AdminSession) -> None:
@@ -168,7 +167,7 @@ async def test_gathered_workers_get_the_answers_that_each_would_get_alone(broker
     kinds = [[line.split()[0] for line in lines] for lines in heard]
     assert kinds[:4] == [["OK", "JOB"], ["JOB_FINISHED", "JOB"], [], ["OK", "JOB", "PONG"]]
     assert sorted(kinds[4] + kinds[5]) == ["JOB", "JOB_FINISHED", "NONE", "OK"]
-    running = {str(job.id): (job.worker, job.attempts) for job in await broker.queues.jobs("g", "t", JobState.RUNNING)}
+    running = {str(job.id): (job.worker, job.attempts) for job in await broker.queues.jobs("g", "t", "running")}
     assert len(running) == 5
     assert running[heard[3][1].split()[1].rpartition("-")[0]] == ("w3", 1)
     assert (broker.metrics.text["DONE"].count, broker.metrics.text["TAKE"].count) == (7, 12)

@@ -20,7 +20,7 @@ from logmq.broker.tables.coordinators import index_of
 from logmq.config import Config
 from logmq.errors import MigrationRefused, OffsetsLost
 from logmq.model import OFFSETS_TOPIC, TRANSACTIONS_TOPIC, Format, TopicPartition
-from logmq.wire.jobs import JobState, Outcome
+from logmq.wire.jobs import Outcome
 
 COUNT = 4
 NAMES = [f"name-{number}" for number in range(6)]
@@ -89,7 +89,7 @@ async def fill(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
 async def state_of(rig: Rig) -> dict[str, object]:
     broker, found = rig.broker, {}
     for name in NAMES:
-        (job,) = await broker.queues.jobs(f"queue-{name}", TOPIC, JobState.DELAYED)
+        (job,) = await broker.queues.jobs(f"queue-{name}", TOPIC, "delayed")
         assert (job.attempts, job.error) == (1, f"{name} is busy")
         (transaction,) = [row for row in broker.transactions.of(name).rows() if row.id == name]
         found[name] = dict(broker.groups.offsets_of(name)), broker.groups.pending_offsets(name), transaction, job

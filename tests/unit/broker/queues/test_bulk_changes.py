@@ -13,7 +13,7 @@ from logmq.broker.queues.operations import bulk_changes
 from logmq.broker.queues.tools import changing, prefilter, search_logs, search_unfinished
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.errors import UnknownJob
-from logmq.wire.jobs import JobId, JobState, Outcome
+from logmq.wire.jobs import JobId, Outcome
 
 both_ways = pytest.mark.parametrize("is_by_task", [False, True])
 
@@ -25,10 +25,11 @@ def tiny_steps(monkeypatch):
 
 
 async def cancel_all(rig, is_by_task, *states, topics=(TOPIC,)):
+    states = [*states, "waiting"] if "delayed" in states else [*states]
     if is_by_task:
-        wanted = JobSelection("step", [*states, "waiting"] if "delayed" in states else [*states])
+        wanted = JobSelection("step", states)
         return await rig.broker.queues.bulk_changes.change(GROUP, topics, wanted, is_retry=False)
-    return await rig.broker.queues.cancel(GROUP, TOPIC, None, set(map(JobState, states)))
+    return await rig.broker.queues.cancel(GROUP, TOPIC, None, states)
 
 
 @asynccontextmanager

@@ -19,7 +19,7 @@ from logmq.broker.queue_topics import dead_letter_topic
 from logmq.errors import InvalidSetting
 from logmq.limits import JOB_REASONS_SIZE
 from logmq.model import Format, TopicPartition, check_topic_name
-from logmq.wire.jobs import Ack, JobId, JobState, Outcome
+from logmq.wire.jobs import Ack, JobId, Outcome
 
 
 @on_both_engines_slowly
@@ -140,7 +140,7 @@ async def test_dead_letters_wait_for_a_topic_that_takes_them(rig: SingleRig, fau
     assert message in (await rig.report()).problems[0]
     (problem,) = rig.broker.metrics.storage.problems.current()
     assert problem.kind == "queue" and f"group {GROUP} on topic {TOPIC}" in problem.message
-    (dead,) = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.FAILED)
+    (dead,) = await rig.broker.queues.jobs(GROUP, TOPIC, "failed")
     assert (dead.record.value, dead.error, await rig.values()) == (b"a", "bad", [])
     await rig.configure(errors_deadletterqueue_topic_name="*")
     await asyncio.sleep(6)
@@ -179,7 +179,7 @@ async def test_dead_jobs_go_with_their_letters_or_when_cancelled(rig: Rig) -> No
     await rig.ack(*(jobs := await rig.take(9)), outcome=Outcome.REJECT)
     await rig.broker.trim(TopicPartition(DEAD, 0), 1)
     await rig.broker.queues.cancel(GROUP, TOPIC, [jobs[1].id])
-    assert [job.id for job in await rig.broker.queues.jobs(GROUP, TOPIC, JobState.FAILED)] == [jobs[2].id]
+    assert [job.id for job in await rig.broker.queues.jobs(GROUP, TOPIC, "failed")] == [jobs[2].id]
     assert len(await rig.read()) == 2
     await rig.broker.drop_topic(DEAD)
     await asyncio.sleep(12)

@@ -17,7 +17,7 @@ from logmq.records.batches import Compression
 from logmq.records.job_headers import DEDUP_ID, DELAY, DUE, read_job_headers
 from logmq.records.records import BatchRecord, decode, encode
 from logmq.storage.engine import Append
-from logmq.wire.jobs import JobId, JobState, Outcome
+from logmq.wire.jobs import JobId, Outcome
 
 PARTITION = TopicPartition(TOPIC, 0)
 MALFORMED = [
@@ -84,7 +84,7 @@ async def test_a_stored_malformed_due_time_makes_a_dead_letter(rig: Rig) -> None
     await rig.broker.records.append([Append(PARTITION, data, (0,), (0,), 2)])
     assert await rig.values() == [b"b"]
     await asyncio.sleep(1)
-    (dead,) = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.FAILED)
+    (dead,) = await rig.broker.queues.jobs(GROUP, TOPIC, "failed")
     assert dead.error.startswith("header logmq-job-due cannot be 'soon'")
 
 
@@ -173,12 +173,10 @@ def short_read_ahead(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("short_read_ahead")
 @pytest.mark.parametrize(
     ("states", "left"),
-    [([JobState.READY], (0, 2)), ([JobState.DELAYED], (20, 0)), ([JobState.READY, JobState.DELAYED], (0, 0))],
+    [(["ready"], (0, 2)), (["delayed", "waiting"], (20, 0)), (["ready", "delayed", "waiting"], (0, 0))],
 )
 @on_one_broker
-async def test_cancelling_all_includes_the_unread_backlog(
-    rig: Rig, states: list[JobState], left: tuple[int, int]
-) -> None:
+async def test_cancelling_all_includes_the_unread_backlog(rig: Rig, states: list[str], left: tuple[int, int]) -> None:
     """Jobs that the queue has not read yet are cancelled, too, if they are in these states."""
     await rig.create()
     for number in range(22):
@@ -195,7 +193,7 @@ async def test_the_last_error_of_a_job_survives_a_restart(rig: Rig) -> None:
     await rig.send(b"a")
     await rig.ack(*await rig.take(), outcome=Outcome.RETRY, duration_ms=600_000, reason="timeout")
     await rig.restart(crash=True)
-    (delayed,) = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.DELAYED)
+    (delayed,) = await rig.broker.queues.jobs(GROUP, TOPIC, "delayed")
     assert delayed.error == "timeout"
 
 
@@ -208,21 +206,19 @@ async def test_lists_show_each_state(rig: Rig) -> None:
     failed, running = await rig.take(2, partitions=[0])
     await rig.ack(failed, outcome=Outcome.RETRY, duration_ms=60_000, reason="timeout")
     now_ms, jobs = rig.clock.now_ms(), rig.broker.queues.jobs
-    (delayed,) = await jobs(GROUP, TOPIC, JobState.DELAYED)
+    (delayed,) = await jobs(GROUP, TOPIC, "delayed")
     assert (delayed.attempts, delayed.error, delayed.time_ms) == (1, "timeout", pytest.approx(now_ms + 60_000, abs=50))
-    (held,) = await jobs(GROUP, TOPIC, JobState.RUNNING)
+    (held,) = await jobs(GROUP, TOPIC, "running")
     assert (held.id, held.worker, held.lock_expires_ms) == (running.id, "w", pytest.approx(now_ms + 30_000, abs=50))
-    (first,) = await jobs(GROUP, TOPIC, JobState.READY, None, 1)
-    assert [one.record.value for one in [first, *await jobs(GROUP, TOPIC, JobState.READY, first.id)]] == [b"a", b"b"]
+    (first,) = await jobs(GROUP, TOPIC, "ready", None, 1)
+    assert [one.record.value for one in [first, *await jobs(GROUP, TOPIC, "ready", first.id)]] == [b"a", b"b"]
     assert await rig.broker.queues.retry(GROUP, TOPIC, [failed.id]) == 1
     assert [(job.value, job.attempt) for job in await rig.take(partitions=[0])] == [(b"failed", 2)]
 
 
-@pytest.mark.parametrize(("state", "left"), [(JobState.DELAYED, (1, 0, 0, 0)), (JobState.READY, (0, 1, 0, 0))])
+@pytest.mark.parametrize(("state", "left"), [("delayed", (1, 0, 0, 0)), ("ready", (0, 1, 0, 0))])
 @on_one_broker
-async def test_a_job_that_has_become_due_is_cancelled_as_ready(
-    rig: Rig, state: JobState, left: tuple[int, ...]
-) -> None:
+async def test_a_job_that_has_become_due_is_cancelled_as_ready(rig: Rig, state: str, left: tuple[int, ...]) -> None:
     """Also after a restart, although the log does not record that it became due."""
     await rig.create()
     await rig.broker.queues.open(GROUP, TOPIC)

@@ -10,7 +10,7 @@ from logmq.errors import LockLost, Throttled
 from logmq.model import TopicPartition
 from logmq.protocols.jobs import give_back, returns_of
 from logmq.storage.local.names import log_name
-from logmq.wire.jobs import Ack, JobState, Outcome, Prefetch, TakeRequest, WorkerProfile
+from logmq.wire.jobs import Ack, Outcome, Prefetch, TakeRequest, WorkerProfile
 
 LOCK_S = 60
 with_reloads = pytest.mark.parametrize("source", ["memory", "log", "snapshot"])
@@ -173,7 +173,7 @@ async def test_one_acknowledgement_retries_jobs_of_interleaved_locks(rig: Rig) -
 @on_one_broker
 async def test_a_cancelled_job_in_the_middle_lets_none_overtake(rig: Rig, source: str, outcome: Outcome | None) -> None:
     jobs = await hold_four(rig)
-    await rig.broker.queues.cancel(GROUP, TOPIC, [jobs[1].id], [JobState.RUNNING])
+    await rig.broker.queues.cancel(GROUP, TOPIC, [jobs[1].id], ["running"])
     await end(rig, jobs[1], outcome)
     await reload(rig, source)
 
@@ -184,7 +184,7 @@ async def test_a_cancelled_job_in_the_middle_lets_none_overtake(rig: Rig, source
 @on_one_broker
 async def test_a_job_that_was_cancelled_too_late_repeats_no_followers(rig: Rig) -> None:
     jobs = await hold_four(rig)
-    await rig.broker.queues.cancel(GROUP, TOPIC, [jobs[2].id], [JobState.RUNNING])
+    await rig.broker.queues.cancel(GROUP, TOPIC, [jobs[2].id], ["running"])
     await rig.ack(*jobs)
     assert offsets(await finish(rig)) == [4, 5]
 
@@ -265,7 +265,7 @@ async def test_a_follower_whose_message_is_only_in_a_dead_letter_waits_for_its_t
 async def test_cancelling_the_ready_jobs_waits_for_prefetched_ones(rig: Rig, source: str) -> None:
     jobs = await hold_four(rig)
     await reload(rig, source)
-    cancelling = asyncio.create_task(rig.broker.queues.cancel(GROUP, TOPIC, None, [JobState.READY]))
+    cancelling = asyncio.create_task(rig.broker.queues.cancel(GROUP, TOPIC, None, ["ready"]))
     await asyncio.sleep(1)
     await rig.ack(jobs[1], outcome=Outcome.RETURN)
     assert await cancelling == 5

@@ -6,7 +6,7 @@ import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_both_engines, on_one_broker
 from tests.unit.broker.queues.test_gate import call, numbers, prepare, run_all
 
-from logmq.wire.jobs import JobId, JobState, Outcome
+from logmq.wire.jobs import JobId, Outcome
 
 
 async def fail_first_two(rig: Rig, delay_ms: int = 60_000) -> None:
@@ -24,7 +24,7 @@ async def test_the_next_jobs_run_during_the_back_off(rig: Rig) -> None:
 @on_one_broker
 async def test_the_failed_job_is_shown_as_backing_off_and_not_as_waiting_for_its_key(rig: Rig) -> None:
     await fail_first_two(rig)
-    first, *_ = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.DELAYED)
+    first, *_ = await rig.broker.queues.jobs(GROUP, TOPIC, "delayed")
     assert (first.id, first.attempts, first.error, first.waits_for) == (JobId(0, 0), 1, "bad row", "")
     report, _ = sorted(await rig.broker.queues.reports(GROUP), key=lambda one: one.topic != TOPIC)
     assert (report.delayed, report.waiting, report.next_due_ms) == (8, 6, first.time_ms)

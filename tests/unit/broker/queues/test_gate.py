@@ -231,7 +231,7 @@ async def test_jobs_that_vanish_free_their_keys_and_fail_their_children(
     assert await run_all(rig) == [[2]]
     if action != "purge":  # then the wait for a missing parent begins again
         await asyncio.sleep(600)
-    (child,) = await queues.jobs(GROUP, TOPIC, JobState.FAILED)
+    (child,) = await queues.jobs(GROUP, TOPIC, "failed")
     assert child.error.startswith(f"its parent {uuid(1)}")
 
 

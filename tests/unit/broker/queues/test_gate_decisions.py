@@ -354,7 +354,7 @@ async def test_a_job_names_the_outbox_that_keeps_it_waiting_for_a_missing_parent
 
     await rig.broker.outboxes.forget(GROUP, "old")
     await asyncio.sleep(5)
-    (failed,) = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.FAILED)
+    (failed,) = await rig.broker.queues.jobs(GROUP, TOPIC, "failed")
     assert "was not found" in failed.error
 
 

@@ -24,7 +24,7 @@ from logmq.records.batches import Compression
 from logmq.records.records import BatchRecord, encode
 from logmq.storage.engine import Append
 from logmq.wire.job_records import new_uuid
-from logmq.wire.jobs import Ack, JobId, JobState, Outcome
+from logmq.wire.jobs import Ack, JobId, Outcome
 
 CHILDREN = "children"
 RESULTS = results_topic(GROUP, TOPIC)
@@ -306,7 +306,7 @@ async def test_a_late_copy_does_not_hide_a_newer_end(rig: Rig) -> None:
     assert copies
     assert not any(map(stored_end_of, copies))
 
-    await rig.broker.queues.retry(GROUP, TOPIC, None, [JobState.FAILED])
+    await rig.broker.queues.retry(GROUP, TOPIC, None, ["failed"])
     await rig.ack(*await rig.take(), outcome=Outcome.REJECT, reason="again")
     await asyncio.sleep(1)
     await append(rig, RESULTS, copies[-1])

@@ -17,7 +17,7 @@ from logmq.broker.queues.state.job_list import JobList
 from logmq.records import records
 from logmq.records.batches import HEADER_SIZE, header_at
 from logmq.records.records import BatchRecord
-from logmq.wire.jobs import JobState, Outcome
+from logmq.wire.jobs import Outcome
 
 COUNT = 10_000
 KEY_COUNT = 10
@@ -84,7 +84,7 @@ async def test_retrying_a_dead_job_does_not_wait_for_the_backlog(rig: Rig, is_na
     intake._following.cancel()  # so only the request could read
     await rig.send(*keyed(100))
 
-    ids, states = ([job.id], [JobState.DELAYED, JobState.FAILED]) if is_named else (None, [JobState.FAILED])
+    ids, states = ([job.id], ["delayed", "waiting", "failed"]) if is_named else (None, ["failed"])
     assert await rig.broker.queues.retry(GROUP, TOPIC, ids, states) == 1
     assert jobs_of(rig).cursor == 1
     assert [one.id for one in await rig.take()] == [job.id]

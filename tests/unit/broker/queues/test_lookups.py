@@ -93,7 +93,7 @@ async def test_a_child_runs_after_its_failed_parent_was_retried_in_a_restarted_q
     await asyncio.sleep(2)
 
     await lock_of_moves(rig).acquire()
-    assert await rig.broker.queues.retry(GROUP, TOPIC, [FIRST, JobId(0, 1)], [JobState.FAILED]) == 2
+    assert await rig.broker.queues.retry(GROUP, TOPIC, [FIRST, JobId(0, 1)], ["failed"]) == 2
     await rig.broker.queues.reports(GROUP)
     await rig.ack(await take(rig))
     assert await rig.values(wait_ms=1000) == [call(2)]

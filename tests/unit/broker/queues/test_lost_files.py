@@ -9,7 +9,7 @@ from tests.unit.broker.queues.rig import DEAD, GROUP, TOPIC, Job, Rig, SingleRig
 from logmq.errors import JobFinished, LockLost, UnknownJob
 from logmq.model import QUEUES_TOPIC, Format, TopicPartition
 from logmq.storage.local.names import META, log_name
-from logmq.wire.jobs import JobId, JobState, Outcome
+from logmq.wire.jobs import JobId, Outcome
 
 PARTITION = TopicPartition(TOPIC, 0)
 Files = Mapping[str, bytes]
@@ -244,7 +244,7 @@ async def test_cancelling_all_jobs_includes_those_of_a_missing_segment(
     await rig.restart_on(without(files, name))
     await work(rig)
 
-    assert await rig.broker.queues.cancel(GROUP, TOPIC, None, [JobState.READY, JobState.DELAYED]) == 2
+    assert await rig.broker.queues.cancel(GROUP, TOPIC, None, ["ready", "delayed", "waiting"]) == 2
     await rig.restart_on(await rig.files() | {name: files[name]})
     assert await work(rig) == []
 
@@ -320,7 +320,7 @@ async def test_only_its_own_letter_stands_in_for_a_job(rig: SingleRig, kept: str
     assert f"dead letters are missing from {DEAD}" in await problems(rig)
     await bury(rig, b"second")
     await rig.restart(crash=True)
-    dead = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.FAILED)
+    dead = await rig.broker.queues.jobs(GROUP, TOPIC, "failed")
     assert [job.record and job.record.value for job in dead] == [None, b"second"]
     assert await rig.broker.queues.retry(GROUP, TOPIC, None) == 2
     assert await work(rig) == [b"second"]

@@ -20,10 +20,10 @@ from logmq.model import Format, TopicPartition
 from logmq.records.batches import with_producer
 from logmq.records.records import BatchRecord, encode
 from logmq.storage.engine import Append, ProducerBatch, Role
-from logmq.wire.jobs import JobId, JobState, Outcome
+from logmq.wire.jobs import JobId, Outcome
 
 PARTITION = TopicPartition(TOPIC, 0)
-WAITING = [JobState.READY, JobState.DELAYED]
+WAITING = ["ready", "delayed", "waiting"]
 
 
 async def begin(rig: Rig, name: str, count: int = 1) -> tuple[int, int]:
@@ -44,7 +44,7 @@ async def end(rig: Rig, name: str, producer: tuple[int, int], *, commit: bool) -
     await rig.broker.transactions.end(name, producer, commit=commit)
 
 
-async def listed(rig: Rig, state: JobState) -> list[bytes | None]:
+async def listed(rig: Rig, state: str) -> list[bytes | None]:
     return [job.record and job.record.value for job in await rig.broker.queues.jobs(GROUP, TOPIC, state)]
 
 
@@ -60,7 +60,7 @@ async def test_jobs_behind_an_open_transaction_are_counted_and_listed(rig: Rig) 
     await end(rig, "aborted", aborted, commit=False)
     assert await rig.take() == []
     assert await rig.counts() == (2, 1, 0, 0)
-    assert [await listed(rig, state) for state in WAITING] == [[b"plain", b"committed"], [b"later"]]
+    assert [await listed(rig, state) for state in ("ready", "delayed")] == [[b"plain", b"committed"], [b"later"]]
     await asyncio.sleep(60)
     assert await rig.counts() == (3, 0, 0, 0)
     await end(rig, "open", oldest, commit=True)
@@ -86,7 +86,7 @@ async def test_a_job_behind_an_open_transaction_can_be_cancelled(
     for offset, error in ((0, WrongJobState), (1, JobFinished), (3, UnknownJob)):
         with pytest.raises(error):
             await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, offset)])
-    assert (await rig.take(), await listed(rig, JobState.READY)) == ([], [b"kept"])
+    assert (await rig.take(), await listed(rig, "ready")) == ([], [b"kept"])
     await end(rig, "open", producer, commit=True)
     assert await rig.values() == [b"open", b"kept"]
 

@@ -35,7 +35,7 @@ from logmq.records.compression import compress
 from logmq.records.job_headers import PRIORITY, priorities_in, read_job_headers
 from logmq.records.records import BatchRecord, encode
 from logmq.storage.engine import Append
-from logmq.wire.jobs import JobId, JobState, Outcome, TakeRequest
+from logmq.wire.jobs import JobId, Outcome, TakeRequest
 
 USUAL = b"usual".ljust(600)
 
@@ -208,7 +208,7 @@ async def test_skipped_jobs_can_be_cancelled_purged_and_read_again(rig: Rig) -> 
     assert await queues.cancel(GROUP, TOPIC, [urgent.id]) == 1
     assert jobs_of(rig).ready.count < 100
     assert await queues.cancel(GROUP, TOPIC, [JobId(0, 150)]) == 1
-    assert await queues.cancel(GROUP, TOPIC, None, [JobState.READY, JobState.DELAYED]) == 299
+    assert await queues.cancel(GROUP, TOPIC, None, ["ready", "delayed", "waiting"]) == 299
     assert await drain(rig) == []
     await queues.seek(GROUP, TOPIC, {0: 5})
     assert await drain(rig) == [300, *range(5, 300)]
@@ -427,14 +427,14 @@ class Model:
 
     async def purge(self) -> None:
         queues = self.rig.broker.queues
-        await queues.cancel(GROUP, TOPIC, None, [JobState.READY, JobState.DELAYED])
-        self.ready, self.parked = set(), {job.id.offset for job in await queues.jobs(GROUP, TOPIC, JobState.FAILED)}
+        await queues.cancel(GROUP, TOPIC, None, ["ready", "delayed", "waiting"])
+        self.ready, self.parked = set(), {job.id.offset for job in await queues.jobs(GROUP, TOPIC, "failed")}
 
     async def restart(self) -> None:
         await self.rig.restart()
 
     async def check(self) -> None:
-        listed = await self.rig.broker.queues.jobs(GROUP, TOPIC, JobState.READY, count_max=1000)
+        listed = await self.rig.broker.queues.jobs(GROUP, TOPIC, "ready", count_max=1000)
         assert [job.id.offset for job in listed] == sorted(self.ready)
         jobs, unfinished = jobs_of(self.rig), {*self.ready, *self.parked, *[job.id.offset for job in self.running]}
         assert jobs.ready.offsets_in(0, NEVER, 3) == sorted(self.ready)[:3]
@@ -506,7 +506,7 @@ async def test_delayed_jobs_and_duplicates_in_a_backlog_are_not_counted_as_ready
         await rig.send(USUAL * 30, priority=-10, dedup_id="a")
     assert await rig.counts() == (301, 1, 0, 0)
     assert jobs_of(rig).ready.count < 100
-    assert await rig.broker.queues.retry(GROUP, TOPIC, None, [JobState.DELAYED]) == 1
+    assert await rig.broker.queues.retry(GROUP, TOPIC, None, ["delayed", "waiting"]) == 1
     assert await drain(rig) == list(range(302))
 
 
@@ -518,7 +518,7 @@ async def test_a_backlog_is_listed_while_it_stays_on_disk(rig: Rig) -> None:
     await send_backlog(rig, priority=-10, delay="1h")
     await send_backlog(rig)
     listed: list[JobId] = []
-    while page := await rig.broker.queues.jobs(GROUP, TOPIC, JobState.READY, max(listed, default=None), 70):
+    while page := await rig.broker.queues.jobs(GROUP, TOPIC, "ready", max(listed, default=None), 70):
         listed += [job.id for job in page]
     assert [id.offset for id in listed] == [*range(301), *range(601, 901)]
     assert jobs_of(rig).ready.count < 100
@@ -531,10 +531,10 @@ async def test_cancelling_the_delayed_jobs_leaves_the_others_on_disk(rig: Rig, m
     await rig.create()
     await rig.ack(await skip_backlog(rig))
     await rig.send(USUAL, priority=-10, delay="1h")
-    assert await rig.broker.queues.cancel(GROUP, TOPIC, None, [JobState.DELAYED]) == 1
+    assert await rig.broker.queues.cancel(GROUP, TOPIC, None, ["delayed", "waiting"]) == 1
     assert jobs_of(rig).ready.count < 100
     await send_backlog(rig, priority=-10, delay="1h")
-    assert await rig.broker.queues.cancel(GROUP, TOPIC, None, [JobState.DELAYED]) == 300
+    assert await rig.broker.queues.cancel(GROUP, TOPIC, None, ["delayed", "waiting"]) == 300
 
 
 @pytest.mark.usefixtures("short_read_ahead")
@@ -543,7 +543,7 @@ async def test_all_delayed_jobs_of_a_backlog_can_be_run_now(rig: Rig) -> None:
     await rig.create()
     await rig.ack(await skip_backlog(rig))
     await send_backlog(rig, priority=-10, delay="1h")
-    assert await rig.broker.queues.retry(GROUP, TOPIC, None, [JobState.DELAYED]) == 300
+    assert await rig.broker.queues.retry(GROUP, TOPIC, None, ["delayed", "waiting"]) == 300
 
 
 @on_one_broker

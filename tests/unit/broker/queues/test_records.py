@@ -29,7 +29,11 @@ from logmq.errors import Damaged, UnknownJob
 from logmq.model import TopicPartition
 from logmq.storage.local.names import log_name
 from logmq.wire.job_records import new_uuid
-from logmq.wire.jobs import NOT_RUNNING, OTHER_TASKS, JobId, JobReport, JobState, Outcome
+from logmq.wire.job_state import (
+    COUNTED_STATES,
+    DROPPED_STATES,
+)
+from logmq.wire.jobs import OTHER_TASKS, JobId, JobReport, JobState, Outcome
 
 RESULTS = results_topic(GROUP, TOPIC)
 
@@ -91,11 +95,11 @@ async def test_every_way_to_end_has_a_record(rig: Rig, pause_s: int) -> None:
     first, second, third = await rig.take(3)
     await rig.ack(first)
     await rig.ack(second, outcome=Outcome.REJECT, reason="no")
-    await rig.broker.queues.cancel(GROUP, TOPIC, [third.id], list(JobState))
+    await rig.broker.queues.cancel(GROUP, TOPIC, [third.id], COUNTED_STATES)
     await rig.ack(third, json=b"1")
     original, duplicate = await enqueue(rig, 2, dedup_id="same")
     (delayed,) = await enqueue(rig, delay="1h")
-    assert await rig.broker.queues.cancel(GROUP, TOPIC, None, NOT_RUNNING) == 2
+    assert await rig.broker.queues.cancel(GROUP, TOPIC, None, DROPPED_STATES) == 2
     await asyncio.sleep(pause_s)
 
     jobs = [await find(rig, uuid) for uuid in (done, failed, stopped, duplicate, original, delayed)]
@@ -331,7 +335,7 @@ async def test_a_dead_job_whose_message_was_deleted_keeps_its_uuid_when_it_ends(
 
     await rig.broker.queues.retry(GROUP, TOPIC, [retried.id])
     await rig.ack(*await rig.take(), json=b"7")
-    await rig.broker.queues.cancel(GROUP, TOPIC, [job.id for job in cancelled], NOT_RUNNING)
+    await rig.broker.queues.cancel(GROUP, TOPIC, [job.id for job in cancelled], DROPPED_STATES)
     await asyncio.sleep(pause_s)
     for _ in range(2):
         found = [await find(rig, uuid) for uuid in uuids]
@@ -350,7 +354,7 @@ async def test_a_long_backlog_is_cancelled_without_being_read(rig: Rig, monkeypa
     for count, is_recorded in [(5, True), (6, False)]:
         await enqueue(rig, count - 1)
         last = JobId(0, await rig.send(b"last"))
-        assert await rig.broker.queues.cancel(GROUP, TOPIC, None, NOT_RUNNING) == count
+        assert await rig.broker.queues.cancel(GROUP, TOPIC, None, DROPPED_STATES) == count
         job = await rig.broker.queues.job(GROUP, TOPIC, last)
         assert (job.state, job.ended is not None) == (None, is_recorded)
 
@@ -362,7 +366,7 @@ async def test_damaged_records_hide_no_job_that_the_queue_knows(rig: SingleRig) 
     first, second = await rig.take(2)
     await rig.ack(first, json=b"7")
     await rig.ack(second, outcome=Outcome.REJECT, reason="no")
-    await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, 2)], NOT_RUNNING)
+    await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, 2)], DROPPED_STATES)
     await asyncio.sleep(2)
     await rig.restart()
     rig.disk.flip(log_name(TopicPartition(RESULTS, 0), 0), 150, 0)

@@ -11,7 +11,7 @@ from logmq.broker.producing.contents import Content
 from logmq.broker.queues.storing.stored_ends import Enqueued
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.model import TopicPartition
-from logmq.wire.jobs import JobId, JobReceipt, JobReport, JobState, Outcome, Run, RunOutcome, RunReport
+from logmq.wire.jobs import JobId, JobReceipt, JobReport, Outcome, Run, RunOutcome, RunReport
 
 WORKER_NOW_MS = 50_000
 
@@ -162,7 +162,7 @@ async def test_reports_about_other_jobs_are_ignored(rig: Rig) -> None:
     running, dead, cancelled, acknowledged = await take_tasks(rig, 1, 2, 3, 4)
     await rig.send(json.dumps({"task": "mail", "id": uuid_of(5)}).encode())
     (native,) = await rig.take()
-    await rig.broker.queues.cancel(GROUP, TOPIC, [cancelled.id], [JobState.RUNNING])
+    await rig.broker.queues.cancel(GROUP, TOPIC, [cancelled.id], ["running"])
     await rig.ack(dead, outcome=Outcome.REJECT)
     await rig.ack(cancelled, acknowledged, native)
     await asyncio.sleep(2)

@@ -18,7 +18,10 @@ from logmq.broker.queues.core import capacity, progress
 from logmq.errors import DiskFull, LockLost, Throttled, Unavailable
 from logmq.model import QUEUES_TOPIC
 from logmq.storage.engine import Append
-from logmq.wire.jobs import JobState, Outcome, TakeRequest
+from logmq.wire.job_state import (
+    COUNTED_STATES,
+)
+from logmq.wire.jobs import Outcome, TakeRequest
 
 
 @on_both_engines
@@ -44,7 +47,7 @@ async def test_a_cancelled_job_is_not_retried_after_its_broker_and_worker_crash(
     await rig.create()
     await rig.send(b"a")
     (job,) = await rig.take()
-    await rig.broker.queues.cancel(GROUP, TOPIC, [job.id], list(JobState))
+    await rig.broker.queues.cancel(GROUP, TOPIC, [job.id], COUNTED_STATES)
     await rig.restart(crash=True)
     await asyncio.sleep(60)
     found = await rig.broker.queues.job(GROUP, TOPIC, job.id)
@@ -58,7 +61,7 @@ async def test_the_run_in_which_a_job_is_cancelled_counts_once(rig: Rig, ending:
     await rig.configure(queue_job_records="true")
     await rig.send(b"a")
     (job,) = await rig.take()
-    await rig.broker.queues.cancel(GROUP, TOPIC, [job.id], list(JobState))
+    await rig.broker.queues.cancel(GROUP, TOPIC, [job.id], COUNTED_STATES)
     await rig.ack(job, outcome=Outcome.RETURN, **ending)
 
     ended = (await rig.broker.queues.job(GROUP, TOPIC, job.id)).ended
@@ -111,7 +114,7 @@ async def test_progress_shares_a_memory_limit_which_spares_modest_queues(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def shown(group: str) -> list[bytes]:
-        jobs = await rig.broker.queues.jobs(group, TOPIC, JobState.RUNNING)
+        jobs = await rig.broker.queues.jobs(group, TOPIC, "running")
         return [job.progress for job in jobs if job.progress is not None]
 
     monkeypatch.setattr(progress, "JOB_PROGRESS_TOTAL_SIZE_MAX", 50_000)
@@ -181,7 +184,7 @@ async def test_a_snapshot_has_the_cancellations_and_the_results_that_were_not_mo
     done, cancelled = await rig.take(2)
     rig.faults.refusals = 1_000
     await rig.ack(done, json=b"1")
-    await rig.broker.queues.cancel(GROUP, TOPIC, [cancelled.id], list(JobState))
+    await rig.broker.queues.cancel(GROUP, TOPIC, [cancelled.id], COUNTED_STATES)
     await restart_from_snapshot(rig)
     assert (await rig.broker.queues.job(GROUP, TOPIC, done.id)).result == b"1"
     assert (await rig.broker.queues.job(GROUP, TOPIC, cancelled.id)).is_cancelled

@@ -23,7 +23,7 @@ from logmq.broker.queues.storing.state_log import StateLog
 from logmq.broker.queues.tools import changing
 from logmq.limits import MIB
 from logmq.model import QUEUES_TOPIC, TopicPartition
-from logmq.wire.jobs import JobState, Outcome
+from logmq.wire.jobs import Outcome
 
 COUNT = 400
 
@@ -83,7 +83,7 @@ async def test_an_ordered_queue_moves_few_jobs_at_a_time(rig: Rig, monkeypatch: 
     assert await rig.counts() == (COUNT - 1, 0, 1, 0)
     await rig.configure(queue_key_order=True)
     assert await rig.values(2) == [b"0"]
-    assert await rig.broker.queues.cancel(GROUP, TOPIC, None, [JobState.READY, JobState.DELAYED]) == COUNT - 2
+    assert await rig.broker.queues.cancel(GROUP, TOPIC, None, ["ready", "delayed", "waiting"]) == COUNT - 2
     assert max(moves.values()) < COUNT // 8
 
 

@@ -13,7 +13,7 @@ from logmq.model import TopicPartition
 from logmq.records.batches import LOG_APPEND_TIME, Compression, header_at
 from logmq.records.compression import compress
 from logmq.records.records import MalformedRecord, batch_of, decode, encode_fields
-from logmq.wire.jobs import JobState, Outcome
+from logmq.wire.jobs import Outcome
 
 YEAR_10000_MS = 253_402_300_800_000
 
@@ -59,11 +59,11 @@ async def test_a_malformed_record_becomes_a_dead_letter(rig: Rig, name: str, cou
     await rig.configure(queue_key_order=is_ordered)
     assert await rig.take() == []
     await produce(rig, batch(record(0), MALFORMED[name], record(2), compression=Compression(count == 1)))
-    listed = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.READY)
+    listed = await rig.broker.queues.jobs(GROUP, TOPIC, "ready")
     assert [job.id.offset for job in listed if job.record] == [0, 2]
     assert [job.id.offset for _ in range(3) for job in await rig.take(count)] == [0, 2]
     await rig.restart()
-    (dead,) = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.FAILED)
+    (dead,) = await rig.broker.queues.jobs(GROUP, TOPIC, "failed")
     assert (dead.id.offset, await rig.counts()) == (1, (0, 0, 2, 1))
     assert dead.error.startswith("the message cannot be decoded: ")
 
@@ -107,7 +107,7 @@ async def test_a_batch_that_cannot_be_decompressed_becomes_one_dead_letter(rig: 
     body = b"not gzip" * 1000  # a small one is refused
     await produce(rig, batch_of(body=body, last_offset_delta=2, record_count=3, **header))
     assert await rig.take() == []
-    (dead,) = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.FAILED)
+    (dead,) = await rig.broker.queues.jobs(GROUP, TOPIC, "failed")
     assert "from offset 0 to 3 cannot be decoded" in dead.error
 
 
@@ -121,9 +121,9 @@ async def test_extreme_times_null_values_and_binary_headers_are_jobs(rig: Rig) -
         await produce(rig, batch(record(0, headers=(("logmq-job-due", due),))))
     jobs = await rig.take(9)
     await rig.ack(*jobs, outcome=Outcome.REJECT)
-    assert len(await rig.broker.queues.jobs(GROUP, TOPIC, JobState.FAILED)) == 4
-    await rig.broker.queues.retry(GROUP, TOPIC, None, [JobState.FAILED])
-    listed = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.READY)
+    assert len(await rig.broker.queues.jobs(GROUP, TOPIC, "failed")) == 4
+    await rig.broker.queues.retry(GROUP, TOPIC, None, ["failed"])
+    listed = await rig.broker.queues.jobs(GROUP, TOPIC, "ready")
     assert [job.record for job in listed] == [job.record for job in jobs]
     assert (await rig.report()).next_due_ms == YEAR_10000_MS - 1
 

@@ -32,7 +32,7 @@ from logmq.errors import (
     UnknownTopic,
 )
 from logmq.model import OFFSETS_TOPIC, Format, TopicPartition
-from logmq.wire.jobs import Ack, JobState, Outcome, TakeRequest
+from logmq.wire.jobs import Ack, Outcome, TakeRequest
 
 
 @pytest.mark.parametrize("format", Format)
@@ -289,7 +289,7 @@ async def test_one_request_can_stand_for_several_workers(rig: Rig) -> None:
     await rig.send(b"c", partition=1)
     jobs = await rig.take(4, workers=["w0", "w1", "w2", "w3"])
     await rig.restart()
-    running = await rig.broker.queues.jobs(GROUP, TOPIC, JobState.RUNNING)
+    running = await rig.broker.queues.jobs(GROUP, TOPIC, "running")
     holders = {one.id: one.worker for one in running}
     assert [holders[job.id] for job in jobs] == ["w0", "w1", "w2"]
     acks = [Ack(TOPIC, 0, [offset], Outcome.DONE) for offset in (0, 1)]
@@ -480,9 +480,10 @@ async def test_offsets_can_be_set_while_nobody_works(rig: Rig) -> None:
     await rig.ack(*jobs)
     await rig.broker.queues.seek(GROUP, TOPIC, {0: 1})
     await rig.restart(crash=True)
-    assert [
-        job.value for job in await rig.broker.queues.jobs(GROUP, TOPIC, JobState.READY) for job in [job.record]
-    ] == [b"b", b"d"]
+    assert [job.value for job in await rig.broker.queues.jobs(GROUP, TOPIC, "ready") for job in [job.record]] == [
+        b"b",
+        b"d",
+    ]
     assert (await rig.report()).problems == []
     await rig.broker.queues.delete(GROUP)
     await rig.restart(crash=True)

@@ -18,7 +18,10 @@ from logmq.records import job_headers
 from logmq.records.records import BatchRecord, encode
 from logmq.security.rule_filter import EVERY_RULE
 from logmq.wire.job_messages import DELIVERY
-from logmq.wire.jobs import Ack, JobId, JobState, Outcome, TakeRequest, WorkerProfile
+from logmq.wire.job_state import (
+    COUNTED_STATES,
+)
+from logmq.wire.jobs import Ack, JobId, Outcome, TakeRequest, WorkerProfile
 
 VALUES = [b"%d" % number for number in range(8)]
 
@@ -177,7 +180,7 @@ async def test_one_job_that_is_cancelled_or_finished_does_not_affect_the_others(
     await send(staged, *VALUES[:4])
     worker = await Worker(staged.session()).start(4)
     first, second, third, fourth = with_results(worker, b"1", b"2", b"3", b"4")
-    await staged.broker.queues.cancel("g", "t", [JobId(0, 0)], list(JobState))
+    await staged.broker.queues.cancel("g", "t", [JobId(0, 0)], COUNTED_STATES)
     assert (await worker.ask(first, second, limit=4)).refusals == [None, None]
 
     refusals = (await worker.ask(replace(second, json=b"9"), third, fourth, limit=4)).refusals

@@ -13,6 +13,7 @@ from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.changes import RequestsAnswered
 from logmq.broker.queues.storing.state_log import StateLog
 from logmq.broker.queues.tools import changing, duplicates
+from logmq.broker.queues.tools.changing import JobChoice
 from logmq.broker.queues.tools.overtaking import check_not_overtaken
 from logmq.broker.queues.tools.tree_retries import retry_tree
 from logmq.errors import (
@@ -20,7 +21,10 @@ from logmq.errors import (
     JobFinished,
     NotCoordinator,
 )
-from logmq.wire.jobs import Cancellations, JobId, JobState
+from logmq.wire.job_state import (
+    held_as,
+)
+from logmq.wire.jobs import Cancellations
 
 
 class JobChanges:
@@ -39,46 +43,40 @@ class JobChanges:
         self,
         group: str,
         topic: str,
-        ids: list[JobId] | None,
-        states: Collection[JobState],
-        request_id: str,
+        choice: JobChoice,
         *,
-        skips_others: bool = False,
+        request_id: str = "",
         other_topics: Collection[str] = (),
         is_fresh: bool = False,
-        are_waiting: bool | None = None,
         is_out_of_order: bool = False,
     ) -> int:
-        """Make dead or delayed jobs ready now, and return how many there were.
+        """Let the chosen jobs be due now, and return how many there were.
 
         The id of a duplicate stands for its original. `Queues.retry` explains the arguments.
         """
         served = self._directory.find(group, topic)
 
         async def change() -> int:
-            if JobState.FAILED in states and not is_out_of_order:
-                await check_not_overtaken(served, ids)
+            if "failed" in choice.states and not is_out_of_order:
+                await check_not_overtaken(served, choice.ids)
             try:
-                return await self._retry(served, ids, states, skips_others, is_fresh, are_waiting)
+                return await self._retry(served, choice, is_fresh=is_fresh)
             except JobFinished:
-                queues = self._directory.group(group).gate.queues()
-                target, originals = await duplicates.jobs_to_retry(queues, served, ids or [], states, other_topics)
-                return await self._retry(target, originals, states, skips_others, is_fresh)
+                target, originals = await duplicates.jobs_to_retry(
+                    self._queues_of(group), served, choice.ids or [], held_as(choice.states), other_topics
+                )
+                return await self._retry(target, choice._replace(ids=originals), is_fresh=is_fresh)
 
         return await self._once(served, request_id, change)
 
-    async def _retry(
-        self,
-        served: ServedQueue,
-        ids: list[JobId] | None,
-        states: Collection[JobState],
-        skips_others: bool,
-        is_fresh: bool,
-        are_waiting: bool | None = None,
-    ) -> int:
-        """The dead letters are held first, as they may have to stand in for their jobs."""
-        async with self._holding_letters([served] if JobState.FAILED in states else []):
-            return await changing.retry(served, ids, states, skips_others, is_fresh=is_fresh, are_waiting=are_waiting)
+    def _queues_of(self, group: str) -> list[ServedQueue]:
+        """The open queues of a group."""
+        return self._directory.group(group).gate.queues()
+
+    async def _retry(self, served: ServedQueue, choice: JobChoice, *, is_fresh: bool) -> int:
+        """Retry jobs of one queue. Its dead letters are held first, as they may have to stand in for their jobs."""
+        async with self._holding_letters([served] if "failed" in choice.states else []):
+            return await changing.retry(served, choice, is_fresh=is_fresh)
 
     @asynccontextmanager
     async def _holding_letters(self, queues: list[ServedQueue]) -> AsyncIterator[None]:
@@ -102,11 +100,7 @@ class JobChanges:
         async def change() -> int:
             if trees.ledger.is_cancelled(root):
                 raise InvalidJobRequest(f"the tree {root} was cancelled, so it cannot be retried")
-            queues = [
-                served
-                for served in self._directory.group(group).gate.queues()
-                if root in served.queue.state.trees.by_root
-            ]
+            queues = [served for served in self._queues_of(group) if root in served.queue.state.trees.by_root]
             async with self._holding_letters(queues):
                 for served in queues:
                     await served.dead_letters.forget_deleted()
@@ -114,31 +108,21 @@ class JobChanges:
 
         return await self._once(self._directory.of_group(group)[0], request_id, change)
 
-    async def cancel(
-        self,
-        group: str,
-        topic: str,
-        ids: list[JobId] | None,
-        states: Collection[JobState],
-        request_id: str,
-        *,
-        skips_others: bool = False,
-        are_waiting: bool | None = None,
-    ) -> int:
+    async def cancel(self, group: str, topic: str, choice: JobChoice, *, request_id: str = "") -> int:
         """Drop jobs, and return how many there were. A missing queue is created.
 
         If running jobs may be among them, the workers that wait for cancellations are woken. `Queues.cancel` explains
         the arguments.
         """
         served = await self._life_cycle.find_or_create(group, topic)
-        change = partial(changing.cancel, served, ids, states, skips_others, are_waiting=are_waiting)
+        change = partial(changing.cancel, served, choice)
         try:
             return await self._once(served, request_id, change)
         except JobFinished:
-            await duplicates.refuse_to_cancel(self._directory.group(group).gate.queues(), served, ids or [])
+            await duplicates.refuse_to_cancel(self._queues_of(group), served, choice.ids or [])
             raise
         finally:
-            if JobState.RUNNING in states:
+            if "running" in choice.states:
                 self._directory.cancellation_waiters.wake([group])
 
     async def cancellations(self, group: str, worker: str, version: int, wait_ms: int) -> Cancellations:

@@ -23,12 +23,16 @@ from logmq.broker.queues.operations.search_cursors import parts_of
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.changes import Buried, Failed, Requeued
 from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.tools.changing import JobChoice
 from logmq.broker.queues.tools.chosen_jobs import changeable_states
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
 from logmq.errors import InvalidJobRequest, JobOvertaken
 from logmq.wire.http.tasks import ChangedJobs, FoundJob
+from logmq.wire.job_state import (
+    states_from_wire,
+)
 from logmq.wire.jobs import JobId, JobState
 
 _PREVIEW = re.compile(r"([0-9]{1,15})\.([0-9]{1,15})\.([A-Za-z0-9_-]*)")
@@ -286,11 +290,10 @@ class BulkChanges:
         """On the group's coordinator, change those of these jobs that are still in `states`. Returns their number."""
         coordinator = self.coordinators.of(group)
         coordinator.find(group, topic)  # cancelling would create a queue again that was deleted meanwhile
+        choice = JobChoice(ids, states_from_wire(states), skips_others=True)
         if not is_retry:
-            return await coordinator.jobs.cancel(group, topic, ids, set(states), "", skips_others=True)
-        return await coordinator.jobs.retry(
-            group, topic, ids, set(states), "", skips_others=True, is_fresh=is_fresh, is_out_of_order=is_out_of_order
-        )
+            return await coordinator.jobs.cancel(group, topic, choice)
+        return await coordinator.jobs.retry(group, topic, choice, is_fresh=is_fresh, is_out_of_order=is_out_of_order)
 
 
 def _failed_unstarted(jobs: list[FoundJob]) -> set[str]:

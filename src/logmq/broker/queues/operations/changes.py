@@ -1,19 +1,26 @@
 """Creates, pauses, moves and deletes queues, and retries or cancels the jobs of one queue."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 
 from logmq.broker.queues.coordination.coordinator import QueueCoordinator
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.operations.preconditions import Preconditions
+from logmq.broker.queues.tools.changing import JobChoice
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
 from logmq.errors import InvalidJobRequest, UnknownGroup
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.runtime.turns import uninterrupted
+from logmq.wire.job_state import (
+    COUNTED_STATES,
+    DROPPED_STATES,
+    RETRIED_STATES,
+    CountedState,
+    states_from_wire,
+    states_to_wire,
+)
 from logmq.wire.jobs import (
-    NOT_READY,
-    NOT_RUNNING,
     JobId,
     JobState,
 )
@@ -142,35 +149,34 @@ class QueueChanges:
         group: str,
         topic: str,
         ids: Sequence[JobId] | None,
-        states: Sequence[JobState] = NOT_READY,
+        states: Collection[CountedState] = RETRIED_STATES,
         request_id: str = "",
         other_topics: Sequence[str] = (),
         *,
         is_fresh: bool = False,
-        are_waiting: bool | None = None,
         is_out_of_order: bool = False,
     ) -> int:
-        """Make dead or delayed jobs ready now, for this group only. Returns the number of those jobs.
+        """Make failed, delayed or waiting jobs ready now, for this group only. Returns the number of those jobs.
 
-        With `ids`, either all of those jobs are retried or none is. With None, all jobs in `states` are retried. A dead
-        job starts again with its first attempt. With `is_fresh`, the jobs lose their bookmarks. The id of a merged call
-        stands for its original, which may be in the queue for one of `other_topics`. A call that repeats the
-        `request_id` of a successful call gets that call's result. Among the delayed jobs, `are_waiting` selects either
-        those that wait for a key or a parent, or the others. Only with `is_out_of_order` may a dead job follow later
-        jobs of its key.
+        With `ids`, either all of those jobs are retried or none is. With None, all jobs in `states` are retried. A
+        failed job starts again with its first attempt. With `is_fresh`, the jobs lose their bookmarks. The id of a
+        merged call stands for its original, which may be in the queue for one of `other_topics`. A call that repeats
+        the `request_id` of a successful call gets that call's result. Only with `is_out_of_order` may a failed job
+        follow later jobs of its key.
 
         Durability: when it returns.
 
         Raises: UnknownGroup, UnknownQueue, UnknownTopic, UnknownJob, JobFinished, WrongJobState, JobOvertaken,
         InvalidJobRequest.
         """
-        _check_states(states, NOT_READY, "retried")
+        _check_states(states, RETRIED_STATES, "retried")
         await self._preconditions.check_exists(group)
+        held, are_waiting = states_to_wire(states)
         return await self._retry(
             group,
             topic,
             ids=None if ids is None else list(ids),
-            states=list(states),
+            states=held,
             request_id=request_id,
             other_topics=tuple(other_topics),
             is_fresh=is_fresh,
@@ -191,17 +197,15 @@ class QueueChanges:
         are_waiting: bool | None = None,
         is_out_of_order: bool = False,
     ) -> int:
-        """On the group's coordinator, make dead or delayed jobs ready, and return their number."""
-        coordinator = self.coordinators.of(group)
-        return await coordinator.jobs.retry(
+        """On the group's coordinator, retry the jobs with these ids or in these states, and return their number."""
+        choice = JobChoice(ids, states_from_wire(states, are_waiting))
+        return await self.coordinators.of(group).jobs.retry(
             group,
             topic,
-            ids,
-            set(states),
-            request_id,
+            choice,
+            request_id=request_id,
             other_topics=other_topics,
             is_fresh=is_fresh,
-            are_waiting=are_waiting,
             is_out_of_order=is_out_of_order,
         )
 
@@ -210,26 +214,25 @@ class QueueChanges:
         group: str,
         topic: str,
         ids: Sequence[JobId] | None,
-        states: Sequence[JobState] = NOT_RUNNING,
+        states: Collection[CountedState] = DROPPED_STATES,
         request_id: str = "",
-        *,
-        are_waiting: bool | None = None,
     ) -> int:
         """Drop jobs, for this group only. Returns how many there were.
 
-        With `ids`, the `states` may include RUNNING. Such a job is dropped when its attempt ends, in whichever way.
+        With `ids`, the `states` may include `running`. Such a job is dropped when its attempt ends, in whichever way.
 
         Arguments, durability and errors are those of `retry` and `open`: a missing queue is created, so that a job can
         be cancelled before the first worker starts. Dead letters stay in their topic.
         """
-        allowed = NOT_RUNNING if ids is None else list(JobState)
+        allowed = DROPPED_STATES if ids is None else COUNTED_STATES
         _check_states(states, allowed, "cancelled")
         await self._preconditions.prepare(group, [topic])
+        held, are_waiting = states_to_wire(states)
         return await self._cancel(
             group,
             topic,
             ids=None if ids is None else list(ids),
-            states=list(states),
+            states=held,
             request_id=request_id,
             are_waiting=are_waiting,
         )
@@ -245,13 +248,12 @@ class QueueChanges:
         are_waiting: bool | None = None,
     ) -> int:
         """On the group's coordinator, drop the jobs with these ids or in these states, and return their number."""
-        return await self.coordinators.of(group).jobs.cancel(
-            group, topic, ids, set(states), request_id, are_waiting=are_waiting
-        )
+        choice = JobChoice(ids, states_from_wire(states, are_waiting))
+        return await self.coordinators.of(group).jobs.cancel(group, topic, choice, request_id=request_id)
 
 
-def _check_states(states: Sequence[JobState], allowed: Sequence[JobState], action: str) -> None:
+def _check_states(states: Collection[CountedState], allowed: Sequence[CountedState], action: str) -> None:
     """Raise InvalidJobRequest if `states` is empty, or has a state that is not in `allowed`."""
     if not states or not set(states) <= set(allowed):
-        words = " or ".join(state.word for state in allowed)
+        words = " or ".join(allowed)
         raise InvalidJobRequest(f"only jobs that are {words} can be {action}")

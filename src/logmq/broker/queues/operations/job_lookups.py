@@ -20,6 +20,11 @@ from logmq.errors import UnknownGroup, UnknownJob, UnknownQueue, UnknownTopic
 from logmq.limits import JOBS_LISTED_MAX
 from logmq.runtime.transit import Share
 from logmq.runtime.turns import in_turns
+from logmq.wire.job_state import (
+    CountedState,
+    states_from_wire,
+    states_to_wire,
+)
 from logmq.wire.jobs import (
     JobId,
     JobReport,
@@ -52,21 +57,19 @@ class JobLookups:
         self,
         group: str,
         topic: str,
-        state: JobState,
+        state: CountedState,
         after: JobId | None = None,
         count_max: int = 100,
-        *,
-        are_waiting: bool | None = None,
     ) -> list[JobReport]:
         """The jobs in a state that follow the id `after`, with their messages. Only an empty list means the end.
 
         Of a long backlog without priorities, only the ready jobs that the queue has read are listed.
-        Among the delayed jobs, `are_waiting` selects those that wait for a key or a parent, or the others.
         Raises: UnknownGroup, UnknownQueue, UnknownTopic, InvalidJobRequest.
         """
         check_range("the number of jobs", count_max, 1, JOBS_LISTED_MAX)
         await self._preconditions.check_exists(group)
-        return await self._jobs(group, topic, state, after, count_max, are_waiting)
+        (held,), are_waiting = states_to_wire([state])
+        return await self._jobs(group, topic, held, after, count_max, are_waiting)
 
     @routed("queues.jobs")
     async def _jobs(
@@ -80,7 +83,8 @@ class JobLookups:
     ) -> list[JobReport]:
         """On the group's coordinator, list up to `count_max` jobs in a state that follow the id `after`."""
         served = self.coordinators.of(group).find(group, topic)
-        return await list_jobs(served, state, after, count_max, are_waiting)
+        (listed_state,) = states_from_wire([state], are_waiting)
+        return await list_jobs(served, listed_state, after, count_max)
 
     async def job(
         self, group: str, topic: str, id: JobId, wait_ms: int = 0, *, with_history: bool = False

@@ -16,53 +16,58 @@ from logmq.broker.queues.tools.admin import bring_up_to_date
 from logmq.broker.queues.tools.chosen_jobs import ChosenJobs
 from logmq.errors import JobFinished, UnknownJob, WrongJobState
 from logmq.limits import JOBS_CANCELLED_WITH_RECORDS_MAX
+from logmq.wire.job_state import (
+    CountedState,
+    held_as,
+    tells_waiting_apart,
+)
 from logmq.wire.jobs import JobId, JobState
 
 _RETRIED = "retried"
 _CANCELLED = "cancelled"
 
 
+class JobChoice(NamedTuple):
+    """The jobs that a request is to retry or to cancel."""
+
+    ids: list[JobId] | None
+    """None for all jobs in `states`."""
+    states: Collection[CountedState]
+    skips_others: bool = False
+    """Whether the named jobs that cannot be changed are left out. Otherwise such a job fails the whole request."""
+
+    @property
+    def is_only_failed(self) -> bool:
+        """Whether `failed` is the only state. Such jobs have all been read."""
+        return set(self.states) == {"failed"}
+
+
 class _Request(NamedTuple):
-    """A request to retry or to cancel jobs. `retry` explains the fields."""
+    """A request to retry or to cancel jobs."""
 
     action: str
     """`_RETRIED` or `_CANCELLED`, as error messages say it."""
     change: Callable[[ServedQueue, int, list[int]], None]
     """Changes the jobs at some offsets of a partition."""
-    ids: list[JobId] | None
-    states: Collection[JobState]
-    skips_others: bool
-    are_waiting: bool | None
+    choice: JobChoice
 
 
-async def retry(
-    served: ServedQueue,
-    ids: list[JobId] | None,
-    states: Collection[JobState],
-    skips_others: bool = False,
-    *,
-    is_fresh: bool = False,
-    are_waiting: bool | None = None,
-) -> int:
-    """Make delayed and dead jobs ready; dead ones start again with their first attempt. Returns how many there were.
+async def retry(served: ServedQueue, choice: JobChoice, *, is_fresh: bool = False) -> int:
+    """Let jobs be due now; failed jobs start again with their first attempt. Returns how many there were.
 
-    Without `ids` it is all jobs in `states`. With `skips_others`, jobs that cannot be changed are left out.
-    With `is_fresh`, the jobs lose their bookmarks. Among the delayed jobs, `are_waiting` selects either those that
-    wait for a key or a parent, or the others.
-    Raises: UnknownJob, JobFinished, WrongJobState, Unavailable.
+    With `is_fresh`, the jobs lose their bookmarks. Raises: UnknownJob, JobFinished, WrongJobState, Unavailable.
     """
-    await bring_up_to_date(served, reads_ahead=_may_be_unread(served, ids, states))
+    await bring_up_to_date(served, reads_ahead=_may_be_unread(served, choice))
     change = _start_afresh if is_fresh else make_ready
-    request = _Request(_RETRIED, change, ids, states, skips_others=skips_others, are_waiting=are_waiting)
-    return await _change(served, request)
+    return await _change(served, _Request(_RETRIED, change, choice))
 
 
-def _may_be_unread(served: ServedQueue, ids: list[JobId] | None, states: Collection[JobState]) -> bool:
+def _may_be_unread(served: ServedQueue, choice: JobChoice) -> bool:
     """Whether any of these jobs may be in the backlog. If not, a request need not wait until that has been read."""
-    if ids is None:
-        return set(states) != {JobState.FAILED}
+    if choice.ids is None:
+        return not choice.is_only_failed
     partitions = served.queue.state.partitions
-    return not all(index in partitions and partitions[index].has_read(offset) for index, offset in ids)
+    return not all(index in partitions and partitions[index].has_read(offset) for index, offset in choice.ids)
 
 
 def _start_afresh(served: ServedQueue, index: int, offsets: list[int]) -> None:
@@ -71,7 +76,7 @@ def _start_afresh(served: ServedQueue, index: int, offsets: list[int]) -> None:
 
 
 def make_ready(served: ServedQueue, index: int, offsets: list[int]) -> None:
-    """Let delayed and dead jobs be due now. The caller must hold the locks of the intake and of the dead letters."""
+    """Let delayed and failed jobs be due now. The caller must hold the locks of the intake and the dead letters."""
     queue = served.queue
     jobs = queue.state.partitions[index]
     now_ms = queue.context.clock.now_ms()
@@ -102,31 +107,26 @@ def make_ready(served: ServedQueue, index: int, offsets: list[int]) -> None:
 
 def _revive(queue: Queue, index: int, offsets: list[int], now_ms: int) -> None:
     """Bring those of these jobs back into their queue that are in a dead-letter topic."""
-    for destination, dead in list(queue.state.partitions[index].buried.items()):
-        revived = Columns.of(filter(None, map(dead.get, offsets)))
+    for destination, buried in list(queue.state.partitions[index].buried.items()):
+        revived = Columns.of(filter(None, map(buried.get, offsets)))
         if revived.offsets:
             queue.apply(Buried(queue.state.number, index, destination, revived.pack(), True, now_ms))
 
 
-async def cancel(
-    served: ServedQueue,
-    ids: list[JobId] | None,
-    states: Collection[JobState],
-    skips_others: bool = False,
-    *,
-    are_waiting: bool | None = None,
-) -> int:
-    """Drop jobs; running ones when their attempts end. Returns their number. Arguments and errors: as for `retry`."""
-    if JobState.READY in states and (ids is None or skips_others):
+async def cancel(served: ServedQueue, choice: JobChoice) -> int:
+    """Drop jobs; running ones when their attempts end. Returns their number. Raises: as `retry`."""
+    ids = choice.ids
+    if "ready" in choice.states and (ids is None or choice.skips_others):
         await served.prefetch_rules.settle()
     await bring_up_to_date(served)
+
     count = 0
-    is_everything = ids is None and JobState.READY in states and JobState.DELAYED in states and are_waiting is None
+    is_everything = ids is None and {"ready", "delayed", "waiting"}.issubset(choice.states)
     if is_everything and not _records_all_cancellations(served):
         count = await _purge(served)
-    request = _Request(_CANCELLED, _drop, ids, states, skips_others=skips_others, are_waiting=are_waiting)
-    count += await _change(served, request)
-    if skips_others and ids and count < len(ids):  # an earlier step of the request may have cancelled their parents
+    count += await _change(served, _Request(_CANCELLED, _drop, choice))
+
+    if choice.skips_others and ids and count < len(ids):  # an earlier step may have cancelled their parents
         return max(count, sum([id in served.queue.cancelled for id in ids]))
     return count
 
@@ -173,7 +173,7 @@ async def _purge(served: ServedQueue) -> int:
 
 
 async def _drop_revived(served: ServedQueue) -> int:
-    """Drop the waiting jobs that have been dead. They need records, or that of their failure would be their last."""
+    """Drop the jobs that were retried after failing. They need records, or that of their failure would be the last."""
     count = 0
     for index, jobs in list(served.queue.state.partitions.items()):
         for revived in list(jobs.revived.values()):
@@ -192,14 +192,14 @@ def _last_offsets(served: ServedQueue, request: _Request) -> dict[int, int]:
     """For each partition, the offset up to which the queue has to read its topic before it changes the jobs."""
     indexes = range(served.queue.topic().partition_count)
     last_offsets = {}
-    if request.ids is not None:
+    if request.choice.ids is not None:
         partitions = served.queue.state.partitions
-        for index, offset in sorted(request.ids):
+        for index, offset in sorted(request.choice.ids):
             if index in indexes and not partitions[index].has_read(offset):
                 last_offsets[index] = offset
         return last_offsets
 
-    if set(request.states) == {JobState.FAILED}:
+    if request.choice.is_only_failed:
         return {}
     if request.action == _RETRIED and not served.queue.state.has_priorities:
         return {}
@@ -207,7 +207,7 @@ def _last_offsets(served: ServedQueue, request: _Request) -> dict[int, int]:
         bounds = served.intake.backlog.bounds(index)
         if not bounds:
             continue
-        if JobState.READY in request.states or served.intake.may_have_unread_delays(index, bounds.high_watermark):
+        if "ready" in request.choice.states or served.intake.may_have_unread_delays(index, bounds.high_watermark):
             last_offsets[index] = bounds.high_watermark - 1
     return last_offsets
 
@@ -215,23 +215,23 @@ def _last_offsets(served: ServedQueue, request: _Request) -> dict[int, int]:
 async def _change(served: ServedQueue, request: _Request) -> int:
     """Change the named jobs at once, or all jobs in the request's states step by step. Returns their number."""
     intake = served.intake
-    for index, named in groupby(sorted(request.ids or []), attrgetter("partition")):
+    for index, named in groupby(sorted(request.choice.ids or []), attrgetter("partition")):
         if 0 <= index < served.queue.topic().partition_count:
             await intake.read_jobs(index, [id.offset for id in named])
     last_offsets = _last_offsets(served, request)
     is_retry = request.action == _RETRIED
-    chosen = ChosenJobs(served, request.states, JOBS_PER_STEP, is_retry=is_retry, are_waiting=request.are_waiting)
+    chosen = ChosenJobs(served, request.choice.states, JOBS_PER_STEP, is_retry=is_retry)
 
     count = 0
     while True:
         for index, offset in last_offsets.items():
             await intake.read_through(index, offset)
-        if request.are_waiting is not None:  # until the gate has examined a job with conditions, that job seems to wait
+        if tells_waiting_apart(request.choice.states):  # until the gate has examined a job, that job seems to wait
             await served.queue.gate.catch_up(served.queue)
 
         async with intake.lock, served.dead_letters.lock:
             served.queue.topic()
-            if request.ids is None:
+            if request.choice.ids is None:
                 count += await _change_all(served, chosen, request)
             if any(intake.can_read(index, offset) for index, offset in last_offsets.items()):
                 continue  # a transaction has ended meanwhile, and the jobs behind it have yet to be read
@@ -256,16 +256,16 @@ async def _change_all(served: ServedQueue, chosen: ChosenJobs, request: _Request
 def _named(served: ServedQueue, request: _Request) -> dict[int, list[int]]:
     """The offsets of the jobs that a request names, by partition. Raises: as `_may_change`."""
     named = dict[int, list[int]]()
-    for index, of_partition in groupby(sorted(set(request.ids or [])), attrgetter("partition")):
+    for index, of_partition in groupby(sorted(set(request.choice.ids or [])), attrgetter("partition")):
         offsets = [id.offset for id in of_partition]
-        if not _are_waiting_in(served, index, offsets, request.states):  # which saves a lookup for each
+        if not _are_all_in(served, index, offsets, held_as(request.choice.states)):  # which saves a lookup for each
             offsets = [offset for offset in offsets if _may_change(served, JobId(index, offset), request)]
         if offsets:
             named[index] = offsets
     return named
 
 
-def _are_waiting_in(served: ServedQueue, index: int, offsets: list[int], states: Collection[JobState]) -> bool:
+def _are_all_in(served: ServedQueue, index: int, offsets: list[int], states: Collection[JobState]) -> bool:
     """Whether all these jobs are ready, or all are delayed, and that is among the `states`."""
     jobs = served.queue.state.partitions.get(index)
     if jobs is None:
@@ -279,9 +279,9 @@ def _are_waiting_in(served: ServedQueue, index: int, offsets: list[int], states:
 def _may_change(served: ServedQueue, id: JobId, request: _Request) -> bool:
     """Whether a job can be changed. Unless the request `skips_others`, this raises as `_check_named` if it cannot."""
     try:
-        _check_named(served, id, request.states, request.action)
+        _check_named(served, id, held_as(request.choice.states), request.action)
     except UnknownJob, JobFinished, WrongJobState:
-        if not request.skips_others:
+        if not request.choice.skips_others:
             raise
         return False
     return True

@@ -16,6 +16,11 @@ from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.values import Range
 from logmq.broker.queues.tools.admin import lists_of, unstable_jobs
+from logmq.wire.job_state import (
+    CountedState,
+    held_as,
+    tells_waiting_apart,
+)
 from logmq.wire.jobs import JobId, JobState
 
 
@@ -30,22 +35,15 @@ class ChosenJobs:
     """The jobs of one request. Not thread-safe."""
 
     def __init__(
-        self,
-        served: ServedQueue,
-        states: Collection[JobState],
-        step_count: int,
-        *,
-        is_retry: bool,
-        are_waiting: bool | None = None,
+        self, served: ServedQueue, states: Collection[CountedState], step_count: int, *, is_retry: bool
     ) -> None:
-        """Among the delayed jobs, `are_waiting` chooses those that wait for a key or a parent, or the others."""
         self.cancelled_with_parents_count = 0
         """How many jobs were cancelled before their step, as when a producer's clock makes a child seem older."""
         self._served = served
         self._states = states
+        self._held_as = held_as(states)
         self._step_count = step_count
         self._is_retry = is_retry
-        self._are_waiting = are_waiting
         self._unread: dict[int, list[Range]] = {}
         """By partition, the messages that the queue had not read when jobs were last chosen."""
 
@@ -103,7 +101,7 @@ class ChosenJobs:
             position = start
             stop = min(end, jobs.cursor) if self._is_retry else end
             while position < stop:
-                lists = lists_of(self._served, index, self._states)
+                lists = lists_of(self._served, index, self._held_as)
                 of_lists = [job_list.offsets_in(position, stop, count) for job_list in lists]
                 some = sorted(chain(*of_lists))[:count]
                 if not some:
@@ -111,20 +109,20 @@ class ChosenJobs:
                 yield some
                 position = some[-1] + 1
 
-            if JobState.FAILED in self._states:
+            if "failed" in self._states:
                 failed = sorted([offset for offset in jobs.failed if start <= offset < end])
                 for first in range(0, len(failed), count):
                     yield failed[first : first + count]
 
     def _filtered(self, index: int, offsets: list[int]) -> list[int]:
-        """These jobs, without the delayed ones that `are_waiting` leaves out."""
-        if self._are_waiting is None:
+        """These jobs, without the delayed ones if only the waiting ones are chosen, and the other way round."""
+        if not tells_waiting_apart(self._states):
             return offsets
         queue = self._served.queue
         jobs = queue.state.partitions[index]
         gated = jobs.gated.get_many(offsets).offsets
         waiting = {offset for offset in gated if queue.gate.jobs.is_waiting(queue, JobId(index, offset))}
-        if not self._are_waiting:
+        if "delayed" in self._states:
             return [offset for offset in offsets if offset not in waiting]
 
         unstable = unstable_jobs(self._served, index)
@@ -134,7 +132,7 @@ class ChosenJobs:
     def _still_changeable(self, index: int, offsets: list[int]) -> list[int]:
         """The given jobs that are still in a state in which they can be changed."""
         state = self._served.queue.state
-        states = changeable_states(self._states, is_retry=self._is_retry)
+        states = changeable_states(self._held_as, is_retry=self._is_retry)
         lists = lists_of(self._served, index, states)
         if any(one.offsets_in(offsets[0], NEVER, len(offsets)) == offsets for one in lists):  # saves a lookup for each
             return offsets

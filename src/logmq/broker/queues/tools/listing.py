@@ -1,7 +1,7 @@
 """Lists the jobs of a queue that are in one state, in the order of their ids."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from heapq import merge
 from itertools import islice
@@ -14,36 +14,37 @@ from logmq.broker.queues.lookup.by_id import with_message
 from logmq.broker.queues.lookup.states import report_of, waiting_report
 from logmq.broker.queues.messages.scanning import scan
 from logmq.broker.queues.serving.served import ServedQueue
-from logmq.broker.queues.state.job_list import NEVER, JobList
+from logmq.broker.queues.state.job_list import NEVER, Entry, JobList
 from logmq.broker.queues.state.values import Range
 from logmq.broker.queues.state.zones import zones_within
 from logmq.broker.queues.tools.admin import bring_up_to_date, lists_of, unstable_jobs
 from logmq.errors import Damaged, OffsetOutOfRange
 from logmq.limits import JOBS_LISTED_SIZE_MAX, READ_SIZE
 from logmq.runtime.turns import in_turns
+from logmq.wire.job_state import (
+    HELD_AS,
+    CountedState,
+)
 from logmq.wire.jobs import JobId, JobReport, JobState
 
 _LISTED_PER_STEP = 20
 """Each may take a read, and the decompression of a batch."""
 
 
-async def list_jobs(
-    served: ServedQueue, state: JobState, after: JobId | None, count_max: int, are_waiting: bool | None = None
-) -> list[JobReport]:
-    """The next jobs in a state, in the order of their ids. Raises: UnknownTopic, Unavailable.
-
-    Among the delayed jobs, `are_waiting` selects either those that wait for a key or a parent, or the others.
-    """
+async def list_jobs(served: ServedQueue, state: CountedState, after: JobId | None, count_max: int) -> list[JobReport]:
+    """The next jobs in a state, in the order of their ids. Raises: UnknownTopic, Unavailable."""
     await bring_up_to_date(served)
     first = JobId(0, 0) if after is None else JobId(after.partition, after.offset + 1)
     listed: list[JobReport] = []
     for index in range(first.partition, served.queue.topic().partition_count):
         offset = first.offset if index == first.partition else 0
         count = count_max - len(listed)
-        if state is JobState.DELAYED and are_waiting is not None:
-            listed += await _delayed_page(served, JobId(index, offset), count, are_waiting=are_waiting)
+        if state == "waiting":
+            listed += await _waiting_page(served.queue, JobId(index, offset), count)
+        elif state == "delayed":
+            listed += _delayed_page(served, JobId(index, offset), count)
         else:
-            listed += await _page(served, index, state, offset, count)
+            listed += await _page(served, index, HELD_AS[state], offset, count)
 
     reports = []
     size = 0
@@ -70,21 +71,30 @@ async def _page(served: ServedQueue, index: int, state: JobState, start: int, co
     return sorted(known + found, key=attrgetter("id"))[:count]
 
 
-async def _delayed_page(served: ServedQueue, start: JobId, count: int, *, are_waiting: bool) -> list[JobReport]:
-    """The first jobs of a partition from `start` on that wait for other jobs, or else only for their due times."""
+async def _waiting_page(queue: Queue, start: JobId, count: int) -> list[JobReport]:
+    """The first jobs of a partition from `start` on that wait for a key, a place or a parent."""
+    entries = await queue.gate.jobs.waiting(queue, start, count)
+    queue.topic()  # a queue that was closed meanwhile has forgotten its jobs
+    return _reports_of(queue, start.partition, entries)
+
+
+def _delayed_page(served: ServedQueue, start: JobId, count: int) -> list[JobReport]:
+    """The first jobs of a partition from `start` on that wait only for their due times."""
     queue = served.queue
     index = start.partition
-    if are_waiting:
-        gated = await queue.gate.jobs.waiting(queue, start, count)
-    else:
-        gated = queue.gate.jobs.delayed(queue, start, count)
-    queue.topic()  # a queue that was closed meanwhile has forgotten its jobs
+    entries = merge(
+        queue.gate.jobs.delayed(queue, start, count),
+        queue.state.partitions[index].delayed.entries(start.offset),
+        unstable_jobs(served, index).delayed.entries(start.offset),
+    )
+    return _reports_of(queue, index, islice(entries, count))
 
-    not_gated = [] if are_waiting else [queue.state.partitions[index].delayed, unstable_jobs(served, index).delayed]
-    entries = merge(gated, *[jobs.entries(start.offset) for jobs in not_gated])
+
+def _reports_of(queue: Queue, index: int, entries: Iterable[Entry]) -> list[JobReport]:
+    """The reports of delayed or waiting jobs, without their messages."""
     return [
         waiting_report(queue, JobId(index, offset), JobState.DELAYED, due_ms, attempts)
-        for offset, due_ms, attempts in islice(entries, count)
+        for offset, due_ms, attempts in entries
     ]
 
 
@@ -117,7 +127,7 @@ def _in_state(served: ServedQueue, index: int, state: JobState, start: int) -> I
     """The jobs from an offset on, without their messages."""
     jobs = served.queue.state.partitions[index]
     entries = merge(*[one.entries(start) for one in lists_of(served, index, {state})])
-    if state in {JobState.READY, JobState.DELAYED}:
+    if state is JobState.READY:
         for offset, time_ms, attempts in entries:
             yield waiting_report(served.queue, JobId(index, offset), state, time_ms, attempts)
         return

@@ -51,8 +51,13 @@ from logmq.wire.http.queues import (
 )
 from logmq.wire.http.records import RecordAnswer
 from logmq.wire.job_records import as_uuid
-from logmq.wire.job_state import HELD_AS, waiting_filter
-from logmq.wire.jobs import NOT_READY, NOT_RUNNING, JobId, JobReport, JobState, ParentReport, QueueReport
+from logmq.wire.job_state import (
+    COUNTED_STATES,
+    DROPPED_STATES,
+    RETRIED_STATES,
+    CountedState,
+)
+from logmq.wire.jobs import JobId, JobReport, ParentReport, QueueReport
 from logmq.wire.masking import SecretParameters, masked
 from logmq.wire.searched_messages import without_notes
 
@@ -169,13 +174,12 @@ async def list_jobs(request: Request) -> Response:
     query, queues, queue = query_of(request, JobsQuery), context_of(request).broker.queues, queue_of(request)
     view = view_of(query, query.values)
     after = _job_id(query.after, "after") if query.after else None
-    state, are_waiting = HELD_AS[query.state], waiting_filter([query.state])
     if query.search:
         jobs, last = await _search(request, query, after)
     else:
-        jobs = await queues.jobs(*queue, state, after, query.limit, are_waiting=are_waiting)
+        jobs = await queues.jobs(*queue, query.state, after, query.limit)
         last = jobs[-1].id if jobs else None
-    has_more = last is not None and await queues.jobs(*queue, state, last, 1, are_waiting=are_waiting)
+    has_more = last is not None and await queues.jobs(*queue, query.state, last, 1)
     answers = await _job_answers(context_of(request), queue[1], jobs, view, with_secrets=query.secrets)
     return answer_json(JobPage(answers, str(last) if has_more else None))
 
@@ -183,10 +187,9 @@ async def list_jobs(request: Request) -> Response:
 async def _search(request: Request, query: JobsQuery, after: JobId | None) -> tuple[list[JobReport], JobId | None]:
     """The next jobs that match, and the last job that was examined; None if there are no more."""
     queues, needle, found = context_of(request).broker.queues, query.search.casefold(), list[JobReport]()
-    state, are_waiting = HELD_AS[query.state], waiting_filter([query.state])
     _, topic = queue_of(request)
     for _ in range(JOBS_SEARCHED_MAX // JOBS_LISTED_MAX):
-        jobs = await queues.jobs(*queue_of(request), state, after, JOBS_LISTED_MAX, are_waiting=are_waiting)
+        jobs = await queues.jobs(*queue_of(request), query.state, after, JOBS_LISTED_MAX)
         announced = context_of(request).broker.queue_registry.secret_parameters(topic)
         async for job in in_turns(jobs, _MASKED_PER_TURN):
             if any(needle in text.casefold() for text in _texts_of(job, needle, announced)):
@@ -357,15 +360,13 @@ async def retry_jobs(request: Request) -> Response:
     queues, queue = context_of(request).broker.queues, queue_of(request)
     request_id = request_id_of(request, body)
     topics = await _readable_topics(request, *queue)
-    are_waiting = waiting_filter(body.states or ())
     count = await queues.retry(
         *queue,
         ids or None,
-        states or NOT_READY,
+        states or RETRIED_STATES,
         request_id,
         topics,
         is_fresh=body.fresh,
-        are_waiting=are_waiting,
         is_out_of_order=body.out_of_order,
     )
     return answer_json(JobCount(count))
@@ -379,12 +380,11 @@ async def cancel_jobs(request: Request) -> Response:
             'running jobs are cancelled by their ids, as in {"ids": ["0-17"], "running": true}', "running"
         )
     if body.running:
-        states = list(JobState)
+        states = list(COUNTED_STATES)
     context, queue = context_of(request), queue_of(request)
-    are_waiting = waiting_filter(body.states or ())
     async with opening(context.broker, context.security, session_of(request), *queue):
         count = await context.broker.queues.cancel(
-            *queue, ids or None, states or NOT_RUNNING, request_id_of(request, body), are_waiting=are_waiting
+            *queue, ids or None, states or DROPPED_STATES, request_id_of(request, body)
         )
     return answer_json(JobCount(count))
 
@@ -397,14 +397,14 @@ def request_id_of(request: Request, body: object) -> str:
     return key and sha256(repr((session_of(request).principal, key, body)).encode()).hexdigest()[:32]
 
 
-async def _chosen(request: Request, body: JobsToRetry | JobsToCancel) -> tuple[list[JobId], list[JobState]]:
+async def _chosen(request: Request, body: JobsToRetry | JobsToCancel) -> tuple[list[JobId], list[CountedState]]:
     """The ids or the states that the body names, which also go into the audit log. Raises: InvalidInput, Fault."""
     if (body.ids is None) == (body.states is None):
         raise InvalidInput('name either some jobs, as in {"ids": ["0-17"]}, or all, as in {"states": ["failed"]}')
     ids = await _resolved_ids(request, body.ids or [])
-    states = sorted(set(body.states or ()))
+    states: list[CountedState] = sorted(set(body.states or ()))
     about(request, f"{'/'.join(queue_of(request))} {_shown(ids) if ids else 'all ' + ','.join(states)}")
-    return ids, sorted({HELD_AS[state] for state in states})
+    return ids, states
 
 
 def _shown(ids: Sequence[JobId]) -> str:

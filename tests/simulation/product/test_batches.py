@@ -8,7 +8,7 @@ from tests.simulation.parties import current_party
 from tests.simulation.product.simulation import Simulation, on_one_broker
 
 import logmq
-from logmq.broker.queues.serving import served
+from logmq.broker.queues.serving import from_memory, taking
 
 BAD = 5
 
@@ -217,6 +217,7 @@ async def test_a_broker_that_forms_no_batches_gives_lists_of_one(simulation: Sim
         batches.append(numbers)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(served, "batching_of", lambda *_: None)
+        patch.setattr(from_memory, "batching_of", lambda *_: None)
+        patch.setattr(taking, "batching_of", lambda *_: None)
         await simulation.work(mq, timeout=0)
     assert batches == [[0], [1], [2]]

@@ -13,7 +13,7 @@ from tests.simulation.product.simulation import Simulation, on_a_cluster, on_one
 from tests.support.steps import Steps, check_budget
 
 import logmq
-from logmq.broker.queues.serving.served import Handout
+from logmq.broker.queues.serving.handout import Handout
 from logmq.storage.local.journal import Journal
 
 JOB_COUNT = 200

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Any
 from unittest.mock import patch
 
@@ -11,7 +11,7 @@ from tests.simulation.product.jobs.history import Handout, History
 from logmq.broker.queues.core import locking
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.core.taken import build_taken
-from logmq.broker.queues.serving import served
+from logmq.broker.queues.serving import from_memory, prefetching, taking
 from logmq.broker.queues.state.values import Lock
 from logmq.wire.jobs import Taken
 
@@ -30,7 +30,9 @@ class Handouts:
             self._note_spent(taken)
             return taken
 
-        with patch.object(locking, "build_taken", noted), patch.object(served, "build_taken", noted):
+        with ExitStack() as patches:
+            for module in (locking, from_memory, taking, prefetching):
+                patches.enter_context(patch.object(module, "build_taken", noted))
             yield
 
     def _note(self, worker: str, taken: Taken) -> None:

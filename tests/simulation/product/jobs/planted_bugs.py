@@ -36,6 +36,7 @@ from logmq.broker.queues.lookup.originals import Original
 from logmq.broker.queues.messages import arrivals
 from logmq.broker.queues.records.job_index import JobIndex
 from logmq.broker.queues.records.results import Results
+from logmq.broker.queues.serving import served
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.level import Level
@@ -371,7 +372,7 @@ def the_receipt_of_an_earlier_attempt_is_accepted(patch: Patch) -> None:
 
 
 def _shortcut_without(patch: Patch, *, pauses: bool) -> None:
-    hand_out = ServedQueue._hand_out
+    hand_out = served.hand_out
 
     def serve(self: ServedQueue, topic) -> None:
         with Patch.context() as meanwhile:
@@ -379,7 +380,7 @@ def _shortcut_without(patch: Patch, *, pauses: bool) -> None:
                 meanwhile.setattr(Capacity, "of_queue", lambda _, **__: 1000)
             hand_out(self, topic)
 
-    patch.setattr(ServedQueue, "_hand_out", serve)
+    patch.setattr(served, "hand_out", serve)
 
 
 @planted("a_paused_queue_hands_out_nothing", enqueue(1, calls(8, duration_s=1)), operator=[Step(2.5, "pause", 5)])

@@ -31,7 +31,7 @@ async def test_a_repeated_poll_visits_no_queue(rig: Rig) -> None:
     with cProfile.Profile(builtins=False) as profile:
         await poll(rig)
     called = {entry.code.co_qualname for entry in filter(is_python_function, profile.getstats())}
-    assert not called & {"ServedQueue.take", "ServedQueue.add_demand", "ServedQueue.remove_demand"}
+    assert not called & {"take_jobs", "ServedQueue.add_demand", "ServedQueue.remove_demand"}
 
 
 @on_both_engines

@@ -1,8 +1,20 @@
 """A queue with all its parts.
 
-served.py          puts the parts together; from ready jobs to a worker's response
+served.py          puts the parts together
+
+From ready jobs to a worker's response:
+
+from_memory.py     the quick way, for jobs whose messages are in memory
+taking.py          a take, which may wait for a read or a commit
+prefetching.py     jobs for which the worker has no free slot yet
+read_ahead.py      reads the topic for a batch or for prefetching
+lock_messages.py   reads the messages of a new lock
+handout.py         the jobs that one take has collected
 reservation.py     jobs that share the commit of their worker's outcomes
-polls.py           long polls, and their places in line between requests
+polls.py           long polls, which keep their turns between requests
+
+What a queue observes:
+
 unknown_tasks.py   the jobs whose tasks the workers lack
 release_points.py  how far retention may delete the queue's topics
 attendance.py      for how long it has had no worker

@@ -1,0 +1,128 @@
+"""Gives jobs to workers without a take, if their messages are in memory. Only a single broker does this.
+
+Nothing here waits for a read or a commit. Any job that would have to wait is left to taking.py.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from logmq.broker.queues.core.batch_timing import batching_of
+from logmq.broker.queues.core.choosing import next_ordinary_jobs
+from logmq.broker.queues.core.demand import Demand
+from logmq.broker.queues.core.locking import lock_reserved, start_ordinary
+from logmq.broker.queues.core.taken import build_taken
+from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.serving.reservation import Reservation
+from logmq.limits import TRANSIT_SMALL_SIZE
+from logmq.model import Format, TopicMetadata
+
+if TYPE_CHECKING:
+    from logmq.broker.queues.serving.served import ServedQueue
+
+
+def hand_out(served: ServedQueue, topic: TopicMetadata) -> None:
+    """Send ready jobs from memory to the waiting workers, and wake workers for the jobs that need a take.
+
+    A take is the slower way, which may wait for a read or a commit. Workers and partitions are served in turn. Only
+    a single broker calls this, since a cluster has to store each lock before it sends the jobs.
+    Call `Queue.advance` first.
+    """
+    queue = served.queue
+    partitions = queue.state.partitions
+    ready = [index for index, jobs in queue.state.occupied.items() if jobs.ready.count]
+    if len(ready) > 1:
+        ready.sort(key=served.place_in_turn)
+
+    for index in ready:
+        while queue.workers.waiting and partitions[index].ready.count:
+            first_worker = next(iter(queue.workers.waiting))
+            if not _send_from_memory(served, topic, index, first_worker):
+                queue.wake()
+                return
+            served.partition_turn = (index + 1) % topic.partition_count
+
+    if queue.parking.is_in_use or queue.settings.is_ordered:  # a take may find jobs although none is ready
+        queue.wake()
+
+
+def _send_from_memory(served: ServedQueue, topic: TopicMetadata, index: int, demand: Demand) -> bool:
+    """Lock the next jobs of a partition and send them to a worker, if they are ordinary and cached.
+
+    Returns False if the jobs need a take instead. No job has then been locked.
+    """
+    queue = served.queue
+    request = demand.request
+    batching = batching_of(queue, request) if request.batching else None
+    wanted_count = demand.credit if batching is None else batching.size
+    offsets = next_ordinary_jobs(queue, index, request, wanted_count, batching)
+    if not offsets:
+        return False
+    if batching is not None and len(offsets) < batching.size and not served.intake.is_at_end:
+        return False  # a take reads more jobs for the batch
+    if served.intake.may_have_urgent_jobs(topic, wanted_count):
+        return False
+
+    size_max = min(request.size_max, queue.context.logs.transit.answer_size_max)
+    messages = _cached_messages(served, topic, index, offsets, demand=demand, size_max=size_max)
+    if messages is None:
+        return False
+
+    served.intake.note_take()
+    start_ordinary(queue, index, messages, demand, batching, is_plain=topic.format is Format.PLAIN)
+    return True
+
+
+def _cached_messages(
+    served: ServedQueue, topic: TopicMetadata, index: int, offsets: list[int], *, demand: Demand, size_max: int
+) -> Selection | None:
+    """The messages of some ready jobs, if all are cached, fit into `size_max` bytes, and may go to this worker."""
+    if not demand.may_receive(topic.name, index):
+        return None
+    messages = served.queue.context.reader.select_cached(topic, index, offsets, size_max)
+    if messages is None or served.intake.isolation.is_in_doubt(index, messages):
+        return None
+    if served.queue.parking.unfit_for(demand.request.profile, index, messages):
+        return None
+    return messages
+
+
+def reserve_jobs(served: ServedQueue, demand: Demand, count: int) -> Reservation | None:
+    """Lock up to `count` jobs from memory for a worker whose outcomes are about to be stored.
+
+    Returns None if no job has passed the gate, since other jobs need no commit, or if the jobs need a take. Only
+    for a single broker. Raises: UnknownTopic.
+    """
+    queue = served.queue
+    request = demand.request
+    if request.batching or not any(jobs.cleared.count for jobs in queue.state.occupied.values()):
+        return None
+
+    queue.advance()
+    served.intake.enter_arrivals()
+    topic = queue.topic()
+    if served.intake.may_have_urgent_jobs(topic, count):
+        return None
+
+    reservation = Reservation(queue)
+    size_left = min(request.size_max, TRANSIT_SMALL_SIZE)  # which needs no share of the memory for answers
+    ready = [index for index, jobs in queue.state.occupied.items() if jobs.ready.count]
+    for index in sorted(ready, key=served.place_in_turn):
+        offsets = next_ordinary_jobs(queue, index, request, count - reservation.count, None, will_commit=True)
+        if not offsets:
+            break
+        messages = _cached_messages(served, topic, index, offsets, demand=demand, size_max=size_left)
+        if messages is None:
+            break
+
+        lock = lock_reserved(queue, index, offsets, demand)
+        taken = build_taken(queue, lock, messages, request, is_plain=topic.format is Format.PLAIN)
+        reservation.add(lock, taken)
+        size_left -= messages.size
+        served.partition_turn = (index + 1) % topic.partition_count
+    if not reservation.count:
+        return None
+
+    served.intake.note_take()
+    served.intake.watch_again()
+    return reservation

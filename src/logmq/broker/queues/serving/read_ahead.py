@@ -1,0 +1,31 @@
+"""Reads the topic further than a take of single jobs would, for a batch or for prefetching."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from logmq.broker.queues.core.unfit_jobs import unpark_for
+from logmq.broker.queues.intake.intake import READ_FAILURES
+from logmq.broker.queues.serving.handout import Handout
+from logmq.model import Format, TopicMetadata
+
+if TYPE_CHECKING:
+    from logmq.broker.queues.serving.served import ServedQueue
+
+
+async def read_ahead(served: ServedQueue, topic: TopicMetadata, handout: Handout, count: int) -> None:
+    """Read enough of the topic to know the next `count` jobs, including those that wait for their keys."""
+    queue = served.queue
+    if queue.parking.is_in_use:
+        unpark_for(queue, handout.request, count)
+    if queue.settings.is_ordered:
+        await served.key_reader.read(None)
+
+    with suppress(*READ_FAILURES):  # the take for a free slot reports it
+        known_count = sum([jobs.ready.count + jobs.blocked.count for jobs in queue.state.occupied.values()])
+        if known_count < count:
+            wanted = 0 if queue.settings.is_ordered else count  # with 0, it reads once
+            await served.intake.fill(None, wanted, is_refreshed=served in handout.refreshed)
+        if topic.format is Format.BATCH:
+            await served.intake.find_priorities(topic, None, count)

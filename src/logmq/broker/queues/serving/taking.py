@@ -1,0 +1,288 @@
+"""A take: reads as much of the topic as it needs, locks the jobs that can start, and adds them to a handout."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import chain
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from logmq.broker.queues.core.batch_timing import batching_of, full_batch_count
+from logmq.broker.queues.core.choosing import is_suspect
+from logmq.broker.queues.core.locking import lock_batch, lock_jobs
+from logmq.broker.queues.core.parking import JobsByKey
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.core.taken import build_taken
+from logmq.broker.queues.core.unfit_jobs import park_locked, unpark_for
+from logmq.broker.queues.intake.intake import READ_FAILURES
+from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.serving.handout import Handout
+from logmq.broker.queues.serving.lock_messages import read_batch, read_lock
+from logmq.broker.queues.serving.read_ahead import read_ahead
+from logmq.broker.queues.state.values import Lock
+from logmq.errors import LogMQError
+from logmq.model import Format, TopicMetadata, TopicPartition
+from logmq.storage.waiters import set_outcome
+from logmq.wire.jobs import JobId, credit_used
+
+if TYPE_CHECKING:
+    from logmq.broker.queues.serving.served import ServedQueue
+
+_LOCKS_PER_TURN = 4
+"""Jobs with the same priority may be far apart, so that each lock takes many reads."""
+
+
+async def take_jobs(served: ServedQueue, handout: Handout) -> None:
+    """Lock the jobs that can start now, read their messages, and add them to a handout.
+
+    This reads more of the topic if too few jobs are ready, but does not wait for new messages.
+    Raises: UnknownPartition, and as `Intake.fill`.
+    """
+    queue = served.queue
+    topic = queue.topic()
+    partitions = handout.request.topics[topic.name]
+    for index in partitions or ():
+        if not 0 <= index < topic.partition_count:
+            await queue.context.logs.topics.find_partition(TopicPartition(topic.name, index))
+            topic = queue.topic()
+
+    queue.workers.last_taker = handout.request.profile
+    served.attendance.note_asked()
+    served.intake.note_take()
+    queue.advance()
+    if queue.is_asleep and queue.context.logs.alone and served.intake.has_read_all(topic):
+        return
+
+    served.intake.enter_arrivals()
+    batching = handout.request.batching.get(topic.name)
+    if batching is not None:
+        await read_ahead(served, topic, handout, batching.size)
+        with suppress(*READ_FAILURES):  # the take reports it
+            full_count = partial(full_batch_count, queue, request=handout.request, batching=batching)
+            await served.key_reader.fill_batches(full_count)
+            await served.intake.fill_batches(topic, full_count)
+    await _take_next(served, topic, partitions, handout)
+
+
+async def _take_next(served: ServedQueue, topic: TopicMetadata, partitions: list[int] | None, handout: Handout) -> None:
+    """Read messages and lock jobs until the handout has gained some, or no job of these partitions can start."""
+    queue = served.queue
+    count_before = len(handout.taken)
+    while True:
+        handout.has_parked = False
+        if queue.parking.is_in_use:
+            unpark_for(queue, handout.request, handout.count_left)
+        if queue.settings.is_ordered:
+            await served.key_reader.read(partitions)
+        has_released_jobs = any(jobs.conditional.count > jobs.gated.count for jobs in queue.state.occupied.values())
+        if has_released_jobs:  # from the gate
+            with handout.noting_failure():
+                await served.intake.read_duplicates()
+
+        if queue.ready_count(partitions) < handout.count_left:
+            with handout.noting_failure():
+                await served.intake.fill(partitions, handout.count_left, is_refreshed=served in handout.refreshed)
+            if not queue.ready_count(partitions):
+                await queue.gate.settle(queue, until=lambda: queue.ready_count(partitions))
+            if not queue.ready_count(partitions):
+                return
+
+        if topic.format is Format.BATCH and queue.capacity.of_queue() > 0:
+            try:
+                await served.intake.find_priorities(topic, partitions, handout.count_left)
+            except READ_FAILURES as error:
+                handout.failure = error
+
+        indexes = range(topic.partition_count) if partitions is None else partitions
+        take_ready = _take_by_priority if queue.state.has_priorities else _take_in_turn
+        await take_ready(served, topic, indexes, handout)
+        if len(handout.taken) > count_before:
+            return
+
+        # None of the ready jobs could run after all, but others or unread messages may have some that can.
+        if not handout.has_parked and queue.ready_count(partitions) and not queue.needs_keys(partitions):
+            return
+
+
+async def _take_in_turn(served: ServedQueue, topic: TopicMetadata, indexes: Sequence[int], handout: Handout) -> None:
+    """Add ready jobs to a handout from one partition after another, starting with the one whose turn it is."""
+    queue = served.queue
+    first = served.partition_turn % max(1, len(indexes))
+    in_turn = chain(indexes[first:], indexes[:first])
+    is_occupied = queue.state.occupied.__contains__  # a topic may have thousands of empty partitions
+    for index in filter(is_occupied, in_turn):
+        if not queue.state.partitions[index].ready.count:
+            continue
+
+        count_before = len(handout.taken)
+        await _take_from(served, topic, index, handout)
+        if len(handout.taken) > count_before:
+            served.partition_turn = (indexes.index(index) + 1) % len(indexes)
+        if handout.is_full or queue.capacity.of_queue() <= 0:
+            return
+
+
+async def _take_by_priority(
+    served: ServedQueue, topic: TopicMetadata, indexes: Sequence[int], handout: Handout
+) -> None:
+    """Fill a handout by repeatedly taking from the partition with the most urgent ready jobs.
+
+    Partitions whose jobs are equally urgent take turns.
+    """
+    queue = served.queue
+    partitions = queue.state.partitions
+    used = set[int]()
+    in_turn = [*indexes[served.partition_turn :], *indexes[: served.partition_turn]]
+    is_occupied = queue.state.occupied.__contains__
+    while not handout.is_full and queue.capacity.of_queue() > 0:
+        ready = [index for index in filter(is_occupied, in_turn) if partitions[index].ready.count]
+        if not ready:
+            return
+        index = max(ready, key=lambda index: partitions[index].most_urgent()[0])
+        if index in used and handout.request.is_kafka:  # its response can have a partition only once
+            return
+
+        count_before = len(handout.taken)
+        await _take_from(served, topic, index, handout)
+        if handout.has_parked:
+            return
+        if len(handout.taken) == count_before:
+            if count_before and _is_suspect_next(served, index):
+                return  # the next request gets the suspect alone
+            in_turn.remove(index)
+            continue
+
+        used.add(index)
+        served.partition_turn = (indexes.index(index) + 1) % len(indexes)
+        if not len(handout.taken) % _LOCKS_PER_TURN:
+            await asyncio.sleep(0)
+
+
+def _is_suspect_next(served: ServedQueue, index: int) -> bool:
+    """Whether a partition's most urgent ready job has failed so often that it has to be handed out alone."""
+    jobs = served.queue.state.partitions[index]
+    if not jobs.ready.count:
+        return False
+    _, ready = jobs.most_urgent()
+    offsets, attempts = ready.front(1)
+    return is_suspect(served.queue, index, offsets[0], attempts[0])
+
+
+async def _take_from(served: ServedQueue, topic: TopicMetadata, index: int, handout: Handout) -> None:
+    """Lock the next jobs of one partition, read their messages, and add them to a handout.
+
+    If the worker cannot run some of the jobs, those are parked, and perhaps none is added. If the partition cannot
+    be read, the jobs go back to the queue, and the error is kept in the handout.
+    """
+    queue = served.queue
+    jobs = queue.state.partitions[index]
+    batching = batching_of(queue, handout.request) if handout.request.batching else None
+    count_max = handout.count_left
+    while count_max > 0:
+        ready_count = jobs.ready.count
+        if batching is None:
+            lock = lock_jobs(queue, index, handout.request, credit=handout.count_left, count_max=count_max)
+        else:
+            lock = lock_batch(queue, index, handout.request, batching)
+        if lock is None:
+            if jobs.ready.count in {0, ready_count}:
+                return
+            await asyncio.sleep(0)  # it has blocked or paced jobs, and there may be more
+            continue
+
+        handout.locks.append((queue, lock))
+        commit = None if queue.context.logs.alone else _commit_if_last(queue, lock, handout)
+        try:
+            read = read_batch if lock.is_batch else read_lock
+            selection = await read(served, topic, lock, handout, needs_one=not handout.taken)
+        except READ_FAILURES as error:
+            queue.outcomes.give_back(lock, list(lock.attempts))
+            handout.failure = error
+            return
+
+        unfit = queue.parking.unfit_for(handout.request.profile, index, selection)
+        if unfit:
+            count_max = await _park(served, topic, lock, unfit, handout)
+        elif selection.found:
+            _add_to(served, handout, lock, selection, topic=topic, commit=commit, takes_batches=batching is not None)
+            return
+        elif selection.is_full:
+            handout.size_left = 0
+            return
+        else:  # the lock has lost its jobs during the read, or their messages are gone
+            await asyncio.sleep(0)
+
+
+async def _park(served: ServedQueue, topic: TopicMetadata, lock: Lock, unfit: JobsByKey, handout: Handout) -> int:
+    """Undo a lock, and park its `unfit` jobs. Returns how many jobs the caller should lock again at once.
+
+    If parked jobs give up their places, a key's whole backlog may follow them. The lock's other jobs must not wait
+    for that, so only those are locked again.
+    """
+    fit_count = len(lock.attempts) - sum(map(len, unfit.values()))
+    handout.has_parked = True
+    if park_locked(served.queue, lock, unfit):
+        await asyncio.sleep(0)
+        return fit_count
+
+    with handout.noting_failure():
+        await served.unknown_tasks.park_ahead(topic, lock.partition, handout.request.profile, handout.count_left)
+    return 0
+
+
+def _add_to(
+    served: ServedQueue,
+    handout: Handout,
+    lock: Lock,
+    selection: Selection,
+    *,
+    topic: TopicMetadata,
+    commit: asyncio.Future[LogMQError | None] | None,
+    takes_batches: bool,
+) -> None:
+    """Add the jobs of a lock to a handout. `commit` is the result of `_commit_if_last`, if that was called."""
+    queue = served.queue
+    index = lock.partition
+    taken = build_taken(queue, lock, selection, handout.request, is_plain=topic.format is Format.PLAIN)
+
+    # A suspect is always the first and only job of its lock, and no other job joins it in the response.
+    offset = taken.offsets[0]
+    used_attempts = taken.attempts[0] - 1
+    is_alone = used_attempts > 0 and is_suspect(queue, index, offset, used_attempts)
+    has_lost_worker = is_alone and JobId(index, offset) in queue.state.crashes
+    if has_lost_worker or (takes_batches and queue.batches.failures.is_suspect(index, offset)):
+        is_alone = True
+        taken = replace(taken, is_suspect=True)
+
+    handout.taken.append(taken)
+    if len(taken.offsets) == handout.count_left:  # no job has gone back since it was locked
+        handout.commit = commit
+    handout.size_left = 0 if selection.is_full else handout.size_left - selection.size
+    handout.count_left = 0 if is_alone else handout.count_left - credit_used([taken])
+
+    prefetch = handout.request.prefetch
+    if prefetch is None:
+        return
+    slow = served.prefetch_rules.slow_jobs(index, selection, prefetch)
+    if is_alone:
+        handout.slow_count += prefetch.slots
+    elif slow:
+        handout.slow_count += 1 if taken.is_batch else len(slow)  # a batch has one slot
+
+
+def _commit_if_last(queue: Queue, lock: Lock, handout: Handout) -> asyncio.Future[LogMQError | None] | None:
+    """If a lock fills its handout, start to store the lock now, and return the future for that commit.
+
+    The commit then overlaps with reading the messages; in a cluster, each takes a round trip. Returns None if the
+    handout may get further locks.
+    """
+    if len(lock.attempts) != handout.count_left or lock.keeps_attempts or handout.request.prefetch is not None:
+        return None
+
+    commit = asyncio.get_running_loop().create_future()
+    queue.log.when_stored(lambda error: set_outcome(commit, error, None))
+    return commit

@@ -14,6 +14,7 @@ So duplicates take no memory, and a queue that has none needs no pass.
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
+from typing import NamedTuple
 
 from logmq.broker.consuming.chunks import read
 from logmq.broker.queue_topics import results_topic
@@ -37,12 +38,23 @@ _RECORDS_PER_STEP = 500
 _PROBLEM = "duplicates"
 
 
+class _Batch(NamedTuple):
+    """A batch of a results topic."""
+
+    header: BatchHeader
+    duplicates: dict[int, StoredEnd]
+    """By their offsets in that topic."""
+    follows_damage: bool
+    """Whether the messages before the batch are unreadable."""
+
+
 class DuplicateKeeper:
     """Keeps the duplicates of one queue. Not thread-safe."""
 
     def __init__(self, served: ServedQueue, queues: Callable[[], Sequence[ServedQueue]]) -> None:
         """`queues` returns those of the group."""
-        queue = self._queue = served.queue
+        queue = served.queue
+        self._queue = queue
         self._served = served
         self._queues = queues
         self._results = served.results
@@ -57,12 +69,14 @@ class DuplicateKeeper:
         """Start a pass if one is due. Any end from `needed_from_ms` on is unexpired, or a child may need it."""
         if self._range.is_empty or self._passing.is_running or needed_from_ms <= 0 or not self._queue.may_hold:
             return
-        if (now_ms := self._queue.context.clock.now_ms()) >= self._next_pass_ms:
+        now_ms = self._queue.context.clock.now_ms()
+        if now_ms >= self._next_pass_ms:
             self._next_pass_ms = now_ms + max(_INTERVAL_MIN_MS, self._results.release_step_ms)
             self._before_ms = needed_from_ms - _GRACE_MS
             self._passing.start()
 
     async def _pass(self) -> None:
+        """Move the range of duplicates on, and report a problem while that fails."""
         try:
             await self._move_on()
         except LogMQError as error:
@@ -97,8 +111,8 @@ class DuplicateKeeper:
             self._range.start = end
             self._queue.apply(ResultsMoved(self._queue.state.number, [], end))
 
-    async def _batches(self, offset: int) -> AsyncGenerator[tuple[BatchHeader, dict[int, StoredEnd], bool]]:
-        """Each batch, its duplicates by their offsets, and whether the messages before it are unreadable."""
+    async def _batches(self, offset: int) -> AsyncGenerator[_Batch]:
+        """Each readable batch of the results topic, from this offset on."""
         follows_damage = False
         while True:
             await asyncio.sleep(0)
@@ -112,23 +126,27 @@ class DuplicateKeeper:
             else:
                 following = chunk.next_offset
                 for position, header in batches.headers(chunk.data):
-                    yield header, _duplicates_in(header, chunk.data[position : position + header.size]), follows_damage
+                    data = chunk.data[position : position + header.size]
+                    yield _Batch(header, _duplicates_in(header, data), follows_damage)
                     follows_damage = False
             if following <= offset:
                 return
             offset = following
 
     async def _copy_needed(self, ends: dict[int, StoredEnd]) -> None:
-        """If damage may hide an original, all of them count as needed."""
+        """Copy those of these duplicates whose originals are still known, or all if damage may hide an original."""
         references = {at: Reference(self._served, end.duplicate_of) for at, end in ends.items() if end.duplicate_of}
         damage: list[Damaged] = []
         originals = await find_originals(self._queues(), references.values(), damage)
         known = {reference for reference, original in originals.items() if original.outlives(self._before_ms)}
-        if needed := {offset: ends[offset] for offset, one in references.items() if damage or one in known}:
+
+        needed = {offset: ends[offset] for offset, one in references.items() if damage or one in known}
+        if needed:
             await self._results.copy_duplicates(needed)
             self._next_pass_ms += len(needed) * _PAUSE_PER_COPY_MS
 
 
 def _duplicates_in(header: BatchHeader, batch: bytes) -> dict[int, StoredEnd]:
+    """The records of duplicates in a batch of a results topic, by their offsets."""
     ends = {one.offset: stored_end_of(one, accepts_copy=True) for one in messages_with(DUPLICATE_MARKER, header, batch)}
     return {offset: end for offset, end in ends.items() if end is not None and end.duplicate_of is not None}

@@ -1,4 +1,4 @@
-"""Keeps the results of parents for as long as their children wait, run or are dead, and lets all others expire.
+"""Keeps the results of parents for as long as their children wait, run or have failed, and lets all others expire.
 
 A child may need any end that had not expired when it arrived. So the release points of its group's results topics stay
 that far back. Once a child is older than the retention, a pass copies the expired ends of all parents to the end of
@@ -48,6 +48,7 @@ _GATHERED_COUNT = 50_000
 """Parents that are collected before they are looked up, since many children may have the same ones."""
 _PARENTS_PER_STEP = 200
 _PROBLEM = "parents"
+"""A problem of the group, which its first queue reports."""
 
 
 class ParentKeeper:
@@ -55,7 +56,8 @@ class ParentKeeper:
 
     def __init__(self, queues: Sequence[ServedQueue], trees: Trees, loaded_s: float) -> None:
         """`loaded_s` is the time at which the group's coordinator was loaded, by the clock of locks."""
-        context = self._context = queues[0].queue.context
+        context = queues[0].queue.context
+        self._context = context
         self._group = queues[0].queue.state.group
         self._queues = queues
         self._trees = trees
@@ -66,7 +68,7 @@ class ParentKeeper:
         self._oldest_child_ms = 0
         """No child has arrived earlier, or is still to arrive with an earlier time."""
         self._is_childless = False
-        """Whether the group had no child when it was last looked at, and no backlog that may hide a child."""
+        """Whether the group had no child at the last check, and no backlog that may hide a child."""
         self._may_have_late_children = False
         """Whether an outbox may have brought children whose parents had expired, and have not been copied yet."""
         self._copied_before_ms: dict[ServedQueue, int] = {}
@@ -76,7 +78,7 @@ class ParentKeeper:
         self._next_pass_ms = self._clock.now_ms() + _INTERVAL_MIN_MS  # a broker that has just started is busy
         self._failing_since_ms = NEVER
         self._has_failed_for_long = False
-        """Whether passes have failed for so long that dead jobs no longer keep all results."""
+        """Whether passes have failed for so long that failed jobs no longer keep all results."""
 
         problems = context.logs.store.metrics.problems
         self._passing = BackgroundWork(f"keeping the results of parents in group {self._group}", self._pass, problems)
@@ -169,31 +171,36 @@ class ParentKeeper:
                 return
 
     def _note_oldest_child(self, now_ms: int) -> None:
+        """Note when the group's oldest child has arrived, whether it is unfinished, failed or still unread."""
         partitions = [jobs for served in self._queues for jobs in served.queue.state.partitions.values()]
-        live_ms = min([jobs.conditional.first_arrival_ms() for jobs in partitions], default=NEVER)
-        dead_ms = min([jobs.dead_conditional.first_arrival_ms() for jobs in partitions], default=NEVER)
+        unfinished_ms = min([jobs.conditional.first_arrival_ms() for jobs in partitions], default=NEVER)
+        failed_ms = min([jobs.dead_conditional.first_arrival_ms() for jobs in partitions], default=NEVER)
         unread_ms = min([unread.oldest_ms() for unread in self._unread.values()])
 
         has_read_outboxes = unread_ms > 0
-        if has_read_outboxes and live_ms == dead_ms == NEVER:
+        if has_read_outboxes and unfinished_ms == failed_ms == NEVER:
             self._may_have_late_children = False
-        if self._may_have_late_children:
-            live_ms = NEVER if live_ms == NEVER else 0
-            dead_ms = NEVER if dead_ms == NEVER else 0
+        if self._may_have_late_children:  # any child may then need a result of any age
+            unfinished_ms = NEVER if unfinished_ms == NEVER else 0
+            failed_ms = NEVER if failed_ms == NEVER else 0
         if self._has_failed_for_long:
-            dead_ms = max(dead_ms, now_ms - DEAD_JOB_PARENTS_KEPT_MS)
-        self._oldest_child_ms = min(live_ms, dead_ms, unread_ms)
-        self._is_childless = live_ms == dead_ms == NEVER and now_ms - unread_ms < _BACKLOG_AGE_MS
+            failed_ms = max(failed_ms, now_ms - DEAD_JOB_PARENTS_KEPT_MS)
+
+        self._oldest_child_ms = min(unfinished_ms, failed_ms, unread_ms)
+        self._is_childless = unfinished_ms == failed_ms == NEVER and now_ms - unread_ms < _BACKLOG_AGE_MS
 
     # -- a pass --------------------------------------------------------------------------------------------------------
 
     async def _pass(self) -> None:
+        """Copy the expired ends of all parents and roots, so that the release points can move past them."""
         expired_before_ms = {one: one.results.settled_before_ms() for one in self._queues if one.queue.may_hold}
         if not expired_before_ms:
             return
-        have_all_ended = True
-        trees = [parts for served in self._queues if (parts := served.queue.state.trees.by_root)]
+
+        states = [served.queue.state for served in self._queues]
+        trees = [state.trees.by_root for state in states if state.trees.by_root]
         awaited_roots = set[str]()
+        have_all_ended = True
         try:
             async for uuids in self._parents_in_steps():
                 awaited_roots.update([uuid for parts in trees for uuid in uuids if uuid in parts])
@@ -204,6 +211,7 @@ class ParentKeeper:
         except LogMQError as error:
             self._note_failure(error)
             return
+
         self._failing_since_ms = NEVER
         self._has_failed_for_long = False
         self._queues[0].queue.problems.pop(_PROBLEM, None)
@@ -222,7 +230,7 @@ class ParentKeeper:
         self._queues[0].queue.report_problem(_PROBLEM, problem)
 
     async def _parents_in_steps(self) -> AsyncIterator[list[str]]:
-        """Each step has parents of about the same age, so that its lookup reads few blocks."""
+        """The parents of all children, in steps. Those of a step have a similar age, so few blocks are read."""
         gathered = set[str]()
         async for uuids in self._parents():
             gathered.update(uuids)
@@ -249,6 +257,7 @@ def _versions_of(queues: Sequence[ServedQueue]) -> list[tuple[ServedQueue, int, 
 
 
 def _in_steps(uuids: set[str]) -> list[list[str]]:
+    """Split UUIDs into steps, in ascending order, which is that of their ages."""
     ordered = sorted(uuids)
     return [ordered[start : start + _PARENTS_PER_STEP] for start in range(0, len(ordered), _PARENTS_PER_STEP)]
 
@@ -264,13 +273,18 @@ def _other_roots_in_steps(trees: Sequence[Collection[str]], known: set[str]) -> 
 
 
 async def _parents_of_jobs(served: ServedQueue, index: int) -> AsyncIterator[list[str]]:
-    """The parents of each unfinished or dead job in a partition. Raises: Damaged, Unavailable."""
+    """The parents of each unfinished or failed job in a partition. Raises: Damaged, Unavailable."""
     jobs = served.queue.state.partitions[index]
     lists = (jobs.conditional, jobs.dead_conditional)  # read together, since jobs move between them
     start = 0
-    while arrivals := list(islice(merge(*[one.arrivals(start) for one in lists]), _JOBS_PER_TURN)):
+    while True:
+        by_offset = merge(*[one.arrivals(start) for one in lists])
+        arrivals = list(islice(by_offset, _JOBS_PER_TURN))
+        if not arrivals:
+            return
         last_offset, _ = arrivals[-1]
         start = last_offset + 1
+
         offsets = [offset for offset, arrived_ms in arrivals if arrived_ms != NEVER]
         async for offset, message in served.dead_letters.each_message(index, offsets):
             if message is not None:

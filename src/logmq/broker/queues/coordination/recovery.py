@@ -24,15 +24,18 @@ async def restore_settings(
     context: QueueContext, states: Collection[QueueState], registered: Mapping[tuple[str, str], Registration]
 ) -> set[str]:
     """Give groups the settings back that Meta has lost, and return their names. Raises: DiskFull, Unavailable."""
-    known: dict[str, int] = {}
+    versions: dict[str, int] = {}  # for each group, the highest version of its settings so far
     for (group, _), registration in registered.items():
-        known[group] = max(known.get(group, 0), registration.settings_version)
+        versions[group] = max(versions.get(group, 0), registration.settings_version)
+
     newer: dict[str, SettingsCopy] = {}
     for state in states:
         if state.settings is None and (state.group, state.topic) not in registered:
             _log.warning("a queue was not registered; check its group's settings", extra={"group": state.group})
-        elif state.settings is not None and state.settings.version > known.get(state.group, 0):
-            known[state.group], newer[state.group] = state.settings.version, state.settings
+        elif state.settings is not None and state.settings.version > versions.get(state.group, 0):
+            versions[state.group] = state.settings.version
+            newer[state.group] = state.settings
+
     settings = context.group_settings
     restored = {group for group, copy in newer.items() if copy.values != settings.own(group)}
     for group in sorted(restored):
@@ -70,9 +73,11 @@ class Recovery:
                     "the topic's files are missing; put them back and restart the broker, or delete the queue"
                 )
             return
+
         has_new_id = topic.id != state.topic_id
         if has_new_id and (is_known or not may_have_had_id(topic, state.topic_id)):
-            return
+            return  # another topic has the name now
+
         with suppress(LogMQError):  # a partition of a cluster may have no leader
             await self._logs.refresh_bounds(topic.partitions())
             for index in list(state.partitions):
@@ -89,12 +94,13 @@ class Recovery:
         bounds = Bounds(0, 0, 0, 0) if is_missing else self._logs.records.bounds(TopicPartition(topic.name, index))
         start = bounds.log_start_offset
         end = bounds.high_watermark
+
         # The files of a cluster cannot be mixed up, and reading would make its failovers slower.
         anchors = [one for one in jobs.anchors if start <= one.offset < end and self._logs.alone]
         matches = {one.offset: await self._matches(topic, index, one) for one in anchors}
         differs_at = min([offset for offset, match in matches.items() if match is False], default=end)
         confirmed = [offset for offset, match in matches.items() if match and offset < differs_at]
-        offset = min(jobs.cursor, end)
+
         if jobs.zones and jobs.zones[-1].end > end:  # other messages will get these offsets
             jobs.zones = []
             self._log.rewrite()
@@ -104,7 +110,10 @@ class Recovery:
                 f"the messages of up to {jobs.cursor - end} jobs are missing: partition {index} ends at offset {end},"
                 f" not {jobs.cursor}"
             )
-        if differs_at < end or (has_new_id and jobs.cursor > end and jobs.anchors and not confirmed):
+
+        offset = min(jobs.cursor, end)
+        may_be_other_topic = has_new_id and jobs.cursor > end and jobs.anchors and not confirmed
+        if differs_at < end or may_be_other_topic:
             offset = min(confirmed, default=start)
             self.problems["replaced"] = (
                 f"finished jobs may run again: partition {index} does not have the messages that the queue has read,"
@@ -112,6 +121,7 @@ class Recovery:
             )
         if offset < jobs.cursor:
             self._log.change(Sought(self._state.number, index, offset, version, keeps_earlier=True))
+
         if offset < end:
             self.unread_ends[index] = end
         if is_missing:

@@ -4,8 +4,8 @@
       ^                                      |                                    |
       +---------- a commit to its topic, a change of its state, a due time -------+
 
-The streams of workers stay registered with a queue that is *asleep*, but they neither wait in its line nor ask it for
-jobs. When the queue wakes up, it puts them back in line. A *resting* queue also skips most of its periodic work.
+The streams of workers stay registered with a queue that is *asleep*, but they neither wait there nor ask it for
+jobs. When the queue wakes up, they wait there again. A *resting* queue also skips most of its periodic work.
 """
 
 from collections import defaultdict
@@ -19,7 +19,7 @@ from logmq.model import TopicMetadata
 
 _AWAKE_COUNT_MAX = 4
 """If more of a worker's queues are awake, a take puts the drained ones to sleep. Otherwise the periodic work does so,
-which saves a busy queue from taking its workers out of line after each job."""
+which saves a busy queue from dismissing its workers after each job."""
 _REST_MAX_S = 300.0
 
 
@@ -44,7 +44,8 @@ class Roster:
         """No rest ends before this time."""
         self._round_ms = 0
         """When the periodic work last began."""
-        self._settings_version = self._topics_version = -1
+        self._settings_version = -1
+        self._topics_version = -1
 
     def add(self, served: ServedQueue) -> None:
         """Enter a queue as awake."""
@@ -87,6 +88,7 @@ class Roster:
             queue.owner.on_activity = partial(self._wake_up, served)
 
     def _wake_up(self, served: ServedQueue) -> None:
+        """Mark a sleeping queue as awake, and let its workers wait there again."""
         if served in self._resting:  # which limits how old a producer's clock can make the next message seem
             served.intake.admission.idle_ms = self._round_ms
         self.add(served)
@@ -126,6 +128,7 @@ class Roster:
         return list(self._active)
 
     def _is_over(self, rest: _Rest, now_s: float) -> bool:
+        """Whether a rest has reached its end, or the queue's topic has changed."""
         return now_s >= rest.end_s or self._context.logs.topics.by_name.get(rest.topic.name) is not rest.topic
 
     def _end_rests(self, queues: list[ServedQueue]) -> None:

@@ -43,6 +43,7 @@ def acknowledge(
         return
     if ack.token and queue.state.endings and _is_repeated(queue, ack):
         return
+
     held = _held(queue, worker, ack)
     if ack.builds_on or (queue.runs.tokens_before_loss and _finishes_members(queue, ack)):
         _check_nothing_lost(queue, ack, held)
@@ -52,6 +53,7 @@ def acknowledge(
         results = {ack.offsets[0]: ack.json}
     if results:
         queue.capacity.check_room_for(results.values())
+
     if ack.outboxes or has_left:
         queue.outcomes.note_outboxes(ack.partition, ack.offsets, ack.outboxes or [ALL_OUTBOXES])
     if queue.followers.is_in_use:
@@ -71,6 +73,7 @@ def _apply(
             _note_starts(lock, ack, queue.context.clock.now_ms())
         if lock.is_batch or queue.batches.failures.failed_count:
             _note_call(queue, lock, offsets, ack)
+
         if ack.outcome is Outcome.DONE:
             outcomes.done(lock, offsets, results)
         elif ack.outcome is Outcome.RETRY:
@@ -79,7 +82,7 @@ def _apply(
                 queue.runs.count_crash(lock, offsets)
             now_ms = queue.context.clock.now_ms()
             reason = ack.reason or "released by the worker"
-            outcomes.retry(lock, offsets, reason, ack.duration_ms, now_ms, has_stopped=not has_left)
+            outcomes.retry(lock, offsets, reason, delay_ms=ack.duration_ms, failed_ms=now_ms, has_stopped=not has_left)
             outcomes.note_ending(lock, offsets, ack.outcome if ack.token else None)  # see `release_worker`
         elif ack.outcome is Outcome.REJECT:
             reject = outcomes.reject_unstarted if ack.is_unstarted else outcomes.reject
@@ -135,10 +138,14 @@ def _note_refusal(queue: Queue, ack: Ack) -> bool:
     If the job has failed or has snoozed itself instead, some worker has its code, and earlier refusals are forgotten.
     Returns whether the acknowledgement is a refusal.
     """
-    if ack.json and ack.duration_ms and (refusal := refusal_in(ack.json)):
-        queue.parking.refusals.add(JobId(ack.partition, ack.offsets[0]), refusal, ack.duration_ms, ack.reason)
-        return True
-    if queue.parking.refusals.is_in_use and (ack.outcome is Outcome.RETRY or (ack.duration_ms and not ack.reason)):
+    if ack.json and ack.duration_ms:
+        refusal = refusal_in(ack.json)
+        if refusal:
+            queue.parking.refusals.add(JobId(ack.partition, ack.offsets[0]), refusal, ack.duration_ms, ack.reason)
+            return True
+
+    has_run = ack.outcome is Outcome.RETRY or (ack.duration_ms and not ack.reason)
+    if has_run and queue.parking.refusals.is_in_use:
         queue.parking.refusals.forget(ack.partition, ack.offsets)
     return False
 
@@ -160,7 +167,8 @@ def release_worker(
     reason = f"worker {worker} left without finishing it"
     for lock in queue.state.locks():
         offsets = lock.by_worker().get(worker)
-        if offsets and lock.token <= token_max and (partitions is None or (topic, lock.partition) in partitions):
+        is_wanted = partitions is None or (topic, lock.partition) in partitions
+        if offsets and is_wanted and lock.token <= token_max:
             acknowledge(queue, worker, Ack(topic, lock.partition, offsets, outcome, reason=reason), has_left=True)
 
 
@@ -203,7 +211,8 @@ def _was_acknowledged(queue: Queue, run: Run) -> bool:
 def _check_not_cancelled(queue: Queue, ack: Ack) -> None:
     """Raise WrongJobState if any job of an acknowledgement has been cancelled."""
     for offset in ack.offsets:
-        if (id := JobId(ack.partition, offset)) in queue.cancelled:
+        id = JobId(ack.partition, offset)
+        if id in queue.cancelled:
             raise WrongJobState(f"job {id} of topic {queue.state.topic}", "cancelled", "continued")
 
 
@@ -271,18 +280,21 @@ def _held(queue: Queue, worker: str, ack: Ack) -> dict[Lock, list[int]]:
     """
     jobs = queue.state.partitions.get(ack.partition) or PartitionState()
     held: dict[Lock, list[int]] = {}
-    offsets = set(ack.offsets)
-    for offset in sorted(offsets):
-        if offset not in offsets:
+    unchecked = set(ack.offsets)
+    for offset in sorted(unchecked):
+        if offset not in unchecked:  # it is in the lock of an earlier job
             continue
+
         lock = jobs.running.get(offset)
-        if lock is None or (lock.token != ack.token if ack.token else lock.workers.get(offset, lock.worker) != worker):
+        if lock is not None and ack.token and lock.token == ack.token:
+            held[lock] = sorted(lock.attempts.keys() & unchecked)
+        elif lock is not None and not ack.token and lock.workers.get(offset, lock.worker) == worker:
+            held[lock] = sorted(unchecked.intersection(lock.by_worker()[worker]))
+        else:
             raise _refusal(queue, jobs, JobId(ack.partition, offset), ack.token)
-        held[lock] = sorted(
-            lock.attempts.keys() & offsets if ack.token else offsets.intersection(lock.by_worker()[worker])
-        )
-        offsets.difference_update(held[lock])
-        if not offsets:
+
+        unchecked.difference_update(held[lock])
+        if not unchecked:
             break
     return held
 
@@ -297,11 +309,13 @@ def _refusal(queue: Queue, jobs: PartitionState, id: JobId, token: int) -> LogMQ
         return LockLost(job, "the job has been handed out again since")
     if state is JobState.FAILED:
         return LockLost(job, "the job has failed for good")
-    tried = jobs.waiting_attempts(id.offset)
+
+    used_attempts = jobs.waiting_attempts(id.offset)  # None unless the job is to run again
     ending = queue.state.endings.get((token, id.offset))
-    if tried is not None and (tried or (ending is not None and ending.outcome is None)):
+    has_lost_lock = ending is not None and ending.outcome is None
+    if used_attempts is not None and (used_attempts or has_lost_lock):
         return LockLost(job, "the job is waiting for its next attempt")
-    if tried is None and jobs.has_read(id.offset):
+    if used_attempts is None and jobs.has_read(id.offset):
         if ending is not None:
             return JobFinishedElsewhere(job)
         return JobFinished(job)

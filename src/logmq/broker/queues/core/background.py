@@ -63,6 +63,6 @@ class BackgroundWork:
         self._task = None
 
     def _report(self, message: str) -> None:
-        """The problem ends with this run. For work that never ends, it stays until the queue is loaded again."""
+        """Report a problem until this run of the work ends. For endless work, that is when the queue is closed."""
         task = self._task
         self._problems.report(ProblemKind.QUEUE, message, self._name, lasts=lambda: self._task is task)

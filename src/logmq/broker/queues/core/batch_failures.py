@@ -75,13 +75,14 @@ class BatchFailures:
         self._latest_token = lock.token
         if self._pause_s:
             self._paused_until_s = self._clock.monotonic() + self._pause_s
-            self._probed ^= {lock.partition}
+            self._probed ^= {lock.partition}  # probes and other calls alternate
 
     def note_failed(self, lock: Lock) -> None:
         """Note that the call for a batch has failed. The batch may have a single job."""
         self._successes.pop(lock.partition, None)
         self.failed_count += 1
-        if self.failed_count >= _QUICK_FAILURES and (not self._pause_s or lock.token > self._round_token):
+        is_new_round = not self._pause_s or lock.token > self._round_token
+        if self.failed_count >= _QUICK_FAILURES and is_new_round:
             self._round_token = self._latest_token
             self._pause_s = min(max(_FIRST_PAUSE_S, 2 * self._pause_s), _LONGEST_PAUSE_S)
             self._paused_until_s = self._clock.monotonic() + self._pause_s
@@ -135,16 +136,23 @@ class BatchFailures:
 
 
 def _may_be_lifted(limit: BatchLimit) -> bool:
-    """If a job kills its workers, lifting its limit costs another worker. So that happens only early in the search."""
+    """Whether successes of other calls lift a limit.
+
+    If a job kills its workers, lifting its limit costs another worker. So that happens only early in the search.
+    """
     if limit.losses <= 1:
         return limit.size > 0
     return limit.losses == 2 and limit.size > 1
 
 
 def _size_after_loss(old: BatchLimit, lock: Lock) -> int:
-    if not lock.is_batch:
+    """The batch limit of a job that has lost its worker with this lock, by the table at the top of this module."""
+    if not lock.is_batch:  # the job was prefetched
         return 0 if old.size <= 1 else 1
+
     count = len(lock.attempts)
     if count == 1 and (old.losses or old.size <= 1):
         return 0
-    return min(old.size, ceil(count / _PARTS_AFTER_LOSS) if old.losses else JOBS_BATCHED_MAX)
+    if old.losses:
+        return min(old.size, ceil(count / _PARTS_AFTER_LOSS))
+    return min(old.size, JOBS_BATCHED_MAX)

@@ -84,7 +84,8 @@ class BatchFilling:
         if last is not None and last.obstacles == obstacles and due_count >= last.due_count:
             if last.joinable_count >= count:
                 return True
-            if last.joinable_count + due_count - last.due_count < count:
+            arrived_count = due_count - last.due_count
+            if last.joinable_count + arrived_count < count:
                 return False
 
         ready = jobs.ready.offsets_in(0, known_end, count)
@@ -114,4 +115,4 @@ class BatchFilling:
 
     def note_delivered(self, index: int, count: int, size: int) -> None:
         """Note that a batch has turned out to have so many messages and bytes."""
-        self._sizes[index] = _Sizes(size / count)
+        self._sizes[index] = _Sizes(last_mean_size=size / count)

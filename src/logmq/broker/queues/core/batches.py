@@ -40,7 +40,7 @@ class Ceiling(NamedTuple):
 
 
 def ceiling_of(settings: QueueSettings) -> Ceiling:
-    """The limits of a queue count single jobs. A rate limit allows a batch the jobs of one second."""
+    """The largest batch that a queue's limits allow. A rate limit allows the jobs of one second."""
     ceiling = Ceiling(settings.partition_locks_max, "share.partition.max.record.locks")
     if settings.running_max:
         ceiling = min(ceiling, Ceiling(settings.running_max, "queue.max.in.progress"))
@@ -63,12 +63,17 @@ class Batches:
 
         A batch is full with `full_count` jobs, and the limits on running jobs now leave room for `room`.
         """
-        if batching.may_pause and (pause_s := self.failures.pause_left_s()):
+        pause_s = self.failures.pause_left_s() if batching.may_pause else 0
+        if pause_s:
             return pause_s
-        if not batching.wait_ms or (room >= full_count and self.filling.has_jobs_for(index, full_count)):
+        if not batching.wait_ms:
             return 0
-        (first,), (tried,) = self._state.partitions[index].most_urgent()[1].front(1)
-        if self._limit_of(index, first, tried) != NEVER:
+        if room >= full_count and self.filling.has_jobs_for(index, full_count):
+            return 0
+
+        _, most_urgent = self._state.partitions[index].most_urgent()
+        (first,), (tried,) = most_urgent.front(1)
+        if self._limit_of(index, first, tried) != NEVER:  # the job goes alone or in a smaller batch anyway
             return 0
         return self.filling.wait_left_s(index, batching.wait_ms, full_count)
 
@@ -91,14 +96,16 @@ class Batches:
         if not (has_followers or has_limits or any(ready.values())):
             return Batch(dict.fromkeys(ready, 1), {})
 
-        batch = Batch({}, {})
+        batch = Batch(attempts={}, after={})
         if jobs.conditional.get(next(iter(ready))):
             return batch
         if jobs.conditional.count:  # without the jobs that take turns, the offsets ascend, as the heap requires
             ready = {offset: tried for offset, tried in ready.items() if not jobs.conditional.get(offset)}
+        priority = jobs.priorities.priority_of(next(iter(ready)))
+
+        # The heap has the candidates. Choosing a job makes the next job of its key a candidate, with `previous` set.
         heap: list[tuple[int, int, int | None]] = [(offset, tried, None) for offset, tried in ready.items()]
         lines: dict[int, Iterator[int]] = {}  # the followers of the last chosen job of each key
-        priority = jobs.priorities.priority_of(next(iter(ready)))
         while heap and len(batch.attempts) < count:
             offset, tried, previous = heappop(heap)
             if tried or has_limits:
@@ -108,6 +115,7 @@ class Batches:
                 if not limit:
                     break
                 count = min(count, limit)
+
             if previous is not None:
                 if jobs.priorities.count and jobs.priorities.priority_of(offset) < priority:
                     continue
@@ -123,7 +131,10 @@ class Batches:
         return batch
 
     def _while_pacing(self, index: int, count: int) -> dict[int, int]:
-        """What replaces `ready` while all calls fail. Retries go last, so that an outage does not use them up."""
+        """Up to `count` jobs to choose a batch from while all calls fail, each with 0 as its used attempts.
+
+        Retries go last, so that an outage does not use up their attempts.
+        """
         limits = self._limits_of_ready(index)
         if not limits or not self.failures.is_probe_next(index):
             return dict.fromkeys(list(limits)[:count], 0)
@@ -137,13 +148,17 @@ class Batches:
 
     def _limits_of_ready(self, index: int) -> dict[int, int]:
         """The limits of the most urgent jobs that can start in a batch, by their ascending offsets."""
-        offsets, attempts = self._state.partitions[index].most_urgent()[1].front(_PROBED_JOBS_MAX)
+        _, most_urgent = self._state.partitions[index].most_urgent()
+        offsets, attempts = most_urgent.front(_PROBED_JOBS_MAX)
         tried = dict(zip(offsets, attempts, strict=True))
         offsets.sort()
         if self._chains.orders is not None:
-            del offsets[bisect_left(offsets, self._chains.known_end(index)) :]
+            known_count = bisect_left(offsets, self._chains.known_end(index))
+            offsets = offsets[:known_count]
             offsets = sorted(set(offsets).difference(self._chains.followers(index, offsets)))
-        return {offset: limit for offset in offsets if (limit := self._limit_of(index, offset, tried[offset]))}
+
+        limits = {offset: self._limit_of(index, offset, tried[offset]) for offset in offsets}
+        return {offset: limit for offset, limit in limits.items() if limit}
 
     def _limit_of(self, index: int, offset: int, tried: int) -> int:
         """The size of the largest batch that a job may be in."""

@@ -38,16 +38,19 @@ class CancelledJobs:
             self._note_attempts(index, offsets)
 
     def _note_attempts(self, index: int, offsets: Iterable[int]) -> None:
+        """Note which workers run any of these cancelled jobs."""
         running = self._state.partitions[index].running
         for offset in offsets:
-            if (lock := running.get(offset)) is not None:
+            lock = running.get(offset)
+            if lock is not None:
                 worker = lock.workers.get(offset, lock.worker)
                 self._attempts.setdefault(worker, {})[JobId(index, offset)] = lock.token
 
     def held_by(self, worker: str) -> list[CancelledJob]:
         """The jobs that a worker holds although they were cancelled."""
         attempts = self._attempts.get(worker, {})
-        for id in [id for id, token in attempts.items() if not self._state.is_running(id, token)]:
+        ended = [id for id, token in attempts.items() if not self._state.is_running(id, token)]
+        for id in ended:
             del attempts[id]
         return [CancelledJob(self._state.topic, token, id.offset) for id, token in attempts.items()]
 
@@ -56,6 +59,7 @@ class CancelledJobs:
         for worker in list(self._attempts):
             if not self.held_by(worker):
                 del self._attempts[worker]
+
         for index, jobs in self._state.partitions.items():
             while jobs.cancellations.wake_ms() <= now_ms:
                 expired = jobs.cancellations.pop_due(now_ms).offsets

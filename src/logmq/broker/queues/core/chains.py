@@ -99,7 +99,9 @@ class Chains:
 
     def block_followers(self, index: int, offsets: Iterable[int]) -> bool:
         """Block those of these ready jobs that have to wait for their key. Returns whether there were any."""
-        return index in (self.orders or {}) and self.block(index, self.followers(index, list(offsets)))
+        if self.orders is None or index not in self.orders:
+            return False
+        return self.block(index, self.followers(index, list(offsets)))
 
     def block(self, index: int, followers: list[int]) -> bool:
         """Block those of these followers that are ready. Returns whether there were any."""
@@ -113,22 +115,29 @@ class Chains:
         """The given jobs that have to wait for their key. The offsets must ascend."""
         assert self.orders is not None
         followers = self.orders[index].followers(offsets)
-        return sorted({*followers, *self._behind_others(index, offsets)}) if self._boundaries else followers
+        if not self._boundaries:
+            return followers
+        return sorted({*followers, *self._behind_others(index, offsets)})
 
     def next_in_line(self, index: int, offset: int, count: int) -> Iterator[int]:
         """Up to `count` jobs that come next for the key of a job, for as long as their offsets ascend."""
         assert self.orders is not None
         known_end = self.known_end(index)
         for later in islice(self.orders[index].behind(offset), max(0, count)):
-            if not offset < later < known_end or (self._boundaries and later in self._behind_others(index, [later])):
+            if not offset < later < known_end:
+                return
+            if self._boundaries and later in self._behind_others(index, [later]):
                 return
             yield later
             offset = later
 
     def _behind_others(self, index: int, offsets: list[int]) -> Iterator[int]:
         """The given jobs whose keys may have unfinished jobs of earlier generations in other partitions."""
-        if self.orders is None or (own := self.orders.get(index)) is None:
+        if self.orders is None or index not in self.orders:
             return
+        own = self.orders[index]
+
+        # Each job is checked against the latest boundary that lies before it.
         for ends in reversed(self._boundaries):
             count = bisect_left(offsets, _end_in(ends, index))
             later = offsets[count:]
@@ -151,20 +160,29 @@ class Chains:
         A job at the gate does not count unless it has used an attempt, since it may be waiting for the later job.
         """
         assert self.orders is not None
-        first = None if hashed is None else self.orders[index].first_of(hashed)
-        return first is not None and first < end and self._state.partitions[index].gated.attempts_of(first) != 0
+        if hashed is None:
+            return False
+        first = self.orders[index].first_of(hashed)
+        if first is None or first >= end:
+            return False
+        return self._state.partitions[index].gated.attempts_of(first) != 0
 
     def _has_read(self, ends: Sequence[int]) -> bool:
+        """Whether the queue has read every partition up to a boundary."""
         partitions = self._state.partitions
         return all(index in partitions and partitions[index].cursor >= end for index, end in enumerate(ends) if end)
 
     def leave(self, index: int, finished: Sequence[int]) -> None:
         """Take jobs out of their chains, and make the next job of each key ready."""
-        if self.orders is None or (order := self.orders.get(index)) is None:
+        if self.orders is None or index not in self.orders:
             return
+        order = self.orders[index]
         jobs = self._state.partitions[index]
+
+        # The key of a job from before the last boundary may have its later jobs in another partition.
         moved_end = _end_in(self._boundaries[-1], index) if self._boundaries else 0
         moved = [order.hash_of(offset) for offset in finished if offset < moved_end]
+
         for first in order.finish(finished):
             jobs.unblock_one(first)
         for hashed in moved:
@@ -174,9 +192,11 @@ class Chains:
     def _release_everywhere(self, hashed: int) -> None:
         """Make the first job of a key ready in each partition, unless it still has to wait."""
         for index, order in (self.orders or {}).items():
-            if (first := order.first_of(hashed)) is not None and not self.is_follower(index, first):
+            first = order.first_of(hashed)
+            if first is not None and not self.is_follower(index, first):
                 self._state.partitions[index].unblock_one(first)
 
 
 def _end_in(ends: Sequence[int], index: int) -> int:
+    """Where a partition ended at a boundary; 0 if the partition did not exist yet."""
     return ends[index] if index < len(ends) else 0

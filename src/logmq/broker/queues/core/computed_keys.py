@@ -27,14 +27,18 @@ def send_to_gate(queue: Queue, lock: Lock, offsets: list[int], keys: ComputedKey
     """Give a running job its keys, and let it wait at the gate without using its attempt. Raises: InvalidJobRequest."""
     conditions = _checked_conditions(keys, len(offsets))
     (offset,) = offsets
-    number, index = queue.state.number, lock.partition
+    number = queue.state.number
+    index = lock.partition
     jobs = queue.state.partitions[index]
     earlier = jobs.computed_headers.of(offset)  # a worker of another release may have computed only some
     limit = keys_of(None, conditions).limit
+
     has_keys = bool(jobs.cleared.exclusive_keys(offsets) or jobs.unique_keys.get(offset))
     if has_keys and (limit is None or conditions.unique or conditions.exclusive):
         raise InvalidJobRequest("the job already has keys")
-    if (limit is not None and jobs.limit_keys.get(offset)) or dict(earlier).keys() & dict(keys.headers):
+    gets_second_limit = limit is not None and jobs.limit_keys.get(offset)
+    repeated_headers = dict(earlier).keys() & dict(keys.headers)
+    if gets_second_limit or repeated_headers:
         raise InvalidJobRequest("the job already has a limit, or one of these keys")
 
     queue.capacity.refund_starts(1)

@@ -17,7 +17,7 @@ class Counting:
         owner.after(Requeued, self._count_retried)
 
     def _count_finished(self, change: Finished) -> None:
-        """Count finished jobs as done, dead or duplicates."""
+        """Count finished jobs as done, failed or duplicates."""
         if change.outcome == "done":
             self.counters.done += len(change.offsets)
         elif change.outcome == "failed":
@@ -26,11 +26,11 @@ class Counting:
             self.counters.duplicates += len(change.offsets)
 
     def _count_failed(self, change: Failed) -> None:
-        """Count the jobs as dead that have failed for good."""
+        """Count the jobs that have failed for good."""
         self.counters.failed += len(change.failures)
 
     def _count_malformed(self, change: MessagesRead) -> None:
-        """Count the jobs as dead that have failed as soon as their messages were read."""
+        """Count the jobs that have failed as soon as their messages were read."""
         self.counters.failed += len(change.failed)
 
     def _count_retried(self, change: Requeued) -> None:

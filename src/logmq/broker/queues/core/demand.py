@@ -25,10 +25,10 @@ class DemandQueue(Protocol):
     """A queue, as a demand sees it."""
 
     def add_demand(self, demand: Demand) -> None:
-        """Put a demand in line for this queue's jobs. Raises: the reason why the queue has ended."""
+        """Let a demand wait for this queue's jobs. Raises: the reason why the queue has ended."""
 
     def remove_demand(self, demand: Demand) -> None:
-        """Take a demand out of this queue's line, if it is there."""
+        """Remove a demand from those that wait at this queue, if it is there."""
 
 
 class Demand(ABC):
@@ -44,7 +44,7 @@ class Demand(ABC):
         self.is_take_due = False
         """Whether a queue has asked for a take at its next heartbeat or poll, which otherwise looks at no queue."""
         self.is_between_polls = False
-        """If so, it only keeps its place in line, and does not count as a worker."""
+        """If so, it only keeps its turn, and does not count as a worker."""
         self.unknown_tasks: dict[str, Sequence[str]] = {}
         """By topic, the tasks that all workers lack, until its owner has passed them on."""
         self.is_waiting = False
@@ -61,7 +61,8 @@ class Demand(ABC):
 
     def drop_registration(self, topic: str) -> None:
         """Remove this demand from the workers of a queue that has ended."""
-        del self._registrations.pop(topic)[self]
+        registered = self._registrations.pop(topic)
+        del registered[self]
 
     @property
     def is_registered(self) -> bool:
@@ -71,7 +72,8 @@ class Demand(ABC):
     def unregister(self) -> None:
         """Remove this demand from the workers of all queues with which it is registered."""
         while self._registrations:
-            del self._registrations.popitem()[1][self]
+            _, registered = self._registrations.popitem()
+            del registered[self]
 
     def end(self) -> None:
         """Withdraw the worker's credit and unregister it, so that it gets no more jobs."""
@@ -91,14 +93,16 @@ class Demand(ABC):
         """Accept jobs that a queue has locked for this worker, and reduce the credit."""
 
     async def wait(self, queues: Sequence[DemandQueue]) -> None:
-        """Wait in line at these queues until `wake` is called. Meanwhile, ordinary jobs are passed to `receive`."""
-        is_in_line = self.is_between_polls
+        """Wait at these queues until `wake` is called. Meanwhile, ordinary jobs are passed to `receive`."""
+        has_joined = self.is_between_polls
         self.is_between_polls = False
         self.is_waiting = True
         self._queues = dict.fromkeys(queues)
-        woken = self._woken = asyncio.get_running_loop().create_future()
+        woken = asyncio.get_running_loop().create_future()
+        self._woken = woken
+
         try:
-            if self.credit and not is_in_line:
+            if self.credit and not has_joined:
                 self._join()
             await woken
         finally:
@@ -106,7 +110,7 @@ class Demand(ABC):
                 self.wake()
 
     def add_queue(self, queue: DemandQueue) -> bool:
-        """Let the current wait include a queue that has woken up. Returns whether the demand belongs in its line."""
+        """Let the current wait include a queue that has woken up. Returns whether the queue should add the demand."""
         if self.is_waiting:
             self._queues[queue] = None
         return self.is_waiting and self.credit > 0
@@ -117,21 +121,21 @@ class Demand(ABC):
         queue.remove_demand(self)
 
     def wake(self) -> None:
-        """Leave the lines of all queues and make `wait` return, so that the demand's owner can make a take."""
+        """Leave all queues and make `wait` return, so that the demand's owner can make a take."""
         self._leave()
         self.is_waiting = False
         self._queues = {}
         self._end_wait()
 
     def _end_wait(self) -> None:
-        """Make `wait` return, without leaving the lines of the queues."""
+        """Make `wait` return, without leaving the queues."""
         if self._woken is not None:
             set_outcome(self._woken, None, None)
 
     def set_credit(self, credit: int) -> None:
         """Set how many jobs the worker may get.
 
-        A demand without credit leaves the lines of its queues. When it gets credit again, it joins them at the end.
+        A demand without credit leaves its queues. When it gets credit again, it joins them with the last turn.
         """
         had_credit = self.credit > 0
         self.credit = credit
@@ -142,7 +146,7 @@ class Demand(ABC):
             self._join()
 
     def _join(self) -> None:
-        """Get in line at each queue that the demand waits for. If a queue has ended, wake the demand instead."""
+        """Join each queue that the demand waits for. If a queue has ended, wake the demand instead."""
         try:
             for queue in list(self._queues):
                 if self.is_waiting:  # otherwise an earlier queue has woken it
@@ -151,6 +155,6 @@ class Demand(ABC):
             self.wake()  # the next take gets the error
 
     def _leave(self) -> None:
-        """Leave the line of each queue that the demand waits for."""
+        """Leave each queue that the demand waits for."""
         for queue in self._queues:
             queue.remove_demand(self)

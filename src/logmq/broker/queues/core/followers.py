@@ -62,9 +62,11 @@ class Followers:
     def remove(self, index: int, offsets: Iterable[int]) -> None:
         """Note that these jobs no longer run. Their followers move up."""
         for offset in offsets:
-            if (previous := self._previous[index].pop(offset, None)) is not None:
+            previous = self._previous[index].pop(offset, None)
+            follower = self._next[index].pop(offset, None)
+            if previous is not None:
                 del self._next[index][previous]
-            if (follower := self._next[index].pop(offset, None)) is not None:
+            if follower is not None:
                 del self._previous[index][follower]
                 if previous is not None:
                     self._link(index, previous, follower)
@@ -81,7 +83,7 @@ class Followers:
         followers.sort(key=lambda offset: (running[offset].token, offset), reverse=True)
         self.remove(index, offsets + followers)
 
-        by_lock = [(lock, sorted(own)) for lock, own in groupby(followers, running.__getitem__)]
+        by_lock = [(lock, sorted(own)) for lock, own in groupby(followers, key=running.__getitem__)]
         for lock, own in by_lock:
             self._outcomes.give_back(lock, own)
             self._outcomes.note_ending(lock, own, None)

@@ -48,36 +48,50 @@ def age_max_ms(context: QueueContext, group: str, topic: TopicMetadata) -> int |
 
 
 def _limited_age_ms(topic: TopicMetadata, config: Config) -> int | None:
+    """How old a message can get under a limited hold; None if it may stay for ever."""
     settings = topic.settings
     if config.queue_hold_max_ms is None or not may_delete(topic):
         return None
-    return config.queue_hold_max_ms + ((settings.retention_ms or 0) if settings.may_delete else 0)
+    retention_ms = settings.retention_ms if settings.may_delete else None
+    return config.queue_hold_max_ms + (retention_ms or 0)
 
 
 def problems_of(queue: Queue, topic: TopicMetadata, oldest_ms: int) -> list[str]:
     """What an operator should know about a queue's hold. Its oldest ready job has been waiting since `oldest_ms`."""
-    settings = topic.settings
-    now_ms = queue.context.clock.now_ms()
-    problems = []
     if not queue.settings.holds_retention:
         return []
-    advice = "start workers or delete the group"
-    if settings.may_delete and settings.retention_ms is not None and oldest_ms < now_ms - settings.retention_ms:
-        problems.append(f"jobs have been ready for longer than retention.ms, so the topic grows; {advice}")
-    elif settings.is_compacted and oldest_ms < now_ms - (lag_ms := min(settings.max_compaction_lag_ms, DAY)):
-        problems.append(f"jobs have been ready for over {show_duration(lag_ms)}, which holds compaction back; {advice}")
-    elif settings.may_delete and settings.retention_bytes is not None and oldest_ms < now_ms - DAY:
-        problems.append(f"jobs have been ready for over a day, so the topic may exceed retention.bytes; {advice}")
+    now_ms = queue.context.clock.now_ms()
+    problems = []
+
+    backlog_problem = _backlog_problem(topic, ready_for_ms=now_ms - oldest_ms)
+    if backlog_problem is not None:
+        problems.append(f"{backlog_problem}; start workers or delete the group")
+
     age_ms = age_max_ms(queue.context, queue.state.group, topic)
-    if age_ms is not None and any(
-        max(jobs.delayed.highest_value(), jobs.gated.highest_value()) > now_ms + age_ms
-        for jobs in queue.state.partitions.values()
-    ):
+    if age_ms is not None and _has_jobs_due_after(queue, now_ms + age_ms):
         problems.append(
             f"jobs are due in more than {show_duration(age_ms)}, when their messages may be deleted"
             " (queue_hold_max_ms); to keep them, open the queue once as a user who may write to the topic"
         )
     return problems
+
+
+def _backlog_problem(topic: TopicMetadata, *, ready_for_ms: int) -> str | None:
+    """In words, what it does to a topic that a job has been ready for so long; None if that does no harm."""
+    settings = topic.settings
+    if settings.may_delete and settings.retention_ms is not None and ready_for_ms > settings.retention_ms:
+        return "jobs have been ready for longer than retention.ms, so the topic grows"
+    lag_ms = min(settings.max_compaction_lag_ms, DAY)
+    if settings.is_compacted and ready_for_ms > lag_ms:
+        return f"jobs have been ready for over {show_duration(lag_ms)}, which holds compaction back"
+    if settings.may_delete and settings.retention_bytes is not None and ready_for_ms > DAY:
+        return "jobs have been ready for over a day, so the topic may exceed retention.bytes"
+    return None
+
+
+def _has_jobs_due_after(queue: Queue, time_ms: int) -> bool:
+    partitions = queue.state.partitions.values()
+    return any(max(jobs.delayed.highest_value(), jobs.gated.highest_value()) > time_ms for jobs in partitions)
 
 
 class Holds:
@@ -112,11 +126,14 @@ class Holds:
             return
 
         self._due_s = now_s + self._config.retention_check_interval_ms / 1000 * _PAUSE_SHARE
-        topics = list(filter(self._was_written, self._deletable(self._registry.owned_topics())))
+        deletable = self._deletable(self._registry.owned_topics())
+        topics = [topic for topic in deletable if self._was_written(topic)]
         self._registry.forget_releases(except_for={topic.name for topic in topics})
-        self._note_silence(await self._update(topics))
+        silent_groups = await self._update(topics)
+        self._note_silence(silent_groups)
 
-        if (now_s := self._context.clock.monotonic()) >= self._limits_due_s:
+        now_s = self._context.clock.monotonic()
+        if now_s >= self._limits_due_s:
             self._limits_due_s = now_s + self._config.retention_check_interval_ms / 1000
             async for topic in in_turns(topics):
                 if any(entry.is_limited for entry in self._registry.of_topic(topic.name).values()):
@@ -186,9 +203,10 @@ class Holds:
     async def _limits_of(self, topic: TopicMetadata) -> Mapping[int, int]:
         """For each partition, the first offset that is young enough for a limited hold."""
         age_ms = _limited_age_ms(topic, self._config)
-        limits = {}
         if age_ms is None:
             return {}
+
+        limits = {}
         oldest_ms = max(0, self._context.clock.now_ms() - age_ms)
         async for partition in in_turns(filter(self._store.leads, topic.partitions())):
             with suppress(LogMQError):

@@ -17,13 +17,16 @@ class IndexTables:
 
     def get(self, key: Hashable) -> bytes | None:
         """A table, if it is still there."""
-        if (table := self._tables.get(key)) is not None:
+        table = self._tables.get(key)
+        if table is not None:
             self._tables.move_to_end(key)
         return table
 
     def put(self, key: Hashable, table: bytes) -> None:
         """Keep a table, in place of those that were not used for the longest time."""
-        self._size += len(table) - len(self._tables.pop(key, b""))
+        replaced = self._tables.pop(key, b"")
+        self._size += len(table) - len(replaced)
         self._tables[key] = table
         while self._size > self._size_max:
-            self._size -= len(self._tables.popitem(last=False)[1])
+            _, oldest = self._tables.popitem(last=False)
+            self._size -= len(oldest)

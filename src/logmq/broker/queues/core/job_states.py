@@ -8,7 +8,8 @@ from logmq.wire.jobs import JobId, JobState
 def job_state(queue: Queue, id: JobId) -> JobState | None:
     """The state of a job that exists; None if it is finished. It is ready if the queue has not read it."""
     jobs = queue.state.partitions[id.partition]
-    if id.offset < jobs.cursor and (state := jobs.state_of(id.offset)) is not None:
+    state = jobs.state_of(id.offset) if id.offset < jobs.cursor else None
+    if state is not None:
         return state
     if jobs.has_read(id.offset) or jobs.cancelled.get(id.offset):
         return None

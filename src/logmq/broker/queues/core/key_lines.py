@@ -40,10 +40,14 @@ class KeyLines:
                 return None
             block = self._blocks[number + 1]
             index = 0
-        return tuple([column[index] for column in block]) if block[0][index] == start[0] else None
+
+        keys = block[0]
+        if keys[index] != start[0]:
+            return None
+        return tuple([column[index] for column in block])
 
     def places_from(self, start: Row) -> Iterator[int]:
-        """The places of that row and of the rest of its line. The lines must not change meanwhile."""
+        """The places in the line of the key `start[0]`, from `start` on. The lines must not change meanwhile."""
         first_number, index, _ = self._find(start)
         for number in range(first_number, len(self._blocks)):
             keys, places = self._blocks[number][:2]
@@ -70,8 +74,10 @@ class KeyLines:
         """The first rows that are not below `start`, of any keys: some hundreds at most, and none only at the end."""
         number, index, _ = self._find(start)
         if index == len(self._blocks[number][0]) and number + 1 < len(self._blocks):
-            number, index = number + 1, 0
-        return list(zip(*[column[index:] for column in self._blocks[number]], strict=True))
+            number += 1
+            index = 0
+        columns = [column[index:] for column in self._blocks[number]]
+        return list(zip(*columns, strict=True))
 
     def count_before(self, end: Row) -> int:
         """How many rows in the line of the key `end[0]` are below `end`, which may be shorter."""
@@ -94,7 +100,8 @@ class KeyLines:
         """Insert rows of two columns with ascending places: as one slice, unless something lies between them."""
         if len(places) > 1:
             number, index, _ = self._find((key, places[0]))
-            if self._find((key, places[-1])) == (number, index, False):
+            fits_one_gap = self._find((key, places[-1])) == (number, index, False)
+            if fits_one_gap:
                 keys, column = self._blocks[number]
                 keys[index:index] = array("Q", (key,)) * len(places)
                 column[index:index] = array("Q", places)
@@ -107,8 +114,10 @@ class KeyLines:
         """Insert ascending rows: as one slice, unless something lies between them."""
         if len(rows) > 1:
             number, index, _ = self._find(rows[0])
-            if self._find(rows[-1]) == (number, index, False):
-                for column, values in zip(self._blocks[number], zip(*rows, strict=True), strict=True):
+            fits_one_gap = self._find(rows[-1]) == (number, index, False)
+            if fits_one_gap:
+                new_columns = zip(*rows, strict=True)
+                for column, values in zip(self._blocks[number], new_columns, strict=True):
                     column[index:index] = array("Q", values)
                 self._split(number)
                 return
@@ -127,7 +136,10 @@ class KeyLines:
         return is_there
 
     def _find(self, row: Row) -> tuple[int, int, bool]:
-        """The number of the block for a row, how many rows there are lower, and whether the next one begins with it."""
+        """Find where a row is or belongs, by narrowing the range of candidates one column at a time.
+
+        Returns the number of the block, the index in that block, and whether the row at that index begins with `row`.
+        """
         number = bisect_right(self._firsts, row) - 1
         block = self._blocks[number]
         start = 0

@@ -4,7 +4,7 @@ The unfinished jobs of a key form a chain, of which only the first may run. The 
 rebuilt from the messages when a queue is loaded, as far as workers need them. Messages without a key are in no chain.
 
 A chain is a line of key_lines.py, in the order of offsets. A job *leads* it if it was running when an earlier job
-joined, such as a dead job that is sent back.
+joined, such as a failed job that is sent back.
 """
 
 from collections import defaultdict
@@ -28,6 +28,7 @@ def _hash(key: bytes) -> int:
 
 
 def _row(offset: int, hashed: int, *, leads: bool = False) -> Row:
+    """A job's row in the lines: the hash of its key, and its place."""
     return hashed, offset if leads else _IN_TURN | offset
 
 
@@ -84,8 +85,9 @@ class KeyOrder:
             else:
                 self._lines.add_many(hashed, [_IN_TURN | offset for offset in offsets])
 
-        leads = [offset in leading for offset in keys] if leading else bytes(2 * len(keys))
-        self._hashes.add(Columns(list(keys), list(map(hashes.__getitem__, keys.values())), leads))
+        leads = [offset in leading for offset in keys] if leading else bytes(2 * len(keys))  # a column of zeros
+        job_hashes = list(map(hashes.__getitem__, keys.values()))
+        self._hashes.add(Columns(list(keys), job_hashes, leads))
 
     def followers(self, offsets: list[int]) -> list[int]:
         """The given jobs that have to wait for another one of their key. The offsets must ascend."""
@@ -96,7 +98,9 @@ class KeyOrder:
     def first_before(self, offset: int) -> int | None:
         """The first job of this job's chain, if that is another one."""
         hashed = self._hashes.key_of(offset)
-        first = None if hashed is None else self.first_of(hashed)
+        if hashed is None:
+            return None
+        first = self.first_of(hashed)
         return None if first == offset else first
 
     def hash_of(self, offset: int) -> int | None:
@@ -110,7 +114,8 @@ class KeyOrder:
 
     def behind(self, offset: int) -> Iterator[int]:
         """The later jobs in a job's chain. The chains must not change meanwhile."""
-        if (entry := self._hashes.get(offset)) is not None:
+        entry = self._hashes.get(offset)
+        if entry is not None:
             _, hashed, leads = entry
             yield from self._from(_row(offset + 1, hashed, leads=bool(leads)))
 
@@ -125,7 +130,8 @@ class KeyOrder:
         return count
 
     def _from(self, start: Row) -> Iterator[int]:
-        return map(NEVER.__and__, self._lines.places_from(start))
+        """The offsets of the jobs in a chain, from this row on."""
+        return map(NEVER.__and__, self._lines.places_from(start))  # which removes `_IN_TURN`
 
     def has_jobs_before(self, end: int) -> bool:
         """Whether any chain has a job with a lower offset."""
@@ -139,7 +145,10 @@ class KeyOrder:
     def first_of(self, hashed: int) -> int | None:
         """The first job in the chain of a key, if there is any."""
         row = self._lines.first_from((hashed,))
-        return None if row is None else row[1] & NEVER
+        if row is None:
+            return None
+        _, place = row
+        return place & NEVER
 
     def _keep_running_ahead(self, hashed: int, offset: int, running: Set[int]) -> None:
         """Let the first jobs of a chain lead if they are running, before a job with an earlier offset joins."""
@@ -154,8 +163,9 @@ class KeyOrder:
             self._lines.add(_row(first, hashed, leads=True))
 
     def _remove(self, offset: int) -> int | None:
-        """Returns the hash of the job's key; None if it is in no chain."""
-        if (entry := self._hashes.pop_one(offset)) is None:
+        """Take a job out of its chain, and return the hash of its key; None if the job is in no chain."""
+        entry = self._hashes.pop_one(offset)
+        if entry is None:
             return None
         _, hashed, leads = entry
         self._lines.discard(_row(offset, hashed, leads=bool(leads)))

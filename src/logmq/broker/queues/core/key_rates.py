@@ -87,9 +87,11 @@ class KeyRates:
             next_s = allowed_s.get(key) or self._allowed_s.get(key)
             first = self._first_in_line(key)
             rank = _rank_of(jobs, offset)
-            if _is_too_early(next_s, now_s) or (first is not None and first.rank < rank):
+            is_behind_others = first is not None and first.rank < rank
+            if is_behind_others or _is_too_early(next_s, now_s):
                 self._watch(key, now_s)
-                heappush(self.lines.setdefault(key, []), _Paced(rank, next(self._numbers), jobs, wake))
+                paced = _Paced(rank, next(self._numbers), jobs, wake)
+                heappush(self.lines.setdefault(key, []), paced)
                 jobs.pace(offset)
             else:
                 allowed_s[key] = _after_start(next_s, now_s, interval_s)
@@ -115,7 +117,10 @@ class KeyRates:
         """Yield the offset, the key and the interval of each of these jobs that has a rate."""
         for offset in offsets:
             interval_s = self._limit_numbers.interval_s(jobs, offset)
-            if interval_s and (key := jobs.limit_keys.key_of(offset)):
+            if not interval_s:
+                continue
+            key = jobs.limit_keys.key_of(offset)
+            if key:
                 yield offset, key, interval_s
 
     def adopt_overrides(self) -> None:
@@ -149,7 +154,8 @@ class KeyRates:
         self._checks.clear()
         if self._timer is not None:
             self._timer.cancel()
-        self._timer, self._timer_s = None, inf
+        self._timer = None
+        self._timer_s = inf
 
     # -- time ----------------------------------------------------------------------------------------------------------
 
@@ -168,6 +174,7 @@ class KeyRates:
                 self._last_starts.pop(key, None)
             else:
                 wakes |= self._release(key, now_s)
+
         self._set_timer()
         for wake in wakes:
             wake()
@@ -179,7 +186,10 @@ class KeyRates:
         """
         wakes: dict[Callable[[], None], None] = {}
         next_s = self._allowed_s[key]
-        while not _is_too_early(next_s, now_s) and (first := self._first_in_line(key)) is not None:
+        while not _is_too_early(next_s, now_s):
+            first = self._first_in_line(key)
+            if first is None:
+                break
             first.jobs.unpace(first.rank.offset)
             next_s = _after_start(next_s, now_s, self._limit_numbers.interval_s(first.jobs, first.rank.offset))
             wakes[first.wake] = None
@@ -188,11 +198,13 @@ class KeyRates:
 
     def _first_in_line(self, key: int) -> _Paced | None:
         """The next paced job of a key. Jobs before it that are no longer paced are dropped, as is an empty line."""
-        if (line := self.lines.get(key)) is None:
+        line = self.lines.get(key)
+        if line is None:
             return None
         while line:
-            if line[0].jobs.paced.get(line[0].rank.offset):
-                return line[0]
+            first = line[0]
+            if first.jobs.paced.get(first.rank.offset):
+                return first
             heappop(line)
         del self.lines[key]
         return None
@@ -206,15 +218,21 @@ class KeyRates:
 
     def _set_timer(self) -> None:
         """Make the timer run by the time of the next check."""
-        if self._checks and self._checks[0][0] < self._timer_s:
-            if self._timer is not None:
-                self._timer.cancel()
-            now_s = self._clock.monotonic()
-            self._timer_s = min(self._checks[0][0], now_s + _TIMER_MAX_S)
-            self._timer = asyncio.get_running_loop().call_later(max(0.0, self._timer_s - now_s), self._on_timer)
+        if not self._checks:
+            return
+        check_s, _ = self._checks[0]
+        if check_s >= self._timer_s:
+            return
+
+        if self._timer is not None:
+            self._timer.cancel()
+        now_s = self._clock.monotonic()
+        self._timer_s = min(check_s, now_s + _TIMER_MAX_S)
+        self._timer = asyncio.get_running_loop().call_later(max(0.0, self._timer_s - now_s), self._on_timer)
 
     def _on_timer(self) -> None:
-        self._timer, self._timer_s = None, inf
+        self._timer = None
+        self._timer_s = inf
         self.advance()
 
 
@@ -223,7 +241,8 @@ def _rank_of(jobs: PartitionState, offset: int) -> _Rank:
     entry = jobs.ready.get(offset)
     assert entry is not None
     _, ready_ms, attempts = entry
-    return _Rank(-jobs.priorities.priority_of(offset), not attempts, ready_ms, offset)
+    priority = jobs.priorities.priority_of(offset)
+    return _Rank(negated_priority=-priority, is_unstarted=not attempts, ready_ms=ready_ms, offset=offset)
 
 
 def _is_too_early(allowed_s: float | None, now_s: float) -> bool:
@@ -238,4 +257,5 @@ def _after_start(allowed_s: float | None, now_s: float, interval_s: float) -> fl
     """
     if allowed_s is None:
         return now_s + interval_s
-    return max(allowed_s + interval_s, now_s + interval_s - max(0.0, BURST_S - interval_s))
+    catch_up_max_s = max(0.0, BURST_S - interval_s)
+    return max(allowed_s + interval_s, now_s + interval_s - catch_up_max_s)

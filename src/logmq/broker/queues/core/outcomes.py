@@ -41,7 +41,9 @@ def shortened(reason: str, job_count: int) -> str:
         reason = reason[: JOB_REASON_SIZE_MAX - 3] + "..."
     data = reason.encode(errors="replace")
     size_max = max(JOB_REASON_SIZE_MIN, JOB_REASONS_SIZE // job_count)
-    return (data if len(data) <= size_max else data[: size_max - 3] + b"...").decode(errors="ignore")
+    if len(data) > size_max:
+        data = data[: size_max - 3] + b"..."
+    return data.decode(errors="ignore")
 
 
 class Outcomes:
@@ -85,10 +87,11 @@ class Outcomes:
     def reject(self, lock: Lock, offsets: list[int], reason: str) -> None:
         """Fail running jobs without another attempt. In a queue that never skips a job, retry them instead."""
         if self._settings().never_skips:
-            self.retry(lock, offsets, reason, None, self._clock.now_ms(), has_stopped=True)
+            self.retry(lock, offsets, reason, delay_ms=None, failed_ms=self._clock.now_ms(), has_stopped=True)
             return
         self._count_attempts(lock, offsets, self._clock.now_ms())
-        if rejected := self._drop_cancelled(lock, offsets):
+        rejected = self._drop_cancelled(lock, offsets)
+        if rejected:
             self._fail(lock, rejected, reason)
 
     def reject_unstarted(self, lock: Lock, offsets: list[int], reason: str) -> None:
@@ -116,23 +119,30 @@ class Outcomes:
         says that the worker cannot run the jobs. Those that hold places then spend the delay at the gate.
         """
         ready_ms = self._clock.now_ms() + delay_ms if delay_ms else lock.started_ms
-        if not (returned := self._drop_cancelled(lock, sorted(lock.attempts.keys() & offsets))):
+        returned = self._drop_cancelled(lock, sorted(lock.attempts.keys() & offsets))
+        if not returned:
             return
 
-        partition = self._state.partitions[lock.partition]
-        in_turn = set(partition.limit_keys.taking_turns(returned) if self._state.has_turns and not delay_ms else ())
-        turn_ms = min(ready_ms, partition.turn_times_ms()[0] - 1)  # their turn had come, so they go to the front again
+        # Jobs whose turn had come go to the front again.
+        index = lock.partition
+        partition = self._state.partitions[index]
+        in_turn = set[int]()
+        if self._state.has_turns and not delay_ms:
+            in_turn.update(partition.limit_keys.taking_turns(returned))
+        first_turn_ms, _ = partition.turn_times_ms()
+        front_ms = min(ready_ms, first_turn_ms - 1)
         jobs = Columns()
         for offset in returned:
-            jobs.append(offset, turn_ms if offset in in_turn else ready_ms, lock.attempts[offset] - 1)
+            jobs.append(offset, front_ms if offset in in_turn else ready_ms, lock.attempts[offset] - 1)
 
         reason = shortened(reason, JOB_SNOOZE_REASONS_KEPT_MAX) if delay_ms else ""
-        gated, others = jobs.split(set(self.leave_places(lock.partition, returned) if is_refused else ()))
-        number, index = self._state.number, lock.partition
+        leaving = self.leave_places(index, returned) if is_refused else []
+        gated, others = jobs.split(set(leaving))
+        number = self._state.number
         if others.offsets:
-            self._apply(Requeued(number, index, others.pack(), bool(delay_ms), snooze_reason=reason))
+            self._apply(Requeued(number, index, others.pack(), is_delayed=bool(delay_ms), snooze_reason=reason))
         if gated.offsets:
-            self._apply(Requeued(number, index, gated.pack(), True, snooze_reason=reason, is_gated=True))
+            self._apply(Requeued(number, index, gated.pack(), is_delayed=True, snooze_reason=reason, is_gated=True))
 
     def retry(
         self,
@@ -165,22 +175,26 @@ class Outcomes:
             else:
                 assert retry.delay_ms is not None  # a group always has a back-off
                 jobs.append(offset, failed_ms + retry.delay_ms, attempts)
+
         if exhausted:
             self._fail(lock, exhausted, self._with_hint(lock, exhausted, reason) if is_crash else reason)
         if not jobs.offsets:
             return
 
+        records = self.records.of_attempts(lock, jobs.offsets, "retried", shortened(reason, len(jobs.offsets)))
+        self.records.store(records)
+
+        number = self._state.number
+        index = lock.partition
         error = shortened(reason, 1)
-        self.records.store(
-            self.records.of_attempts(lock, jobs.offsets, "retried", shortened(reason, len(jobs.offsets)))
-        )
         backing_off = [offset for offset, due_ms, _ in jobs.entries() if due_ms > failed_ms]
-        gated, others = jobs.split(set(self.leave_places(lock.partition, backing_off) if has_stopped else ()))
+        leaving = self.leave_places(index, backing_off) if has_stopped else []
+        gated, others = jobs.split(set(leaving))
         if others.offsets:
             is_delayed = max(others.values) > failed_ms
-            self._apply(Requeued(self._state.number, lock.partition, others.pack(), is_delayed, error, is_crash))
+            self._apply(Requeued(number, index, others.pack(), is_delayed=is_delayed, error=error, is_crash=is_crash))
         if gated.offsets:
-            self._apply(Requeued(self._state.number, lock.partition, gated.pack(), True, error, is_gated=True))
+            self._apply(Requeued(number, index, gated.pack(), is_delayed=True, error=error, is_gated=True))
 
     def leave_places(self, index: int, offsets: list[int]) -> list[int]:
         """Return those of these jobs that hold places, for the caller to send to the gate. They keep their keys."""
@@ -192,7 +206,8 @@ class Outcomes:
         """Store that the jobs at these ascending offsets keep their exclusive keys while they are at the gate."""
         jobs = self._state.partitions[index]
         keys = jobs.cleared.exclusive_keys_or_none(offsets)
-        if keeping := [offset for offset, key in keys.items() if key and not jobs.kept_keys.has_key(offset)]:
+        keeping = [offset for offset, key in keys.items() if key and not jobs.kept_keys.has_key(offset)]
+        if keeping:
             self._apply(FactsSet(self._state.number, index, {"kept_keys": KeptKeys.pack(keeping, True)}))
 
     def _never_fails(self, lock: Lock, offset: int) -> bool:
@@ -215,13 +230,14 @@ class Outcomes:
         A worker that is still alive adds this hint itself.
         """
         setbacks = map(self._state.partitions[lock.partition].setbacks.of, offsets)
-        return f"{reason}\n{RESUMABLE_HINT}" if all(one.overcome and not one.forgiven for one in setbacks) else reason
+        would_have_helped = all(one.overcome and not one.forgiven for one in setbacks)
+        return f"{reason}\n{RESUMABLE_HINT}" if would_have_helped else reason
 
     def _fail(self, lock: Lock, offsets: list[int], reason: str) -> None:
         """End running jobs without another attempt."""
         records = self.records.of_attempts(lock, offsets, "failed", shortened(reason, len(offsets)))
         self._charge_letters(lock, offsets)
-        self._make_dead(lock.partition, {offset: lock.attempts[offset] for offset in offsets}, reason, records)
+        self._mark_failed(lock.partition, {offset: lock.attempts[offset] for offset in offsets}, reason, records)
 
     def _charge_letters(self, lock: Lock, offsets: list[int]) -> None:
         """Note that the user who holds these jobs pays for their dead letters."""
@@ -260,7 +276,9 @@ class Outcomes:
         members = self._state.partitions[index].members
         if not members.count:
             return
-        parts = map(self._state.trees.by_number.__getitem__, sorted(set(members.get_many(sorted(offsets)).values)))
+
+        tree_numbers = set(members.get_many(sorted(offsets)).values)
+        parts = [self._state.trees.by_number[number] for number in sorted(tree_numbers)]
         lacking = [part for part in parts if not part.outboxes.issuperset(outboxes)]
         changed = [replace(part, outboxes=part.outboxes.union(outboxes)) for part in lacking]
         if changed:
@@ -269,11 +287,14 @@ class Outcomes:
     def _drop_cancelled(self, lock: Lock, offsets: list[int]) -> list[int]:
         """Finish the jobs among `offsets` that were cancelled while they ran, and return the offsets of the others."""
         cancellations = self._state.partitions[lock.partition].cancellations
-        if not cancellations.count or not (cancelled := set(filter(cancellations.get, offsets))):
+        if not cancellations.count:
             return offsets
-        self.finish(
-            lock.partition, sorted(cancelled), self.records.of_attempts(lock, cancelled, "cancelled"), "cancelled"
-        )
+        cancelled = set(filter(cancellations.get, offsets))
+        if not cancelled:
+            return offsets
+
+        records = self.records.of_attempts(lock, cancelled, "cancelled")
+        self.finish(lock.partition, sorted(cancelled), records, "cancelled")
         return [offset for offset in offsets if offset not in cancelled]
 
     # -- ending jobs ---------------------------------------------------------------------------------------------------
@@ -297,14 +318,14 @@ class Outcomes:
         """End a job that is waiting for an attempt, with the outcome and the record that `end` describes."""
         records = self.records.of_unstarted(end)
         if end.outcome == "failed":
-            self._make_dead(end.partition, dict.fromkeys(end.offsets, end.attempts), end.error, records)
+            self._mark_failed(end.partition, dict.fromkeys(end.offsets, end.attempts), end.error, records)
             return
         if end.outcome == "cancelled":
             self.counters.cancelled += 1
             self.cancelled.add(end.partition, end.offsets)
         self.finish(end.partition, end.offsets, records, end.outcome)
 
-    def _make_dead(self, index: int, attempts: dict[int, int], reason: str, records: list[JobResult]) -> None:
+    def _mark_failed(self, index: int, attempts: dict[int, int], reason: str, records: list[JobResult]) -> None:
         """Mark jobs as failed for good, so that they move to the dead-letter topic, and store their records.
 
         `attempts` has the number of attempts of each job, by offset. If the queue has no dead-letter topic, the jobs
@@ -314,6 +335,7 @@ class Outcomes:
         if not self._settings().dead_letter_topic:
             self.finish(index, offsets, records, "failed")
             return
+
         self.records.store(records)
         now_ms = self._clock.now_ms()
         failed_count = sum([len(jobs.failed) for jobs in self._state.partitions.values()])

@@ -41,7 +41,8 @@ class StateOwner:
 
     def note_activity(self) -> None:
         """Wake the queue up if it is asleep. `apply` does so itself, but new messages and due times change nothing."""
-        wake_up, self.on_activity = self.on_activity, None
+        wake_up = self.on_activity
+        self.on_activity = None
         if wake_up is not None:
             wake_up()
 

@@ -73,19 +73,24 @@ class Parking:
         refusals = self.refusals
         if profile.tasks is None and not refusals.is_in_use:
             return unfit
+
         parked = self._state.partitions[index].parked
         room = PARKED_TASKS_MAX - len(parked)
         for offset, value in zip(messages.found, messages.values(), strict=True):
-            if (task := task_in(value)) is None:
+            task = task_in(value)
+            if task is None:
                 continue
             if not refusals.is_in_use and task in (profile.tasks or ()):
                 continue  # the usual case, without the cost of a key
             key = refusals.key_of(JobId(index, offset), task, value)
             if self.can_run(profile, index, key):
                 continue
+
+            # The number of keys is limited. Several workers make many keys with `refused_by`, so those get only half.
+            reserved_room = PARKED_TASKS_MAX // 2 if key.refused_by else 0
             if key in unfit or key in parked or key._replace(is_gated=True) in parked:
                 unfit.setdefault(key, []).append(offset)
-            elif room > (PARKED_TASKS_MAX // 2 if key.refused_by else 0):  # several workers make many such keys
+            elif room > reserved_room:
                 unfit[key] = [offset]
                 room -= 1
         return unfit
@@ -100,9 +105,11 @@ class Parking:
             self._chains.block_followers(index, offsets)  # only blocked jobs lend their exclusive keys
             if not any(self.can_run(profile, index, key) for profile in workers):
                 has_freed_places |= self._park_at_gate(index, key._replace(is_gated=True), offsets)
+
             jobs = self._state.partitions[index]
             parked = jobs.park(key, offsets)
-            if limited := jobs.limit_keys.taking_turns(parked):
+            limited = jobs.limit_keys.taking_turns(parked)
+            if limited:
                 self._tell_gate(index, limited)
             if key.shape:
                 self.refusals.note_waiting(index, parked)
@@ -113,9 +120,11 @@ class Parking:
         """Take their places from the ready jobs that hold some, and park those. Returns whether there were any."""
         jobs = self._state.partitions[index]
         ready = list(filter(jobs.ready.get, jobs.limit_keys.taking_turns(offsets)))
-        leaving = Columns.of(filter(None, map(jobs.ready.get, self._outcomes.leave_places(index, ready))))
+        holders = self._outcomes.leave_places(index, ready)
+        leaving = Columns.of(filter(None, map(jobs.ready.get, holders)))
         if not leaving.offsets:
             return False
+
         self._apply(Requeued(self._state.number, index, leaving.pack(), is_delayed=True, is_gated=True))
         parked = jobs.park(key, leaving.offsets.tolist())
         if key.shape:
@@ -127,7 +136,8 @@ class Parking:
         """Make the most urgent parked jobs with a key ready, or let them ask for places if they have none."""
         parked = self._state.partitions[index].parked[key]
         while count and parked.count:
-            offsets, _ = parked.top()[1].front(count)
+            _, most_urgent = parked.top()
+            offsets, _ = most_urgent.front(count)
             self._unpark_jobs(index, key, sorted(offsets))
             count -= len(offsets)
 
@@ -148,7 +158,9 @@ class Parking:
 
     def lists(self) -> Iterator[tuple[int, ParkingKey, RankedList]]:
         """The parked jobs, each list with its partition and its key."""
-        for index, jobs in list(self._state.partitions.items()) if self.is_in_use else ():
+        if not self.is_in_use:
+            return
+        for index, jobs in list(self._state.partitions.items()):
             for key, parked in list(jobs.parked.items()):
                 yield index, key, parked
 
@@ -169,9 +181,11 @@ class Parking:
         # If the last ones have run or failed, the next ones probably will too.
         ended_count = len(self._offered) - len(waiting)
         usual_count = min(ceil(self.refusals.value_count / _CALLS_PER_ROUND), _OFFERED_USUAL_MAX)
-        self._offered = self.refusals.expire_values(min(usual_count + _GROWTH * ended_count, _OFFERED_MAX), self.find)
+        count = min(usual_count + _GROWTH * ended_count, _OFFERED_MAX)
+        self._offered = self.refusals.expire_values(count, is_parked=self.find)
         for id in self._offered:
-            if (key := self.find(id)) is not None:
+            key = self.find(id)
+            if key is not None:
                 self._unpark_jobs(id.partition, key, [id.offset])
 
     def tidy(self) -> None:

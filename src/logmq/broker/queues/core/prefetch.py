@@ -33,7 +33,7 @@ class _Choice(Struct):
     attempts: dict[int, int] = {}
     after: dict[int, int] = {}
     needs_slot: bool = False
-    """Whether the next job does."""
+    """Whether the job after these needs a free slot."""
 
 
 class PrefetchRules:
@@ -72,7 +72,7 @@ class PrefetchRules:
             await asyncio.sleep(_SETTLE_CHECK_S)
 
     def allow(self, prefetch: Prefetch) -> bool:
-        """Whether the queue may have jobs for it at all. Its limits count a job from when it is locked."""
+        """Whether the queue may prefetch for a worker. Not with limits, which count a job once it is locked."""
         settings = self._queue.settings
         if settings.rate_max is not None or settings.running_max is not None:
             return False
@@ -118,24 +118,31 @@ class PrefetchRules:
         back_ms = queue.context.clock.now_ms() + prefetch.wait_ms + 2 * (request.lock_ms or queue.settings.lock_ms)
 
         choice = _Choice()
-        ready = next_jobs(queue, index, min(count, queue.ready_count(None) - idle_count))
-        for offset, tried in zip(*ready, strict=True):
+        surplus_count = queue.ready_count(None) - idle_count  # the others are left to idle workers
+        offsets, used_attempts = next_jobs(queue, index, min(count, surplus_count))
+        for offset, tried in zip(offsets, used_attempts, strict=True):
             if self._needs_slot(index, offset, tried, prefetch, back_ms):
                 choice.needs_slot = True
                 break
             choice.attempts[offset] = tried + 1
+
         if jobs.blocked.count and not (choice.needs_slot or jobs.priorities.count):
-            # Keys that it holds beyond its slots are left to run out, so that idle workers get them.
+            # Keys that the worker holds beyond its slots are left to run out, so that idle workers get them.
             key_count = prefetch.slots if idle_count else None
-            self._add_followers(index, choice, count, key_count, prefetch, back_ms)
+            self._add_followers(index, choice, prefetch, count=count, key_count=key_count, back_ms=back_ms)
         if not choice.attempts:
             return None, choice.needs_slot
+
         self._expect_back(prefetch.wait_ms)
         ascending = dict(sorted(choice.attempts.items()))  # jobs that take turns are ready in any order
         lock = lock_chosen(queue, index, request, attempts=ascending, after=choice.after, is_batch=False)
         return lock, choice.needs_slot
 
     def _needs_slot(self, index: int, offset: int, tried: int, prefetch: Prefetch, back_ms: int) -> bool:
+        """Whether a job must not be prefetched.
+
+        `tried` is the number of its used attempts. `back_ms` is when it would be ready again if the worker died.
+        """
         queue = self._queue
         jobs = queue.state.partitions[index]
         if tried + 1 >= queue.settings.attempts_max:  # a crash would let it run once more
@@ -168,15 +175,16 @@ class PrefetchRules:
     # -- several jobs of one key ---------------------------------------------------------------------------------------
 
     def _add_followers(
-        self, index: int, choice: _Choice, count: int, key_count: int | None, prefetch: Prefetch, back_ms: int
+        self, index: int, choice: _Choice, prefetch: Prefetch, *, count: int, key_count: int | None, back_ms: int
     ) -> None:
         """Add the oldest jobs that wait for nothing but those of the same worker, for up to `key_count` keys."""
         chains = self._queue.chains
         blocked = self._queue.state.partitions[index].blocked
-        lines = []
+        lines = []  # a heap with each key's next job, the job before it, and the jobs after it
         for last, held_count in self._held_keys(index, choice, prefetch)[:key_count]:
             followers = chains.next_in_line(index, last, prefetch.depth - held_count)
-            if (first := next(followers, None)) is not None:
+            first = next(followers, None)
+            if first is not None:
                 lines.append((first, last, followers))
         heapify(lines)
 
@@ -187,14 +195,18 @@ class PrefetchRules:
                 continue
             choice.attempts[offset] = tried + 1
             choice.after[offset] = previous
-            if (following := next(followers, None)) is not None:
+            following = next(followers, None)
+            if following is not None:
                 heappush(lines, (following, offset, followers))
 
     def _held_keys(self, index: int, choice: _Choice, prefetch: Prefetch) -> list[tuple[int, int]]:
         """For each key that moves along at the worker, its last job there and the number of its jobs there."""
         queue = self._queue
-        if (order := (queue.chains.orders or {}).get(index)) is None:
+        orders = queue.chains.orders
+        if orders is None or index not in orders:
             return []
+        order = orders[index]
+
         since_ms = queue.context.clock.now_ms() - 2 * prefetch.wait_ms
         locks = queue.state.partitions[index].locks()
         own = [lock.attempts for lock in locks if lock.request_id in prefetch.stream_ids and lock.started_ms > since_ms]

@@ -290,8 +290,12 @@ class Queue:
         """Forget the failed attempts, the progress and the cancellations that nobody will ask about any more."""
         endings = self.state.endings
         now_ms = self.context.clock.now_ms()
-        while endings and next(iter(endings.values())).time_ms < now_ms - JOB_ENDINGS_KEPT_MS:
+        while endings:
+            oldest = next(iter(endings.values()))
+            if oldest.time_ms >= now_ms - JOB_ENDINGS_KEPT_MS:
+                break
             endings.popitem(last=False)
+
         self.progress.keep_only(self.state.is_running)
         self.cancelled.forget_old(now_ms)
 

@@ -2,12 +2,18 @@
 
 from collections import deque
 from math import ceil
+from typing import NamedTuple
 
 from logmq.runtime.pacing import TokenBucket
 
 BURST_S = 0.05
 """The bucket holds the tokens of this time, or one if that is more. That makes up for late timers and workers."""
 _ROUNDING = 1e-6
+
+
+class _Batch(NamedTuple):
+    started_s: float
+    job_count: int
 
 
 class StartRate:
@@ -22,8 +28,8 @@ class StartRate:
         self.per_second = per_second
         self._bucket = TokenBucket(per_second, max(1.0, per_second * BURST_S), now_s)
         self._bucket.tokens = min(self._bucket.capacity, max(0.0, idle_s) * per_second)
-        self._batches: deque[tuple[float, int]] = deque()
-        """When each batch of the last second has started, and its number of jobs."""
+        self._batches: deque[_Batch] = deque()
+        """The batches of the last second, the oldest first."""
         self._batched_count = 0
 
     def allowed(self, now_s: float) -> int:
@@ -46,19 +52,24 @@ class StartRate:
 
     def allowed_in_batch(self, now_s: float) -> int:
         """How many jobs a batch may have that starts now."""
-        while self._batches and self._batches[0][0] <= now_s - 1:
-            self._batched_count -= self._batches.popleft()[1]
-        return max(0, ceil(self.per_second) - self._batched_count) if self.allowed(now_s) > 0 else 0
+        while self._batches and self._batches[0].started_s <= now_s - 1:
+            self._batched_count -= self._batches.popleft().job_count
+
+        if self.allowed(now_s) <= 0:
+            return 0
+        return max(0, ceil(self.per_second) - self._batched_count)
 
     def batch_wait_s(self, now_s: float) -> float:
         """The time until a batch may start."""
         if self.allowed_in_batch(now_s):
             return 0
-        return self.wait_s() if self.allowed(now_s) <= 0 else self._batches[0][0] + 1 - now_s
+        if self.allowed(now_s) <= 0:
+            return self.wait_s()
+        return self._batches[0].started_s + 1 - now_s  # then the oldest batch no longer counts
 
     def note_batch(self, count: int, now_s: float) -> None:
         """Note that jobs for which `spend` was called are a batch."""
-        self._batches.append((now_s, count))
+        self._batches.append(_Batch(now_s, count))
         self._batched_count += count
 
     def refund_batched(self, count: int) -> None:

@@ -20,6 +20,8 @@ from logmq.wire.jobs import JobId
 
 UNMOVED_SIZE_MAX = 4 * JOB_RESULTS_UNMOVED_SIZE
 """Beyond this, results are refused, and no records are made. A queue hands out no jobs long before."""
+_FINAL = b"!"
+"""Ends the key of a job's last record. The key of an earlier attempt ends with "#" and the token of its lock."""
 
 
 class Recorder:
@@ -59,7 +61,7 @@ class Recorder:
         """The records of running jobs that end without results; none if the queue keeps none."""
         if not self.is_on:
             return []
-        suffix = b"#%x" % lock.token if outcome == "retried" else b"!"
+        suffix = b"#%x" % lock.token if outcome == "retried" else _FINAL
         return self._records(lock.partition, suffix, self._ends_of(lock, offsets, outcome, error))
 
     def of_cancelled(self, index: int, offsets: list[int]) -> list[JobResult]:
@@ -67,10 +69,9 @@ class Recorder:
         if not (offsets and self.is_on):
             return []
         jobs = self._state.partitions[index]
-        end = JobEnd(
-            index, offsets, "cancelled", letters=_letters(jobs.buried, offsets) + _letters(jobs.revived, offsets)
-        )
-        return self._records(index, b"!", [end])
+        letters = _letters(jobs.buried, offsets) + _letters(jobs.revived, offsets)
+        end = JobEnd(index, offsets, "cancelled", letters=letters)
+        return self._records(index, _FINAL, [end])
 
     def of_unstarted(self, end: JobEnd) -> list[JobResult]:
         """The records for a single job that the broker ends before its first attempt; none if the queue keeps none."""
@@ -78,26 +79,31 @@ class Recorder:
             return []
         jobs = self._state.partitions[end.partition]
         end = replace(end, letters=_letters(jobs.revived, end.offsets))
-        return self._records(end.partition, b"!", [_with_returns(end, jobs) if jobs.returns.count else end])
+        if jobs.returns.count:
+            end = _with_returns(end, jobs)
+        return self._records(end.partition, _FINAL, [end])
 
     def of_duplicates(self, index: int, originals: Mapping[int, JobId | None]) -> list[JobResult]:
         """The records of messages that do not become jobs, each naming the original job that does its work."""
         if not self.is_on:
             return []
         ends = [JobEnd(index, [offset], "duplicate", original=one) for offset, one in originals.items()]
-        return self._records(index, b"!", ends)
+        return self._records(index, _FINAL, ends)
 
     def note_runs(self, ends: list[JobEnd]) -> None:
         """Store what a worker has reported about jobs that it had acknowledged."""
         if self.is_on:
-            runs = groupby(ends, attrgetter("partition"))
-            self.store([record for index, run in runs for record in self._records(index, REPORTED, list(run))])
+            records = []
+            for index, of_partition in groupby(ends, attrgetter("partition")):
+                records += self._records(index, REPORTED, list(of_partition))
+            self.store(records)
 
     def note_failed_batch(self, lock: Lock, first_offset: int, error: str) -> None:
         """Store why a batch has failed, as a record of its first job that counts as no attempt."""
         if self.is_on:
             suffix = b"#%x" % lock.token + FAILED_BATCH
-            self.store(self._records(lock.partition, suffix, self._ends_of(lock, [first_offset], "retried", error)))
+            ends = self._ends_of(lock, [first_offset], "retried", error)
+            self.store(self._records(lock.partition, suffix, ends))
 
     def note_lost(self, lock: Lock) -> None:
         """Store that a lock has expired whose jobs keep their attempts. Any of them may have killed its worker."""
@@ -105,7 +111,8 @@ class Recorder:
             held = "a batch" if lock.is_batch else "a prefetched job"
             error = f"the lock of {held} expired\nworker {lock.worker} may have died while running it"
             suffix = b"#%x" % lock.token + PREFETCHED
-            self.store(self._records(lock.partition, suffix, self._ends_of(lock, lock.attempts, "retried", error)))
+            ends = self._ends_of(lock, lock.attempts, "retried", error)
+            self.store(self._records(lock.partition, suffix, ends))
 
     def store(self, records: list[JobResult]) -> None:
         """Store records with the rows of this turn of the event loop, which are committed together."""
@@ -123,13 +130,13 @@ class Recorder:
             earlier_error = self._state.errors.get(JobId(index, offset), "") if attempts > 1 else ""
             letters = _letters(revived, [offset]) if revived else []
             end = JobEnd(
-                index,
-                [offset],
-                outcome,
-                attempts,
-                lock.start_ms_of(offset),
-                lock.workers.get(offset, lock.worker),
-                error or earlier_error,
+                partition=index,
+                offsets=[offset],
+                outcome=outcome,
+                attempts=attempts,
+                started_ms=lock.start_ms_of(offset),
+                worker=lock.workers.get(offset, lock.worker),
+                error=error or earlier_error,
                 letters=letters,
                 is_restart=bool(letters),
                 release=lock.release,
@@ -158,7 +165,10 @@ def _letters(lists: Mapping[Destination, JobList], offsets: list[int]) -> list[t
     """
     letters = []
     for destination, jobs in lists.items():
-        entries = filter(None, map(jobs.get, offsets)) if jobs.count else ()
-        if places := {offset: at for offset, at, _ in entries}:
+        if not jobs.count:
+            continue
+        entries = filter(None, map(jobs.get, offsets))
+        places = {offset: letter_offset for offset, letter_offset, _ in entries}
+        if places:
             letters.append((destination, places))
     return letters

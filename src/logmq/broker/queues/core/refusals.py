@@ -46,7 +46,9 @@ class Refusals:
         self._since: defaultdict[int, JobList] = defaultdict(JobList)
         """By partition, the jobs that wait, each with the `_counted_ms` at which it began to."""
         self._snoozed_until_ms = 0
+        """When the last snooze of a refused job ends."""
         self._uncounted_ms = 0
+        """The total time before then in which no refused job was snoozed."""
 
     def add(self, id: JobId, refusal: Refusal, delay_ms: int, reason: str) -> None:
         """Note that a worker snoozes a job that it cannot run."""
@@ -66,6 +68,7 @@ class Refusals:
             self._expiries_ms[id.partition, refusal] = now_ms + delay_ms
 
     def _add_job(self, id: JobId, instance: int, reason: str) -> None:
+        """Note that a worker has refused a job for its values, unless a limit on such refusals is reached."""
         instances = {instance, *self._refusers_of(id)}
         has_room = id in self._jobs or len(self._jobs) < REFUSED_JOBS_MAX
         if has_room and len(instances) <= JOB_REFUSERS_MAX:
@@ -114,9 +117,11 @@ class Refusals:
         batches = []
         for record in records_of(messages.data()):
             headers = record.headers
-            if (entry := since.get(record.offset)) is not None:
+            entry = since.get(record.offset)
+            if entry is not None:
                 _, since_ms, _ = entry
-                headers = (*headers, (WAITED, b"%d" % max(0, self._counted_ms() - since_ms)))
+                waited_ms = max(0, self._counted_ms() - since_ms)
+                headers = (*headers, (WAITED, b"%d" % waited_ms))
             batches.append(encode([replace(record, headers=headers)]))
         return b"".join(batches)
 
@@ -134,9 +139,9 @@ class Refusals:
         return len(self._jobs)
 
     def expire_values(self, count: int, is_parked: Callable[[JobId], object]) -> list[JobId]:
-        """Let the oldest of those refusals expire, and return their jobs.
+        """Let up to `count` refusals of values expire, the oldest first, and return their jobs.
 
-        That of a snoozed job stays, so that a worker that can run the job gets it first.
+        The refusal of a snoozed job stays, so that a worker that can run the job gets it first.
         """
         expired: list[JobId] = []
         for id in list(islice(self._jobs, count + _SKIPPED_JOBS_MAX)):

@@ -71,10 +71,15 @@ class Runs:
         if old is not None and old.token == lock.token and old.sequence > ack.sequence:
             return
 
-        changed_by = old.changed_by if old is not None and old.json == ack.json else lock.token
-        new = Bookmark(ack.json, lock.token, ack.sequence, changed_by, ack.task)
-        self._check_room_for(new.size - (0 if old is None else old.size))
+        changed_by = lock.token
+        if old is not None and old.json == ack.json:
+            changed_by = old.changed_by
+        new = Bookmark(json=ack.json, token=lock.token, sequence=ack.sequence, changed_by=changed_by, task=ack.task)
+
+        old_size = 0 if old is None else old.size
+        self._check_room_for(new.size - old_size)
         self._charge(lock.user, len(ack.json))
+
         progress = self._facts_after_progress(lock, ack) if changed_by == lock.token else {}
         self._set(lock.partition, bookmarks={offset: new}, **progress)
 
@@ -83,10 +88,12 @@ class Runs:
         (offset,) = ack.offsets
         jobs = self._state.partitions[lock.partition]
         facts = {}
-        if jobs.returns.count and (returns := jobs.returns.of(offset)).no_progress:
+        returns = jobs.returns.of(offset)
+        if returns.no_progress:
             facts["returns"] = Columns.of([returns._replace(no_progress=0).entry(offset)]).pack()
 
-        if failed_count := lock.attempts[offset] - 1:
+        failed_count = lock.attempts[offset] - 1
+        if failed_count:
             old = jobs.setbacks.of(offset)
             new = old._replace(overcome=failed_count, harmless=max(0, failed_count - old.crashes))
             if ack.is_resumable:
@@ -96,6 +103,7 @@ class Runs:
         return facts
 
     def _check_room_for(self, size: int) -> None:
+        """Check that the queue's bookmarks may grow by so many bytes. Raises: InvalidJobRequest."""
         partitions = self._state.partitions.values()
         if size > 0 and size + sum([jobs.bookmarks.size for jobs in partitions]) > QUEUE_BOOKMARKS_SIZE_MAX:
             raise InvalidJobRequest(
@@ -104,19 +112,24 @@ class Runs:
             )
 
     def _charge(self, user: str, size: int) -> None:
-        if user and (users := self._context.users()) is not None:
-            if (debt_s := users.charge_produce(user, 0)) > 0:
-                raise Throttled("bookmarks count towards the produce quota", round(1000 * debt_s))
-            users.charge_produce(user, size)
+        """Charge a bookmark to a user's produce quota, unless that is overdrawn. Raises: Throttled."""
+        users = self._context.users() if user else None
+        if users is None:
+            return
+        debt_s = users.charge_produce(user, 0)
+        if debt_s > 0:
+            raise Throttled("bookmarks count towards the produce quota", round(1000 * debt_s))
+        users.charge_produce(user, size)
 
     def bookmarks_of(self, index: int, offsets: list[int]) -> dict[int, bytes]:
-        """What those of these jobs have saved that have a bookmark."""
+        """The bookmarks of these jobs, by offset. Jobs without a bookmark are left out."""
         saved = self._state.partitions[index].bookmarks.by_offset
         return {offset: saved[offset].json for offset in offsets if offset in saved}
 
     def drop_bookmarks(self, index: int, offsets: list[int]) -> None:
         """Let these jobs start afresh."""
-        if saved := self.bookmarks_of(index, offsets):
+        saved = self.bookmarks_of(index, offsets)
+        if saved:
             self._set(index, bookmarks=dict.fromkeys(saved))
 
     # -- failures ------------------------------------------------------------------------------------------------------
@@ -127,13 +140,16 @@ class Runs:
         counted = Columns()
         for offset in sorted(offsets):
             old = jobs.setbacks.of(offset)
-            counted.append(*old._replace(crashes=old.crashes + 1).entry(offset))
+            new = old._replace(crashes=old.crashes + 1)
+            counted.append(*new.entry(offset))
         self._set(lock.partition, setbacks=counted.pack())
 
     def note_stuck(self, id: JobId, token: int) -> None:
         """Note that a running job keeps its key only because its thread goes on after the time limit."""
         if self._stuck.get(id) != token:
-            self._stuck = {other: self._stuck[other] for other in self.stuck_jobs()[-STALLED_JOBS_MAX:]} | {id: token}
+            newest = self.stuck_jobs()[-STALLED_JOBS_MAX:]
+            self._stuck = {other: self._stuck[other] for other in newest}
+            self._stuck[id] = token
 
     def stuck_jobs(self) -> list[JobId]:
         """The jobs from `note_stuck` that still have their locks."""
@@ -142,18 +158,23 @@ class Runs:
     def advancing_jobs(self) -> defaultdict[str | None, list[AdvancingJob]]:
         """By task, the running and retrying jobs that have failed at most once since their last progress."""
         summary = self._state.summary
+        task: str | None
         by_task = defaultdict[str | None, list[AdvancingJob]](list)
         for jobs in self._state.partitions.values():
             for offset, bookmark in islice(reversed(jobs.bookmarks.by_offset.items()), _ADVANCING_JOBS_MAX):
                 failed_count = jobs.failed_attempts(offset)
                 if failed_count > jobs.setbacks.of(offset).overcome + 1:
                     continue
-                if (failure := jobs.retrying_kinds.of(offset)) and (kind := summary.kinds.get(failure.kind_number)):
-                    by_task[summary.handler or kind.cause.task].append(AdvancingJob(kind.release, has_failed=True))
-                elif (lock := jobs.running.get(offset)) is not None:
-                    by_task[summary.handler or bookmark.task].append(
-                        AdvancingJob(lock.release or None, has_failed=False)
-                    )
+
+                failure = jobs.retrying_kinds.of(offset)
+                kind = summary.kinds.get(failure.kind_number) if failure else None
+                lock = jobs.running.get(offset)
+                if kind:
+                    task = summary.handler or kind.cause.task
+                    by_task[task].append(AdvancingJob(kind.release, has_failed=True))
+                elif lock is not None:
+                    task = summary.handler or bookmark.task
+                    by_task[task].append(AdvancingJob(lock.release or None, has_failed=False))
         return by_task
 
     # -- returns -------------------------------------------------------------------------------------------------------

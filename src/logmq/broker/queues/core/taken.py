@@ -32,6 +32,7 @@ def build_taken(queue: Queue, lock: Lock, messages: Selection, request: TakeRequ
 
     if jobs.returns.count:
         queue.runs.note_handed_out(lock.partition, messages)
+
     may_be_spent = jobs.setbacks.count and not settings.never_skips
     return Taken(
         topic=queue.state.topic,

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 TIMER_MIN_S = 0.005
 _TIMER_MAX_S = 1.0
-"""A queue with delayed jobs looks at the date at least this often, since the date may be set."""
+"""A queue with delayed jobs reads the date at least this often, since the date may be set."""
 _BLOCK_WEIGHT = 16
 """Searching a block of delayed jobs takes as long as making this many jobs ready."""
 _DEADLINE_RECHECK_MS = 1_000
@@ -54,7 +54,7 @@ class Timer:
         return jobs.deadlines.wake_ms() <= self._clock.now_ms()
 
     def note_due(self, due_ms: int) -> None:
-        """Make sure that the queue looks at its delayed jobs and deadlines by the date `due_ms`."""
+        """Make sure that the queue checks its delayed jobs and deadlines by the date `due_ms`."""
         if due_ms < self.due_ms:
             self.due_ms = due_ms
             self.run_within(min(_TIMER_MAX_S, (due_ms - self._clock.now_ms()) / 1000))

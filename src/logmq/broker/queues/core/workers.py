@@ -110,7 +110,11 @@ class Workers:
         # A take reads the keys that blocked jobs wait for, so it needs a worker like a job does.
         needs_keys = queue.lacks_keys and any(jobs.blocked.count for jobs in queue.state.occupied.values())
         for_parked = self.first_for_parked() if queue.parking.is_in_use else None
-        wanted_count = queue.capacity.available_count(None) + needs_keys + (for_parked is not None)
+        wanted_count = queue.capacity.available_count(None)
+        if needs_keys:
+            wanted_count += 1
+        if for_parked is not None:
+            wanted_count += 1
         if not wanted_count:
             return
 
@@ -125,7 +129,8 @@ class Workers:
     def _wait_for_rate(self) -> None:
         """If the rate limit holds the jobs back, set the timer for when it allows the next job."""
         rate = self._queue.capacity.rate
-        if rate is not None and (wait_s := rate.wait_s()):
+        wait_s = 0 if rate is None else rate.wait_s()
+        if wait_s:
             self._queue.timer.run_within(max(TIMER_MIN_S, wait_s))
 
     def _wake_for(self, job_count: int, *, needs_keys: bool) -> None:
@@ -133,7 +138,8 @@ class Workers:
         queue = self._queue
         woken = []
         for demand in self.waiting:
-            if demand.request.batching and (wait_s := next_batch_wait_s(queue, demand.request)):
+            wait_s = next_batch_wait_s(queue, demand.request) if demand.request.batching else 0
+            if wait_s:
                 queue.timer.run_within(max(TIMER_MIN_S, wait_s))
                 continue
             partitions = demand.request.topics[queue.state.topic]

@@ -1,4 +1,4 @@
-"""Notices that a queue has no worker. It is looked at every second, so taking a job costs nothing extra."""
+"""Notices that a queue has no worker. That is checked every second, so taking a job costs nothing extra."""
 
 from logmq.broker.queues.core.queue import Queue
 
@@ -12,10 +12,12 @@ class Attendance:
     def __init__(self, queue: Queue) -> None:
         self._queue = queue
         self._attended_s = queue.context.lock_clock.monotonic()
+        """When the queue last had a worker, or had jobs running or taken."""
         self._taken_count = 0
         self._has_been_asked = False
         """Whether a worker has asked for jobs since the last sample."""
         self._asked_s = self._attended_s
+        """When a worker was last connected or asked for jobs."""
 
     def note_asked(self) -> None:
         """Note that a worker asks for jobs."""
@@ -28,13 +30,13 @@ class Attendance:
         self._queue.gate.review_limits()
 
     def sample(self) -> None:
-        """Look for a worker. One that polls shows only by the jobs that it has taken."""
+        """Check whether the queue has a worker. A worker that polls shows only by the jobs that it has taken."""
         queue = self._queue
-        is_running = any(jobs.running for jobs in queue.state.partitions.values())
+        has_running_jobs = any(jobs.running for jobs in queue.state.partitions.values())
         has_able_worker = any(not demand.request.profile.problem for demand in queue.workers.registered)
         has_worker = has_able_worker or bool(queue.workers.waiting_now())
         now_s = queue.context.lock_clock.monotonic()
-        if has_worker or is_running or queue.counters.taken != self._taken_count:
+        if has_worker or has_running_jobs or queue.counters.taken != self._taken_count:
             self._attended_s = now_s
             self._taken_count = queue.counters.taken
 

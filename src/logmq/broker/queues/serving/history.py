@@ -12,8 +12,12 @@ class History:
 
     def __init__(self, now_ms: int) -> None:
         self._first = now_ms // QUEUE_HISTORY_INTERVAL_MS
-        self._intervals, self._done, self._failed = array("I"), array("I"), array("I")
-        self._done_total = self._failed_total = 0
+        self._intervals = array("I")
+        """The ascending numbers of the intervals in which attempts have ended. The next two arrays have the counts."""
+        self._done = array("I")
+        self._failed = array("I")
+        self._done_total = 0
+        self._failed_total = 0
 
     def sample(self, counters: QueueCounters, now_ms: int) -> None:
         """Add what has happened since the last sample to the current interval."""
@@ -23,14 +27,22 @@ class History:
             return
         self._done_total += done
         self._failed_total += failed
+
         interval = now_ms // QUEUE_HISTORY_INTERVAL_MS
         if not self._intervals or interval > self._intervals[-1]:  # it is less if the clock was set back
-            old_count = bisect_right(self._intervals, interval - QUEUE_HISTORY_COUNT)
-            for column, value in ((self._intervals, interval), (self._done, 0), (self._failed, 0)):
-                del column[:old_count]
-                column.append(value)
+            self._begin(interval)
         self._done[-1] += done
         self._failed[-1] += failed
+
+    def _begin(self, interval: int) -> None:
+        """Add an interval without attempts, and drop the intervals that are too old to be reported."""
+        old_count = bisect_right(self._intervals, interval - QUEUE_HISTORY_COUNT)
+        for column in (self._intervals, self._done, self._failed):
+            del column[:old_count]
+
+        self._intervals.append(interval)
+        self._done.append(0)
+        self._failed.append(0)
 
     def report(self, now_ms: int) -> QueueHistory:
         """All intervals since the queue was loaded, up to the current one."""
@@ -40,6 +52,7 @@ class History:
         failed = [0] * (last + 1 - first)
         for interval, done_count, failed_count in zip(self._intervals, self._done, self._failed, strict=True):
             if interval >= first:
-                done[min(interval, last) - first] += done_count
-                failed[min(interval, last) - first] += failed_count
+                position = min(interval, last) - first
+                done[position] += done_count
+                failed[position] += failed_count
         return QueueHistory(first * QUEUE_HISTORY_INTERVAL_MS, done, failed)

@@ -1,8 +1,8 @@
 """Long polls for jobs.
 
-A poll of several queues that ends empty stays in their lines for a moment. If its worker repeats the request, the poll
-goes on without looking at any queue. That loses no wake-up: a queue with a job for it wakes it as usual, and it then
-leaves all lines and passes the wake-up on. The worker's next request starts afresh.
+When a poll of several queues ends empty, it keeps waiting at those queues for a moment. If its worker repeats the
+request, the poll goes on without visiting any queue. That loses no wake-up: a queue with a job wakes the poll as usual,
+and the poll then leaves all its queues and passes the wake-up on. The worker's next request starts afresh.
 """
 
 import asyncio
@@ -46,7 +46,7 @@ class Poll(Demand):
         self._end_wait()
 
     def time_out(self) -> None:
-        """End the request. The poll stays in line if nothing has happened, and a repetition would gain from that."""
+        """End the request. The poll keeps waiting if nothing has happened, and a repetition would gain from that."""
         self.is_over = True
         is_undisturbed = self.is_waiting and self.credit > 0 and not (self.taken or self.is_take_due)
         if is_undisturbed and len(self.queues) > 1 and self.request.wait_ms >= _LONG_WAIT_MS:
@@ -60,7 +60,7 @@ class Poll(Demand):
         super().wake()
         if self.is_between_polls:
             self.is_between_polls = False
-            asyncio.get_running_loop().call_soon(self.wake_others)  # not now, since a queue is going through its line
+            asyncio.get_running_loop().call_soon(self.wake_others)  # later: a queue is iterating over its workers
 
     def wake_others(self) -> None:
         """Let other workers have any job for which it was woken, since it will not take it."""
@@ -68,11 +68,13 @@ class Poll(Demand):
             served.queue.wake()
 
     def repeat(self, request: TakeRequest) -> bool:
-        """Stand for the worker's next request. False if that differs, or has to look at the queues."""
-        if not self.is_between_polls or self.is_take_due or request.names_unanswered or request.wait_ms < _LONG_WAIT_MS:
+        """Continue as the worker's next request. Returns False if that request differs, or must visit the queues."""
+        needs_take = self.is_take_due or request.names_unanswered or request.wait_ms < _LONG_WAIT_MS
+        if needs_take or not self.is_between_polls:
             return False
         if request != replace(self.request, id=request.id, wait_ms=request.wait_ms):
             return False
+
         self.request = request
         self.request_id = request.id
         self.is_over = False
@@ -84,13 +86,15 @@ class KeptPolls:
 
     def __init__(self) -> None:
         self._kept: dict[tuple[str, str], tuple[Poll, asyncio.TimerHandle]] = {}
+        """By group and worker, each poll with the timer that drops it."""
 
     def keep(self, group: str, poll: Poll) -> None:
-        """Keep a poll that is still in line until its worker's next request, if that comes soon."""
+        """Keep a poll that still waits at its queues until its worker's next request, if that comes soon."""
         key = group, poll.request.worker
         if key in self._kept:
             self._drop(key)
-        self._kept[key] = poll, asyncio.get_running_loop().call_later(_KEPT_S, self._drop, key)
+        timer = asyncio.get_running_loop().call_later(_KEPT_S, self._drop, key)
+        self._kept[key] = poll, timer
 
     def resume(self, group: str, request: TakeRequest) -> Poll | None:
         """The poll that a request repeats, if any. The caller must let it wait at once."""

@@ -48,7 +48,7 @@ class ReleasePoints:
         self._dead_letters = dead_letters
         self._results = results
         self._results_topic = results_topic(queue.state.group, queue.state.topic)
-        self._expiry = _Expiry(0, 0, 0)
+        self._expiry = _Expiry(topic_id=0, time_ms=0, offset=0)
         self._stored: Points = {}
 
     def get(self) -> Points:
@@ -71,7 +71,8 @@ class ReleasePoints:
 
         To be called every second or so. If the calls fail for long, that is reported as a problem.
         """
-        if (topic := self._logs.topics.by_name.get(self._results_topic)) is None:
+        topic = self._logs.topics.by_name.get(self._results_topic)
+        if topic is None:
             return
         step_ms = _SIZE_STEP_MS if self._results.has_size_limit else self._results.release_step_ms
         before_ms = max(0, before_ms - before_ms % step_ms)
@@ -94,7 +95,8 @@ class ReleasePoints:
 
     async def release_letters(self) -> None:
         """Ask where the dead-letter topics end now, so that their points can move that far. Raises: Unavailable."""
-        if partitions := self._letter_partitions():
+        partitions = self._letter_partitions()
+        if partitions:
             await self._logs.refresh_bounds(partitions)
 
     async def _find_result(self, time_ms: int) -> int:
@@ -119,6 +121,7 @@ class ReleasePoints:
         return points
 
     def _results_point(self) -> int:
+        """The point for results: the first that is still needed, or an earlier record of a duplicate."""
         topic = self._logs.topics.by_name.get(self._results_topic)
         if topic is None or topic.id != self._expiry.topic_id:
             return 0
@@ -129,13 +132,15 @@ class ReleasePoints:
 
     def _letter_points(self) -> Points:
         """The points for dead letters. None is beyond its partition's end, since later letters may be needed."""
-        if not (partitions := self._letter_partitions()):
+        partitions = self._letter_partitions()
+        if not partitions:
             return {}
 
         queue = self._queue
         holds_failed = queue.may_hold and queue.settings.holds_failed
         needed = self._dead_letters.needed(with_failed=holds_failed or self.retry_count > 0)
-        if holds_failed and (move := queue.state.move) is not None:  # the state lacks the offsets of these letters
+        move = queue.state.move
+        if holds_failed and move is not None:  # the state lacks the offsets of the letters that are being written
             needed.setdefault(move.destination.topic, {})[move.destination.partition] = 0
 
         points: Points = {}
@@ -155,6 +160,7 @@ class ReleasePoints:
         return partitions
 
     def _known_end(self, partition: TopicPartition) -> int:
+        """The end of a partition, or 0 if that is not known."""
         try:
             return self._logs.records.bounds(partition).high_watermark
         except LogMQError:  # `release_letters` has yet to ask its leader

@@ -25,8 +25,8 @@ class Senders:
     def __init__(self, queue: Queue) -> None:
         self._queue = queue
         self._seen: dict[int, tuple[int, float]] = {}
-        """For each partition, its end, and when it last had another one."""
-        self._looked_s = -inf
+        """For each partition, its end, and when that end was last seen to be lower."""
+        self._checked_s = -inf
         self._paused_until_s = -inf
 
     def will_commit_soon(self, ack: Ack) -> bool:
@@ -34,21 +34,23 @@ class Senders:
         queue = self._queue
         state = queue.state
         logs = queue.context.logs
-        if not (logs.alone and ack.outcome is Outcome.DONE and ack.offsets and is_task_queue(state.group, state.topic)):
+        finishes_jobs = ack.outcome is Outcome.DONE and ack.offsets
+        if not (logs.alone and finishes_jobs and is_task_queue(state.group, state.topic)):
             return False
 
         now_s = queue.context.clock.monotonic()
         end = self._end_of(ack.partition)
         seen_end, grown_s = self._seen.get(ack.partition, (end, -inf))
         if end != seen_end:
-            grown_s = self._looked_s
+            grown_s = self._checked_s
         self._seen[ack.partition] = end, grown_s
-        self._looked_s = now_s
+        self._checked_s = now_s
 
         jobs = state.partitions[ack.partition]
         is_busy = now_s - grown_s < 2 * QUEUE_SHARING_DELAY_S
         may_await_result = end <= ack.offsets[-1] + 1  # nothing was sent after this task
-        is_kept_up = jobs.ready.count + end - jobs.cursor <= len(jobs.running) + 1
+        backlog_count = jobs.ready.count + end - jobs.cursor
+        is_kept_up = backlog_count <= len(jobs.running) + 1
         return is_busy and is_kept_up and not may_await_result and now_s >= self._paused_until_s
 
     async def share_commit(self, index: int) -> None:
@@ -58,7 +60,8 @@ class Senders:
         end = self._end_of(index)
         await self._queue.log.flush(may_wait=True)
         with suppress(LogMQError):  # the topic has been deleted meanwhile
-            if clock.monotonic() - began_s >= _IN_VAIN_S and self._end_of(index) == end:
+            has_waited_in_vain = clock.monotonic() - began_s >= _IN_VAIN_S and self._end_of(index) == end
+            if has_waited_in_vain:
                 self._paused_until_s = clock.monotonic() + _PAUSE_S
 
     def _end_of(self, index: int) -> int:

@@ -49,14 +49,16 @@ class UnknownTasks:
         jobs = queue.state.partitions[index]
         step_count = count
         while jobs.ready.count:
-            offsets, _ = jobs.most_urgent()[1].front(min(step_count, JOBS_PER_STEP))
+            _, most_urgent = jobs.most_urgent()
+            offsets, _ = most_urgent.front(min(step_count, JOBS_PER_STEP))
             messages = await queue.context.reader.select(topic, index, sorted(offsets), READ_SIZE)
             queue.topic()  # it may have been replaced while it was read
             unfit = queue.parking.unfit_for(profile, index, messages)
             has_freed_places = park(queue, index, unfit)
             await asyncio.sleep(0)
 
-            if not unfit or has_freed_places or len(messages.found) - sum(map(len, unfit.values())) >= count:
+            fit_count = len(messages.found) - sum(map(len, unfit.values()))
+            if not unfit or has_freed_places or fit_count >= count:
                 return
             step_count *= 2
 
@@ -66,10 +68,12 @@ class UnknownTasks:
         lists = [parked for _, key, parked in queue.parking.lists() if key.shape or not queue.workers.can_run(key.task)]
         if not lists:
             return len(queue.state.snooze_reasons)
+
         count = sum([parked.count for parked in lists])
         for index, offset in queue.state.snooze_reasons:  # some of them are due, and have been parked
             jobs = queue.state.partitions[index]
-            count += bool(jobs.delayed.get(offset) or jobs.gated.get(offset) or jobs.ready.get(offset))
+            if jobs.delayed.get(offset) or jobs.gated.get(offset) or jobs.ready.get(offset):
+                count += 1
         return count
 
     def lacked_by(self, profile: WorkerProfile) -> list[str]:
@@ -85,7 +89,9 @@ class UnknownTasks:
         if queue.parking.refusals.is_in_use:
             queue.parking.offer_again()
             queue.wake()  # a refusal may have expired
-        tasks = list(filter(self._is_unknown, dict.fromkeys([key.task for _, key, _ in queue.parking.lists()])))
+
+        parked_tasks = dict.fromkeys([key.task for _, key, _ in queue.parking.lists()])
+        tasks = [task for task in parked_tasks if self._is_unknown(task)]
         for task in tasks:
             if task not in self._since_s:
                 place = {"group": queue.state.group, "topic": queue.state.topic}
@@ -102,10 +108,10 @@ class UnknownTasks:
     def _unknown_to_busy_workers(self, task_names: TaskNames, now_s: float) -> list[str]:
         """The unknown tasks of ready jobs, while all workers are busy. Without a take, such jobs are not parked."""
         queue = self._queue
-        may_lack_tasks = bool(queue.workers.registered) and all(
-            one.request.profile.tasks for one in queue.workers.registered
-        )
-        if not may_lack_tasks or queue.workers.waiting or queue.is_asleep or queue.counters.taken != self._taken_count:
+        workers = queue.workers
+        may_lack_tasks = bool(workers.registered) and all(one.request.profile.tasks for one in workers.registered)
+        has_free_slots = workers.waiting or queue.is_asleep or queue.counters.taken != self._taken_count
+        if has_free_slots or not may_lack_tasks:
             self._busy_since_s = now_s
             self._taken_count = queue.counters.taken
         if now_s - self._busy_since_s < _BUSY_S:
@@ -119,16 +125,18 @@ class UnknownTasks:
         queue = self._queue
         tasks = [task for task, since_s in self._since_s.items() if now_s - since_s >= _RECONNECT_S]
         tasks += [task for task in unparked if task not in self._since_s]
-        if named := tasks[:UNKNOWN_TASKS_NAMED_MAX]:
+        named = tasks[:UNKNOWN_TASKS_NAMED_MAX]
+        if named:
             for demand in queue.workers.registered:
                 demand.unknown_tasks[queue.state.topic] = named
 
     def _is_unknown(self, task: str) -> bool:
-        """A queue that is paused or has no workers keeps its jobs for any length of time."""
+        """Whether all workers lack a task. Never true while the queue is paused or has no workers."""
         queue = self._queue
         return bool(queue.workers.registered) and not queue.state.is_paused and not queue.workers.can_run(task)
 
     def _is_overdue(self, task: str) -> bool:
+        """Whether a task has been unknown for so long that its jobs fail."""
         now_s = self._clock.monotonic()
         return now_s - self._since_s.get(task, now_s) >= JOB_DEPLOYMENT_WAIT_S and self._is_unknown(task)
 
@@ -146,7 +154,9 @@ class UnknownTasks:
             offsets = parked.offsets_in(start, NEVER, _FAILED_PER_TURN)
             if not offsets or len(queue.state.partitions[index].failed) >= JOBS_FAILED_MAX:
                 return
-            for offset, ready_ms, attempts in filter(None, map(parked.get, offsets)):
+
+            entries = filter(None, map(parked.get, offsets))
+            for offset, ready_ms, attempts in entries:
                 if ready_ms <= ready_by_ms:
                     queue.outcomes.end_unstarted(JobEnd(index, [offset], "failed", attempts, error=error))
             queue.wake()  # for the next jobs of their keys

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tests.integration.broker import BrokerProcess
 from tests.integration.broker import logmq as command
-from tests.needs import LIBFAKETIME
+from tests.support.faked_dates import faked_date
 
 import logmq
 
@@ -38,12 +38,6 @@ def client_of(name: str, source: str, date: datetime, directory: Path, **options
         data_dir = directory / "restored"
         assert command("restore", f"--from={directory / 'backup'}", f"--data-dir={data_dir}")[0] == 0
 
-    variables = {
-        "LD_PRELOAD": str(LIBFAKETIME),
-        "FAKETIME": f"@{date:%F %T}",
-        "FAKETIME_DONT_FAKE_MONOTONIC": "1",
-        "TZ": "UTC",
-    }
-    broker = BrokerProcess(data_dir, variables=variables, anew=True)
+    broker = BrokerProcess(data_dir, variables=faked_date(f"@{date:%F %T}"), anew=True)
     with broker, ClientOfThatDay(f"127.0.0.1:{broker.port}", **options) as client:
         yield client

@@ -14,7 +14,7 @@ from tests.integration.cluster.kafka_load import KafkaLoad
 from tests.integration.cluster.processes import Etcd, Seaweed
 from tests.integration.cluster.s3_refusals import RefusingS3
 from tests.integration.deployment.container import Network
-from tests.needs import LIBFAKETIME
+from tests.support.faked_dates import faked_date
 
 from logmq.errors import StartupError
 from logmq.storage.objects.connecting import connect
@@ -159,9 +159,8 @@ def test_objects_of_a_newer_version(brokers: Brokers, tmp_path: Path) -> None:
 def test_a_broker_with_a_skewed_clock_takes_over(brokers: Brokers, skew: str) -> None:
     """Idempotent producers go on, and every record is there once; its own clock is not asked for anything of that."""
     first = brokers.start()
-    faked = {"LD_PRELOAD": str(LIBFAKETIME), "FAKETIME": skew, "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
     lenient = {"LOGMQ_MESSAGE_TIMESTAMP_AFTER_MAX_MS": "1000d"}  # or it takes the clients' clocks for wrong ones
-    second = brokers.start(variables=faked | lenient)
+    second = brokers.start(variables=faked_date(skew) | lenient)
     brokers.await_share(first, second)
     with KafkaLoad(brokers.servers) as load:
         load.await_more(100)

@@ -6,14 +6,10 @@ import pytest
 from tests.integration import stored_queue
 from tests.integration.archives import unpack
 from tests.integration.broker import BrokerProcess, logmq
-from tests.needs import LIBFAKETIME
+from tests.support.faked_dates import faked_date
 
 QUEUE = "/groups/printers/queues/reports"
-SOON_AFTERWARDS = {
-    "LD_PRELOAD": str(LIBFAKETIME),
-    "FAKETIME": "@2026-12-30 12:00:00",
-    "FAKETIME_DONT_FAKE_MONOTONIC": "1",
-}
+SOON_AFTERWARDS = faked_date("@2026-12-30 12:00:00")
 """The broker's date. Results are kept for a year at most."""
 
 

@@ -9,17 +9,12 @@ import sqlalchemy as sa
 from tests.integration.archives import unpack
 from tests.integration.broker import BrokerProcess
 from tests.integration.broker import logmq as command
-from tests.needs import LIBFAKETIME
+from tests.support.faked_dates import faked_date
 
 import logmq
 from logmq.sqlalchemy import Outbox
 
-SOON_AFTERWARDS = {
-    "LD_PRELOAD": str(LIBFAKETIME),
-    "FAKETIME": "@2026-12-29 12:00:00",
-    "FAKETIME_DONT_FAKE_MONOTONIC": "1",
-    "TZ": "UTC",
-}
+SOON_AFTERWARDS = faked_date("@2026-12-29 12:00:00")
 """The broker's date. Finished jobs are kept for a day, and their deduplication ids have been forgotten."""
 
 

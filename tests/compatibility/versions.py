@@ -20,13 +20,14 @@ RESOLUTIONS = {"lowest": "lowest-direct", "newest": "highest"}
 
 TOOLS = (
     "aiokafka", "confluent-kafka", "cryptography", "fastavro", "freezegun", "gevent", "hypothesis", "kafka-python",
-    "lz4", "pydantic", "pydantic-extra-types", "pytest", "pytest-asyncio", "pytest-django", "pytest-timeout",
+    "pydantic", "pydantic-extra-types", "pytest", "pytest-asyncio", "pytest-django", "pytest-timeout",
     "pytest-xdist", "pyyaml", "sentry-sdk", "time-machine",
 )  # fmt: skip
 UNLOCKED_TOOLS = (
     "aiosqlite>=0.20",
     "django>=5.2.8",
     "httpx2>=2.19",
+    "lz4>=4.4; python_version < '3.15'",
     "numpy>=2.3.2",
     "opentelemetry-sdk>=1.29",
     "redis>=5",
@@ -57,6 +58,8 @@ OTHER_TESTS = (
     "tests/unit/security",
     "tests/unit/storage/cluster",
 )
+
+UNMARKED = "not (alone or long or needs or release or slow)"
 
 OLD_PYDANTIC = "2.12.*"
 """The first version for Python 3.14, and the last that ignores a corrected schema within a nested model."""
@@ -114,7 +117,7 @@ def main() -> int:
         for extras, tests in ((SCHEMA_EXTRAS, SCHEMA_TESTS), (ALL_EXTRAS, OTHER_TESTS)):
             install = ["pip", "install", "--python", python, f"--resolution={RESOLUTIONS[arguments.versions]}"]
             uv(*install, "--editable", ".", *requirements(extras), *tools)
-            command = [python, "-m", "pytest", "-n", "auto", "--dist", "loadfile", "--part=quick", "--part=costly"]
+            command = [python, "-m", "pytest", "-n", "auto", "--dist", "loadfile", "-m", UNMARKED]
             command += ["-p", "tests.logger_snapshots"]
             command += ["-W", "ignore::DeprecationWarning"]  # libraries of different ages warn about each other
             status |= subprocess.call([*command, *tests, *arguments.pytest_arguments], cwd=ROOT)

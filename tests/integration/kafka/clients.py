@@ -46,7 +46,7 @@ class Client:
     @property
     def marks(self) -> list[pytest.MarkDecorator]:
         """The marks of a test that runs this client."""
-        marks = [pytest.mark.needs(*self.needs)]
+        marks = [pytest.mark.needs(*self.needs)] if self.needs else []
         if self.slow:
             marks.append(pytest.mark.long)
         elif self.name != "confluent-kafka":

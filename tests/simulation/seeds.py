@@ -28,6 +28,11 @@ def fresh(count: int = 1) -> list[pytest.ParameterSet]:
     return [pytest.param(FIRST_FRESH + number, marks=pytest.mark.release) for number in range(count)]
 
 
+def before_release(some: Iterable[int]) -> list[pytest.ParameterSet]:
+    """These seeds in `make test-release`, because CI has no time for them."""
+    return [pytest.param(seed, marks=pytest.mark.release) for seed in some]
+
+
 def at_length(some: Iterable[int]) -> list[pytest.ParameterSet]:
     """These seeds in `make test-long`. Other runs do not even collect them, since there are thousands."""
     if "long" not in PARTS_ASKED_FOR:

@@ -7,7 +7,7 @@ import pytest
 from tests.simulation.audit import audit, check_served
 from tests.simulation.ledger import Stream, demand
 from tests.simulation.scenario import Scenario
-from tests.simulation.seeds import explaining, fresh, seeds
+from tests.simulation.seeds import before_release, explaining, fresh, seeds
 from tests.simulation.session import Session
 from tests.simulation.small_limits import SmallLimits
 from tests.simulation.workload import make_append
@@ -85,7 +85,7 @@ def run(seed: int) -> int:
         return shortage.run()
 
 
-@pytest.mark.parametrize("seed", [*seeds(20), *fresh(5)])
+@pytest.mark.parametrize("seed", [*seeds(6), *before_release(range(6, 20)), *fresh(5)])
 @pytest.mark.slow
 def test_a_full_disk_refuses_appends_and_loses_nothing(seed: int) -> None:
     """G1: on a full disk appends fail and reads continue. Once space is free, appends work without a restart.

@@ -13,7 +13,7 @@ import logmq
 
 KINDS = ("Client", "AsyncClient", "Broker", "Broker.aio")
 KIND_PARAMETERS = ["Client", "Broker.aio", *(pytest.param(kind, marks=pytest.mark.slow) for kind in KINDS[1:3])]
-"""The two of the quick run cover blocking and asynchronous calls, and a remote and an embedded broker."""
+"""The two that are not slow cover blocking and asynchronous calls, and a remote and an embedded broker."""
 
 
 @contextmanager

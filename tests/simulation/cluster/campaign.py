@@ -52,7 +52,7 @@ from logmq.storage.engine import Append, Appended, Node, ProducerBatch
 
 SHORT_SEEDS = (0, 2, 3, 8, 9, 28, 34, 115)
 SHORT_S = 30.0
-"""The runs that `make test` makes, and how long they last: together they show every planted bug."""
+"""The runs that CI makes, and how long they last: together they show every planted bug."""
 
 BATCHED = [TopicPartition("batched", index) for index in range(3)]
 PLAIN = [TopicPartition("plain", index) for index in range(2)]

@@ -21,7 +21,7 @@ from tests.simulation.product.jobs.program import (
     TENANT_SEEDS,
     generate,
 )
-from tests.simulation.seeds import at_length, fresh
+from tests.simulation.seeds import at_length, before_release, fresh
 
 from logmq.api.kafka.link import release_after_fork
 from logmq.limits import JOBS_PREFETCHED_MAX
@@ -29,12 +29,15 @@ from logmq.runtime.sources import RANDOM
 
 _COMMAND = "python -m tests.simulation.product.jobs"
 _QUICK_COUNT = 4
-_CI_COUNT = 40
+_CI_COUNT = 20
+"""The themes of the programs repeat after so many seeds."""
 _CI_AUTO_COUNT = 10
-_CI_BATCH_COUNT = 8
-_CI_TENANT_COUNT = 10
-_CI_LIMIT_COUNT = 10
-_CI_SYNC_COUNT = 6
+_RELEASE_COUNT = 40
+_RELEASE_FEATURE_COUNT = 10
+_FEATURES = (BATCH_SEEDS, TENANT_SEEDS, SYNC_SEEDS, LIMIT_SEEDS, AUTO_LIMIT_SEEDS)
+_FEATURE_SEEDS = [seed for seeds in _FEATURES for seed in seeds[:_RELEASE_FEATURE_COUNT]]
+_CI_FEATURE_SEEDS = [seed for seed in _FEATURE_SEEDS if seed % 10 in (0, 3, 6, 9)]
+"""Four for each feature. A seed that ends in 9 runs on a cluster."""
 _FRESH_COUNT = 160
 _LONG_COUNT = 10_000
 _LONG_AUTO_COUNT = 2_000
@@ -60,22 +63,20 @@ def check(seed: int) -> Outcome:
     [
         *range(_QUICK_COUNT),
         *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(_QUICK_COUNT, _CI_COUNT)),
-        *(pytest.param(seed, marks=pytest.mark.slow) for seed in BATCH_SEEDS[:_CI_BATCH_COUNT]),
-        *(pytest.param(seed, marks=pytest.mark.slow) for seed in TENANT_SEEDS[:_CI_TENANT_COUNT]),
-        *(pytest.param(seed, marks=pytest.mark.slow) for seed in SYNC_SEEDS[:_CI_SYNC_COUNT]),
-        *(pytest.param(seed, marks=pytest.mark.slow) for seed in LIMIT_SEEDS[:_CI_LIMIT_COUNT]),
-        *(pytest.param(seed, marks=pytest.mark.slow) for seed in AUTO_LIMIT_SEEDS[:_CI_LIMIT_COUNT]),
+        *(pytest.param(seed, marks=pytest.mark.slow) for seed in _CI_FEATURE_SEEDS),
         pytest.param(38_028, marks=pytest.mark.slow),  # a task goes on after a refused save, and its job comes again
         pytest.param(81_889, marks=pytest.mark.slow),  # days pass just after a child has arrived
         pytest.param(20_130, marks=pytest.mark.slow),  # a lock would expire while its broker stops
         pytest.param(200_019, marks=pytest.mark.slow),  # a take gets jobs after its connection has closed
+        *before_release(range(_CI_COUNT, _RELEASE_COUNT)),
+        *before_release(seed for seed in _FEATURE_SEEDS if seed not in _CI_FEATURE_SEEDS),
         *fresh(_FRESH_COUNT),
-        *at_length(range(_CI_COUNT, _LONG_COUNT)),
-        *at_length(BATCH_SEEDS[_CI_BATCH_COUNT:_LONG_BATCH_COUNT]),
-        *at_length(TENANT_SEEDS[_CI_TENANT_COUNT:_LONG_TENANT_COUNT]),
-        *at_length(LIMIT_SEEDS[_CI_LIMIT_COUNT:_LONG_LIMIT_COUNT]),
-        *at_length(AUTO_LIMIT_SEEDS[_CI_LIMIT_COUNT:_LONG_LIMIT_COUNT]),
-        *at_length(SYNC_SEEDS[_CI_SYNC_COUNT:_LONG_SYNC_COUNT]),
+        *at_length(range(_RELEASE_COUNT, _LONG_COUNT)),
+        *at_length(BATCH_SEEDS[_RELEASE_FEATURE_COUNT:_LONG_BATCH_COUNT]),
+        *at_length(TENANT_SEEDS[_RELEASE_FEATURE_COUNT:_LONG_TENANT_COUNT]),
+        *at_length(LIMIT_SEEDS[_RELEASE_FEATURE_COUNT:_LONG_LIMIT_COUNT]),
+        *at_length(AUTO_LIMIT_SEEDS[_RELEASE_FEATURE_COUNT:_LONG_LIMIT_COUNT]),
+        *at_length(SYNC_SEEDS[_RELEASE_FEATURE_COUNT:_LONG_SYNC_COUNT]),
     ],
 )
 def test_the_product_follows_the_model(seed: int) -> None:

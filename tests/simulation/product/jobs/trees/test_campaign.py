@@ -6,10 +6,11 @@ from tests.simulation.product.jobs.program import Step
 from tests.simulation.product.jobs.trees.campaign import run_seed
 from tests.simulation.product.jobs.trees.planted_bugs import PLANTED_BUGS, SHORT_READ_AHEAD, Scenario
 from tests.simulation.product.jobs.trees.program import TREE_SEEDS, Node
-from tests.simulation.seeds import at_length, fresh
+from tests.simulation.seeds import at_length, before_release, fresh
 
 _COMMAND = "python -m tests.simulation.product.jobs"
-_CI_COUNT = 25
+_CI_COUNT = 12
+_RELEASE_COUNT = 25
 _FRESH_COUNT = 40
 _LONG_COUNT = 2_000
 
@@ -19,8 +20,9 @@ _LONG_COUNT = 2_000
     [
         1,
         *(pytest.param(number, marks=pytest.mark.slow) for number in (0, *range(2, _CI_COUNT))),
+        *before_release(range(_CI_COUNT, _RELEASE_COUNT)),
         *fresh(_FRESH_COUNT),
-        *at_length(range(_CI_COUNT, _LONG_COUNT)),
+        *at_length(range(_RELEASE_COUNT, _LONG_COUNT)),
     ],
 )
 def test_trees_follow_the_model(number: int) -> None:

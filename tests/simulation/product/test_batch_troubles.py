@@ -432,7 +432,7 @@ async def test_a_paused_queue_does_not_read_its_backlog_for_a_batch(simulation: 
 
     read_counts, note_read = [], BatchFilling.note_read
     monkeypatch.setattr(BatchFilling, "note_read", noting)
-    monkeypatch.setattr("logmq.broker.queues.intake.intake._read_ahead_count", lambda _: 100)
+    monkeypatch.setattr("logmq.broker.queues.intake.chunks._read_ahead_count", lambda _: 100)
     sink = await Sink(simulation, 1).create(1)
 
     @sink.topic.handler("sum", batch_size=20, batch_wait=60)

@@ -13,7 +13,7 @@ from tests.simulation.product.simulation import Simulation, on_both_engines, on_
 
 import logmq
 from logmq.broker.queues.core import parking
-from logmq.broker.queues.intake import intake
+from logmq.broker.queues.intake import chunks
 from logmq.broker.queues.records.task_names import TaskNames
 from logmq.limits import TASK_QUEUED_COUNTED_MAX, UNKNOWN_TASKS_NAMED_MAX
 
@@ -67,9 +67,9 @@ async def reason_of(job: logmq.AsyncTaskJob) -> str | None:
 @on_both_engines
 async def test_a_backlog_of_an_unknown_task_holds_up_nothing(simulation: Simulation, monkeypatch) -> None:
     """It is longer than the read-ahead, is not delivered, and starts in order once a worker has the task."""
-    monkeypatch.setattr(intake, "QUEUE_READ_AHEAD_COUNT", 10)
-    monkeypatch.setattr(intake, "_READ_AHEAD_MIN", 10)
-    monkeypatch.setattr(intake, "READ_SIZE", 1)
+    monkeypatch.setattr(chunks, "QUEUE_READ_AHEAD_COUNT", 10)
+    monkeypatch.setattr(chunks, "_READ_AHEAD_MIN", 10)
+    monkeypatch.setattr(chunks, "READ_SIZE", 1)
     old, new = versions(simulation)
     for start in range(0, 100, 20):
         jobs = await new.mq.enqueue_many([new.tasks["new"].bind(number) for number in range(start, start + 20)])

@@ -16,7 +16,7 @@ from tests.simulation.queues.graph_clients import GraphClients
 from tests.support.brokers import store_on
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.queues.intake import intake, lookahead
+from logmq.broker.queues.intake import chunks, lookahead, priority_search
 from logmq.broker.queues.messages import scanning, stretches
 from logmq.broker.queues.state import job_list, zones
 from logmq.broker.queues.storing import state_log
@@ -55,7 +55,8 @@ def _short_read_ahead(random: Random) -> Iterator[None]:
     """So that most jobs stay on disk, and urgent ones are read out of turn."""
     catch_up_s = random.choice([0, 3, 3])
     with (
-        patch.multiple(intake, QUEUE_READ_AHEAD_COUNT=1, _READ_AHEAD_MIN=1, READ_SIZE=1, QUEUE_CATCH_UP_S=catch_up_s),
+        patch.multiple(chunks, QUEUE_READ_AHEAD_COUNT=1, _READ_AHEAD_MIN=1, READ_SIZE=1),
+        patch.multiple(priority_search, QUEUE_CATCH_UP_S=catch_up_s),
         patch.multiple(stretches, READ_SIZE=random.choice([1, 1000])),
         patch.multiple(lookahead, _GAPS_MAX=random.choice([2, 50])),
         patch.multiple(scanning, _STEP_COUNT=random.choice([2, 500])),

@@ -11,7 +11,7 @@ from tests.simulation.interleaving import scheduler
 from tests.simulation.stored_scenarios import NoChance
 from tests.unit.broker.queues.rig import DEAD, GROUP, TOPIC, ClusterRig, Job, Rig, SingleRig
 
-from logmq.broker.queues.intake import intake
+from logmq.broker.queues.intake import chunks
 from logmq.broker.queues.messages import stretches
 from logmq.broker.queues.storing import state_log
 from logmq.errors import LogMQError
@@ -87,7 +87,7 @@ async def snapshot_with_waiting_jobs(rig: Rig) -> None:
 
 
 async def snapshot_after_an_urgent_job(rig: Rig) -> None:
-    short_read_ahead = patch.multiple(intake, QUEUE_READ_AHEAD_COUNT=1, _READ_AHEAD_MIN=1, READ_SIZE=1)
+    short_read_ahead = patch.multiple(chunks, QUEUE_READ_AHEAD_COUNT=1, _READ_AHEAD_MIN=1, READ_SIZE=1)
     with short_read_ahead, patch.multiple(stretches, READ_SIZE=1):
         for _ in range(10):
             await rig.send(bytes(20_000))  # a read returns at least an interval of the index

@@ -15,9 +15,9 @@ PARENT_WAIT_S = 30
 """Instead of ten minutes, for a parent that is in no queue."""
 
 READ_AHEAD = {
-    "broker.queues.intake.intake.QUEUE_READ_AHEAD_COUNT": [1, 3],
-    "broker.queues.intake.intake._READ_AHEAD_MIN": [1],
-    "broker.queues.intake.intake.READ_SIZE": [1],
+    "broker.queues.intake.chunks.QUEUE_READ_AHEAD_COUNT": [1, 3],
+    "broker.queues.intake.chunks._READ_AHEAD_MIN": [1],
+    "broker.queues.intake.chunks.READ_SIZE": [1],
     "broker.queues.intake.unstable.QUEUE_READ_AHEAD_COUNT": [1, 3],
 }
 """These have an effect only together."""
@@ -45,11 +45,12 @@ _CHOSEN = {
     "broker.queues.lookup.parents.JOBS_LISTED_SIZE_MAX": [1],
     "broker.queues.messages.arrivals.RECENT_COMMIT_SIZE_MAX": [0],
     "broker.queues.messages.reading.QUEUE_CACHE_SIZE": [0],
-    "broker.queues.messages.reading.QUEUE_POSITIONS_COUNT": [2],
+    "broker.queues.messages.window.QUEUE_POSITIONS_COUNT": [2],
     "broker.queues.messages.reading._COUNTED_SIZE_MIN": [1],
-    "broker.queues.messages.reading._INLINE_COUNT_MAX": [1],
-    "broker.queues.messages.reading._INLINE_SIZE_MAX": [1],
-    "broker.queues.messages.reading._LARGE_COUNT": [2],
+    "broker.queues.messages.window._INLINE_COUNT_MAX": [1],
+    "broker.queues.messages.selection.INLINE_SIZE_MAX": [1],
+    "broker.queues.messages.window.INLINE_SIZE_MAX": [1],
+    "broker.queues.messages.window._LARGE_COUNT": [2],
     "broker.queues.messages.reading._READ_SIZE_MIN": [1],
     "broker.queues.messages.scanning.KNOWN_HEADERS_MAX": [1],
     "broker.queues.messages.scanning._INLINE_COUNT_MAX": [1],

@@ -14,7 +14,7 @@ from tests.unit.broker.queues.rig import (
     on_one_broker,
 )
 
-from logmq.broker.queues.intake import intake
+from logmq.broker.queues.intake import chunks
 from logmq.broker.queues.serving.history import History
 from logmq.broker.queues.storing import state_log
 from logmq.errors import InvalidSetting, UnknownGroup, UnknownJob
@@ -172,7 +172,7 @@ async def test_a_job_in_the_backlog_is_found_without_reading_up_to_it(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in "QUEUE_READ_AHEAD_COUNT", "_READ_AHEAD_MIN", "READ_SIZE":
-        monkeypatch.setattr(intake, name, 1)
+        monkeypatch.setattr(chunks, name, 1)
     await rig.create()
     await rig.send(b"read")
     await rig.broker.queues.open(GROUP, TOPIC)

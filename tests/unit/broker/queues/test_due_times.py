@@ -9,7 +9,7 @@ from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_both_engines_slow
 from logmq.broker.producing import batches as producing
 from logmq.broker.producing.contents import Content
 from logmq.broker.producing.rules import RecordRefused
-from logmq.broker.queues.intake import intake
+from logmq.broker.queues.intake import chunks
 from logmq.errors import InvalidJobHeader, JobFinished, UnknownJob, WrongJobState
 from logmq.model import TopicPartition
 from logmq.records import batches
@@ -167,7 +167,7 @@ async def test_a_job_can_be_cancelled_until_it_starts(rig: Rig) -> None:
 @pytest.fixture
 def short_read_ahead(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("QUEUE_READ_AHEAD_COUNT", "_READ_AHEAD_MIN", "READ_SIZE"):
-        monkeypatch.setattr(intake, name, 2)
+        monkeypatch.setattr(chunks, name, 2)
 
 
 @pytest.mark.usefixtures("short_read_ahead")

@@ -16,7 +16,7 @@ from logmq.broker.queues.core.key_lines import KeyLines
 from logmq.broker.queues.gate import conditions, keys_and_places, parent_watch, uniqueness
 from logmq.broker.queues.gate.jobs import Job
 from logmq.broker.queues.gate.lines import Lines
-from logmq.broker.queues.intake import intake
+from logmq.broker.queues.intake import chunks
 from logmq.broker.queues.messages import stretches
 from logmq.broker.queues.storing import state_log
 from logmq.broker.queues.tools import changing
@@ -67,9 +67,9 @@ async def test_an_urgent_job_in_a_backlog_overtakes_only_if_it_cannot_be_in_line
     rig: Rig, monkeypatch: pytest.MonkeyPatch, is_unique: bool, first: list[int]
 ) -> None:
     for module, name in [
-        (intake, "QUEUE_READ_AHEAD_COUNT"),
-        (intake, "_READ_AHEAD_MIN"),
-        (intake, "READ_SIZE"),
+        (chunks, "QUEUE_READ_AHEAD_COUNT"),
+        (chunks, "_READ_AHEAD_MIN"),
+        (chunks, "READ_SIZE"),
         (stretches, "READ_SIZE"),
     ]:
         monkeypatch.setattr(module, name, 1)
@@ -419,7 +419,7 @@ async def test_one_retry_recovers_a_chain_across_partitions_and_queues(
 @pytest.fixture
 def short_read_ahead(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("QUEUE_READ_AHEAD_COUNT", "_READ_AHEAD_MIN", "READ_SIZE"):
-        monkeypatch.setattr(intake, name, 1)
+        monkeypatch.setattr(chunks, name, 1)
 
 
 @pytest.mark.usefixtures("short_read_ahead")

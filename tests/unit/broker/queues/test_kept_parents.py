@@ -15,7 +15,7 @@ from tests.unit.broker.queues.rig import (
 )
 
 from logmq.broker.queue_topics import results_topic
-from logmq.broker.queues.intake import intake
+from logmq.broker.queues.intake import chunks
 from logmq.broker.queues.records.results import Results
 from logmq.broker.queues.storing.stored_ends import stored_end_of
 from logmq.errors import UnknownJob
@@ -36,7 +36,7 @@ LONG_S = 200
 @pytest.fixture(autouse=True)
 def short_read_ahead(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("QUEUE_READ_AHEAD_COUNT", "_READ_AHEAD_MIN", "READ_SIZE"):
-        monkeypatch.setattr(intake, name, 1)
+        monkeypatch.setattr(chunks, name, 1)
 
 
 async def prepare(rig: Rig) -> None:

@@ -13,7 +13,7 @@ from tests.unit.broker.queues.rig import (
     on_one_broker,
 )
 
-from logmq.broker.queues.intake import intake, unstable
+from logmq.broker.queues.intake import chunks, unstable
 from logmq.broker.queues.storing import state_log
 from logmq.errors import JobFinished, UnknownJob, WrongJobState
 from logmq.model import Format, TopicPartition
@@ -156,8 +156,8 @@ async def test_read_committed_applies_to_jobs_that_were_read_before(rig: Rig, re
 @on_one_broker
 async def test_a_backlog_is_counted_in_messages(rig: Rig, case: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also after a restart, and where its offsets count bytes or include what is not a job."""
-    monkeypatch.setattr(intake, "QUEUE_READ_AHEAD_COUNT", 1)
-    monkeypatch.setattr(intake, "_READ_AHEAD_MIN", 1)
+    monkeypatch.setattr(chunks, "QUEUE_READ_AHEAD_COUNT", 1)
+    monkeypatch.setattr(chunks, "_READ_AHEAD_MIN", 1)
     await rig.create(format=Format.PLAIN if case in {"plain", "converted"} else Format.BATCH)
     await rig.configure(share_isolation_level="read_uncommitted" if case == "uncommitted" else "read_committed")
     await rig.broker.queues.open(GROUP, TOPIC)

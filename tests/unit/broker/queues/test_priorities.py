@@ -19,7 +19,7 @@ from tests.unit.broker.queues.rig import (
 from tests.unit.broker.queues.test_open_transactions import begin
 
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues.intake import intake, lookahead
+from logmq.broker.queues.intake import chunks, lookahead, priority_search
 from logmq.broker.queues.messages import scanning, stretches
 from logmq.broker.queues.state import zones
 from logmq.broker.queues.state.job_list import NEVER, JobList
@@ -55,7 +55,7 @@ def jobs_of(rig: Rig) -> PartitionState:
 def short_read_ahead(monkeypatch: pytest.MonkeyPatch) -> None:
     """A queue keeps about 20 ready jobs, and reads one batch at a time."""
     for name, value in ("QUEUE_READ_AHEAD_COUNT", 20), ("_READ_AHEAD_MIN", 20), ("READ_SIZE", 1):
-        monkeypatch.setattr(intake, name, value)
+        monkeypatch.setattr(chunks, name, value)
     monkeypatch.setattr(stretches, "READ_SIZE", 1)
 
 
@@ -158,7 +158,7 @@ async def test_a_backlog_without_priorities_stays_on_disk_and_is_searched_once(r
 @on_one_broker
 async def test_workers_do_not_wait_long_for_the_search(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """Once their time is up, the search continues in the background, so the urgent job is still found early."""
-    monkeypatch.setattr(intake, "QUEUE_CATCH_UP_S", 0)
+    monkeypatch.setattr(priority_search, "QUEUE_CATCH_UP_S", 0)
     await rig.create()
     await send_backlog(rig)
     await rig.send(b"urgent", priority=1)
@@ -527,7 +527,7 @@ async def test_a_backlog_is_listed_while_it_stays_on_disk(rig: Rig) -> None:
 @pytest.mark.usefixtures("short_read_ahead")
 @on_one_broker
 async def test_cancelling_the_delayed_jobs_leaves_the_others_on_disk(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(intake, "QUEUE_READ_AHEAD_COUNT", 50)  # more than a batch, as it really is
+    monkeypatch.setattr(chunks, "QUEUE_READ_AHEAD_COUNT", 50)  # more than a batch, as it really is
     await rig.create()
     await rig.ack(await skip_backlog(rig))
     await rig.send(USUAL, priority=-10, delay="1h")

@@ -8,7 +8,7 @@ from tests.unit.broker.queues.rig import TOPIC, Rig, on_both_engines_slowly, on_
 from logmq.broker.consuming.records import size_of
 from logmq.broker.producing import batches
 from logmq.broker.producing.contents import Content
-from logmq.broker.queues.intake import intake
+from logmq.broker.queues.intake import chunks
 from logmq.model import TopicPartition
 from logmq.records.batches import Compression
 from logmq.records.job_headers import DEDUP_ID, DELAY, EXPIRES, Headers
@@ -154,7 +154,7 @@ async def test_a_timestamp_in_the_future_does_not_end_the_window_of_a_backlog(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in ("QUEUE_READ_AHEAD_COUNT", "_READ_AHEAD_MIN", "READ_SIZE"):
-        monkeypatch.setattr(intake, name, 1)
+        monkeypatch.setattr(chunks, name, 1)
     await rig.create()
     await rig.take()
     await send_batch(rig, b"first", ((DEDUP_ID, b"a"),), 0)

@@ -16,7 +16,7 @@ from tests.unit.broker.queues.rig import (
     on_one_broker,
 )
 
-from logmq.broker.queues.intake import intake
+from logmq.broker.queues.intake import chunks
 from logmq.broker.queues.operations import search
 from logmq.broker.queues.records import activity, results
 from logmq.broker.queues.tools import search_logs, search_records
@@ -253,7 +253,7 @@ async def test_a_backlog_that_the_queue_has_not_read_is_searched_and_cancelled(
     rig: Rig, monkeypatch: pytest.MonkeyPatch, headers: dict[str, int]
 ) -> None:
     for name in "QUEUE_READ_AHEAD_COUNT", "_READ_AHEAD_MIN", "READ_SIZE":
-        monkeypatch.setattr(intake, name, 5)
+        monkeypatch.setattr(chunks, name, 5)
     await set_up(rig)
     for start in range(0, 60, 10):
         await enqueue(rig, *range(start, start + 10), task=f"task{start % 20}", **(headers if start == 30 else {}))
@@ -274,7 +274,7 @@ async def test_unread_messages_that_are_large_or_plain_are_found(
     rig: Rig, monkeypatch: pytest.MonkeyPatch, format: Format
 ) -> None:
     for name in "QUEUE_READ_AHEAD_COUNT", "_READ_AHEAD_MIN", "READ_SIZE":
-        monkeypatch.setattr(intake, name, 1)
+        monkeypatch.setattr(chunks, name, 1)
     monkeypatch.setattr(search_logs, "READ_SIZE", 300)
     await rig.create(format=format)
     for start in range(0, 60, 20):

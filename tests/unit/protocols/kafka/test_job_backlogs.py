@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from tests.unit.protocols.kafka.kafka_session import NOW_MS, Stage, batch, produce_fields, stage
 from tests.unit.protocols.kafka.stream_worker import AN_HOUR_MS, Worker, counts, send, sessions_of_alice
 
-from logmq.broker.queues.intake import intake
+from logmq.broker.queues.intake import chunks
 from logmq.broker.queues.state.changes import Finished, Requeued
 from logmq.broker.queues.storing.state_log import decode_row
 from logmq.broker.tables.table import read_rows
@@ -61,7 +61,7 @@ async def test_the_answer_and_the_next_jobs_share_one_write(staged: Stage, monke
 
 
 async def test_an_urgent_job_behind_the_unread_backlog_is_next(staged: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(intake, "_read_ahead_count", lambda _: 1)
+    monkeypatch.setattr(chunks, "_read_ahead_count", lambda _: 1)
     await send(staged, *VALUES)
     worker = await Worker(staged.session()).start(1)
     assert await next_values(worker, 1) == [b"1"]

@@ -9,7 +9,8 @@ from tests.simulation.cluster.virtual_time import run
 from tests.simulation.cluster.world import World
 from tests.unit.storage.cluster.brokers import opened
 
-from logmq.broker.queues.messages.reading import Positions, Selection, Window
+from logmq.broker.queues.messages.selection import Selection
+from logmq.broker.queues.messages.window import Positions, Window
 from logmq.config import Config
 from logmq.errors import Damaged
 from logmq.limits import CLUSTER_READ_AHEAD, MIB

@@ -1,7 +1,9 @@
 """Turns the messages of a topic into jobs.
 
 intake.py            follows the topic, and decides which messages to read when
-admission.py         enters them as jobs: due times, priorities and duplicates
+chunks.py            reads them, up to the limit on reading ahead
+priority_search.py   decides when the backlog is searched for priorities, and reads urgent messages out of turn
+admission.py         enters messages as jobs: due times, priorities and duplicates
 deduplication.py     finds the messages that repeat an id
 new_jobs.py          sorts new jobs into the lists of the state
 lookahead.py         searches unread messages for priorities, and chooses what to read first

@@ -8,7 +8,7 @@ from contextlib import suppress
 from itertools import chain
 
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.messages.reading import Window
+from logmq.broker.queues.messages.window import Window
 from logmq.broker.reporting.counts import RecordCounter
 from logmq.broker.reporting.snapshots import take_snapshots
 from logmq.errors import LogMQError, NotLeader

@@ -10,7 +10,8 @@ from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.core.steps import JOBS_PER_STEP
 from logmq.broker.queues.core.unreadable_jobs import set_some_aside, take_back
 from logmq.broker.queues.intake.backlog import Backlog
-from logmq.broker.queues.messages.reading import Selection, Window
+from logmq.broker.queues.messages.selection import Selection
+from logmq.broker.queues.messages.window import Window
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.values import Lock, Range
 from logmq.errors import Damaged, OffsetOutOfRange

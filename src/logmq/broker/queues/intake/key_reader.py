@@ -11,7 +11,8 @@ from itertools import filterfalse
 
 from logmq.broker.queues.core.key_order import KeyOrder, Keys
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.intake.intake import BATCH_READS, READ_FAILURES, Intake
+from logmq.broker.queues.intake.chunks import READ_FAILURES
+from logmq.broker.queues.intake.intake import BATCH_READS, Intake
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.partition_state import Jobs, PartitionState
 from logmq.broker.queues.state.values import Range

@@ -10,9 +10,9 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.messages.reading import Window
 from logmq.broker.queues.messages.scanning import Message, header_names_in, scan
 from logmq.broker.queues.messages.stretches import Stretch, read_stretch
+from logmq.broker.queues.messages.window import Window
 from logmq.broker.queues.state.values import Range
 from logmq.errors import LogMQError
 from logmq.model import Format

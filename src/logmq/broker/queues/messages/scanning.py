@@ -8,8 +8,8 @@ from functools import reduce
 from operator import attrgetter
 from typing import NamedTuple
 
-from logmq.broker.queues.messages.reading import Window
 from logmq.broker.queues.messages.split import Split, body_of, reason_for
+from logmq.broker.queues.messages.window import Window
 from logmq.broker.queues.state.values import Range
 from logmq.broker.queues.state.zones import Zone, append_zone
 from logmq.errors import InvalidJobHeader, UnreadableBatch

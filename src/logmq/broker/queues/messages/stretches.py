@@ -7,7 +7,8 @@ deleted, and learns which offsets are damaged.
 from collections.abc import Collection
 from typing import NamedTuple
 
-from logmq.broker.queues.messages.reading import JobReader, Window, damaged_range
+from logmq.broker.queues.messages.reading import JobReader, damaged_range
+from logmq.broker.queues.messages.window import Window
 from logmq.broker.queues.state.values import Range
 from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import Damaged, OffsetOutOfRange

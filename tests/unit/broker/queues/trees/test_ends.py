@@ -6,7 +6,7 @@ import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines_slowly, on_one_broker
 from tests.unit.broker.queues.trees.forest import LAST, OTHER, ROOT, SECOND_ROOT, STEP, Forest, call, numbers, uuid
 
-from logmq.broker.queues.intake import intake
+from logmq.broker.queues.intake import chunks
 from logmq.broker.queues.trees import trees, unread
 from logmq.errors import UnknownJob
 from logmq.limits import JOB_PARENT_WAIT_MS
@@ -18,7 +18,7 @@ from logmq.wire.trees import TreeCounts
 @pytest.fixture
 def short_read_ahead(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("QUEUE_READ_AHEAD_COUNT", "_READ_AHEAD_MIN", "READ_SIZE"):
-        monkeypatch.setattr(intake, name, 1)
+        monkeypatch.setattr(chunks, name, 1)
 
 
 async def relay_finds(rig: Rig, found: Finding, outbox: str = "main") -> None:

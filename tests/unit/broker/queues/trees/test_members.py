@@ -8,7 +8,7 @@ import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_both_engines_slowly, on_one_broker
 from tests.unit.broker.queues.trees.forest import LAST, OTHER, ROOT, SECOND_ROOT, STEP, Forest, call, numbers, uuid
 
-from logmq.broker.queues.intake import intake
+from logmq.broker.queues.intake import chunks
 from logmq.broker.queues.messages.scanning import members_in
 from logmq.broker.queues.state.changes import TreesSet
 from logmq.broker.queues.state.trees import QueueTrees, Tally
@@ -26,7 +26,7 @@ RETENTION_S = 20
 @pytest.fixture
 def short_read_ahead(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("QUEUE_READ_AHEAD_COUNT", "_READ_AHEAD_MIN", "READ_SIZE"):
-        monkeypatch.setattr(intake, name, 1)
+        monkeypatch.setattr(chunks, name, 1)
 
 
 @pytest.fixture(params=["rows", "snapshots"])

@@ -1,0 +1,288 @@
+"""Reads the next chunks of a queue's partitions, and enters their messages as jobs (admission.py).
+
+A queue keeps only so many ready jobs in memory, so a long backlog stays on disk. The callers decide when to read.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from contextlib import asynccontextmanager
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.intake.admission import Admission
+from logmq.broker.queues.intake.backlog import Backlog
+from logmq.broker.queues.intake.damage import Damage
+from logmq.broker.queues.intake.isolation import Isolation
+from logmq.broker.queues.intake.new_messages import NewMessages
+from logmq.broker.queues.messages.reading import damaged_range
+from logmq.broker.queues.messages.scanning import scan
+from logmq.broker.queues.messages.window import Window
+from logmq.broker.queues.state.changes import MessagesRead
+from logmq.broker.queues.state.values import Anchor, Range
+from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, PartitionUnreadable, Unavailable
+from logmq.limits import QUEUE_READ_AHEAD_COUNT, READ_SIZE
+from logmq.model import Bounds, TopicMetadata
+from logmq.storage.engine import PlannedRead
+from logmq.storage.prefetching import Prefetcher
+
+READ_FAILURES = (Unavailable, PartitionUnreadable)
+"""Errors that may concern one partition for a long time, and must not hold up the jobs of the others."""
+
+_READ_AHEAD_MIN = 1_000
+"""The smallest read-ahead of a partition, however many partitions there are."""
+_IDS_AT_ONCE = 20_000
+"""Deduplication ids that are forgotten in one step."""
+
+
+def _is_worth_a_read(window: Window, count: int) -> bool:
+    """Whether it pays to stop in the middle of a window after decoding `count` of its messages.
+
+    The next read has to split the same batch again, so stopping pays only if no batch is much larger than `count`.
+    """
+    return all(header.record_count <= 10 * count for _, header in window.headers)
+
+
+def _read_ahead_count(topic: TopicMetadata) -> int:
+    """How many ready jobs a queue keeps in memory for each partition."""
+    return max(_READ_AHEAD_MIN, QUEUE_READ_AHEAD_COUNT // topic.partition_count)
+
+
+class ChunkReader:
+    """Knows which partitions of a queue have unread messages and room for more jobs, and reads them.
+
+    Not thread-safe.
+    """
+
+    def __init__(
+        self, queue: Queue, *, backlog: Backlog, damage: Damage, isolation: Isolation, admission: Admission
+    ) -> None:
+        self.lock = asyncio.Lock()
+        """Held while messages are read, and by whoever else moves a cursor or adds jobs."""
+        self.new_messages = NewMessages(queue, admission)
+        self._urgent_count = 0
+        """The searches for priorities that have the lock or wait for it."""
+        self._queue = queue
+        self._backlog = backlog
+        self._damage = damage
+        self._isolation = isolation
+        self._admission = admission
+        self._state = queue.state
+        self._logs = queue.context.logs
+        self._clock = queue.context.clock
+
+    # -- the positions in partitions -----------------------------------------------------------------------------------
+
+    def position(self, index: int) -> int:
+        """The offset at which a partition is read next: the first readable offset in a gap, or else the cursor."""
+        jobs = self._state.partitions[index]
+        return self._damage.unread(index).start if jobs.gaps else jobs.cursor
+
+    def end(self, index: int) -> int:
+        """The offset up to which a partition is known to be readable."""
+        return self._backlog.end_of(self._backlog.bounds(index) or Bounds(0, 0, 0, 0))
+
+    def behind(self, indexes: Collection[int]) -> list[int]:
+        """Return the partitions among `indexes` that may have unread messages.
+
+        For each other partition, note that its next messages arrive after this moment.
+        """
+        behind = []
+        for index in self.new_messages.among(indexes) if len(self._state.partitions) > 1 else indexes:
+            bounds = self._backlog.bounds(index)
+            if bounds is None or self.position(index) < self._backlog.end_of(bounds):
+                behind.append(index)
+            else:
+                self._admission.arrived_ms[index] = self._clock.now_ms()
+                if bounds.last_stable_offset == bounds.high_watermark and not self._state.partitions[index].gaps:
+                    self.new_messages.partitions.discard(index)
+        return behind
+
+    def with_capacity(self, topic: TopicMetadata) -> Sequence[int]:
+        """The indexes of the partitions of which the queue may read more messages now."""
+        indexes = range(topic.partition_count)
+        full = {index for index in self._state.occupied if not self.has_capacity(topic, index)}
+        return [index for index in indexes if index not in full] if full else indexes
+
+    def has_capacity(self, topic: TopicMetadata, index: int) -> bool:
+        """Whether to read more of a partition: workers lack jobs, or the limit on reading ahead is not reached."""
+        jobs = self._state.partitions[index]
+        if self._queue.workers.waiting and (not jobs.ready.count or self._queue.batches.filling.needs_jobs(index)):
+            return True  # however many jobs wait for their keys, the next one may have another key
+        return jobs.ready.count + jobs.blocked.count < _read_ahead_count(topic)
+
+    def ready_max(self, topic: TopicMetadata) -> int:
+        """How many ready jobs the queue keeps in memory for each partition."""
+        return _read_ahead_count(topic)
+
+    def has_backlog(self, topic: TopicMetadata) -> bool:
+        """Whether any partition has so many jobs in memory that the queue has stopped reading ahead in it."""
+        return len(self.with_capacity(topic)) < topic.partition_count
+
+    async def refresh(self) -> TopicMetadata:
+        """Ask the leaders of the topic's partitions where those end, and return the topic.
+
+        Raises: UnknownTopic, Unavailable, PartitionUnreadable.
+        """
+        partitions = self._queue.topic().partitions()
+        try:
+            await self._logs.refresh_bounds(partitions)
+        except PartitionUnreadable:  # it has spoiled the request for the others
+            await asyncio.gather(*[self._logs.refresh_bounds([one]) for one in partitions], return_exceptions=True)
+            raise
+        return self._queue.topic()
+
+    # -- the lock ------------------------------------------------------------------------------------------------------
+
+    @asynccontextmanager
+    async def lock_urgently(self) -> AsyncIterator[None]:
+        """Hold the intake's lock within a block, and ask a `read` that has the lock to release it soon.
+
+        Otherwise the wait could be long, since decoding a compressed chunk can take seconds.
+        """
+        self._urgent_count += 1
+        try:
+            async with self.lock:
+                yield
+        finally:
+            self._urgent_count -= 1
+
+    def should_give_way(self) -> bool:
+        """Whether `read` should stop early, because a search for priorities is waiting for the lock.
+
+        Without priorities in the queue, that search would read no jobs, so `read` goes on.
+        """
+        return self._urgent_count > 0 and self._state.has_priorities
+
+    # -- reading -------------------------------------------------------------------------------------------------------
+
+    async def read(self, indexes: Sequence[int]) -> None:
+        """Read one chunk of each of these partitions into the queue, and wake the workers for the new jobs.
+
+        If a partition cannot be read, the others are still read, and its error is raised afterwards.
+        """
+        async with self.lock:
+            with self._queue.gate.gathering(self._queue):
+                failure = await self._read_each(self.behind(indexes))
+        self._queue.wake()
+        if failure is not None:
+            raise failure
+        await self.wait_for_gate()  # or it would read the whole backlog before any of these jobs is ready
+
+    async def wait_for_gate(self) -> None:
+        """If jobs with conditions have just been read, wait until the gate has released those that may run."""
+        if self._admission.has_gated:
+            self._admission.has_gated = False
+            await self._queue.gate.settle(self._queue)
+
+    async def _read_each(self, indexes: list[int]) -> LogMQError | None:
+        """Read one chunk of each of these partitions. Returns the last error of an unreadable partition, if any.
+
+        The caller must hold `lock`. This stops early if a search for priorities needs the lock.
+        """
+        failure = None
+        prefetcher = Prefetcher(self._logs.records, indexes, self._planned)
+        for number, index in enumerate(indexes):
+            if number and self._urgent_count and self.should_give_way():
+                break
+            try:
+                await prefetcher.before(number)
+                await self.read_chunk(self._queue.topic(), index, self._damage.unread(index), self.should_give_way)
+            except READ_FAILURES as error:
+                failure = error
+        return failure
+
+    def _planned(self, index: int) -> PlannedRead:
+        """The next read of a partition, which the prefetcher may start in advance."""
+        return PlannedRead(self._backlog.partitions[index], self.position(index), READ_SIZE)
+
+    async def read_chunk(self, topic: TopicMetadata, index: int, unread: Range, may_stop: Callable[[], bool]) -> None:
+        """Read the first chunk of an unread range, and enter its messages as jobs.
+
+        A damaged range is skipped and left as a gap, and deleted messages are reported as lost. If decoding takes
+        several steps, `may_stop` is asked between them whether to leave the rest unread.
+        """
+        queue = self._queue
+        if queue.owner.on_activity is not None:  # in a cluster, a take can find messages before the wait for them ends
+            queue.owner.note_activity()
+        jobs = self._state.partitions[index]
+        bounds = self._backlog.bounds(index)
+        reader = queue.context.reader
+        cursor = unread.start
+        uncommitted = queue.settings.reads_uncommitted
+        try:
+            window = await reader.read(topic, index, cursor, READ_SIZE, uncommitted=uncommitted)
+        except Damaged as error:
+            self._skip_damaged(index, damaged_range(error, cursor))
+            return
+        except OffsetOutOfRange as error:
+            end = min(unread.end, max(cursor + 1, error.log_start_offset))
+            self._admission.report_lost(end - cursor, f"in partition {index}, {error}")
+            queue.apply(self._progress(index, unread, end))
+            return
+        self._backlog.note_read(index, window)
+        queue.batches.filling.note_read(index, window.message_count, window.size)
+        if uncommitted:
+            self._isolation.note_uncommitted(index, window)
+        is_in_turn = not jobs.zones or cursor == self.position(index)
+        was_empty = not jobs.ready.count
+        anchors = self._anchors(index, window, bounds)
+        async for found, next_offset in scan(window, unread, needs_keys=queue.chains.orders is not None):
+            queue.topic()  # it may have been replaced while it was read
+            end = max(cursor, next_offset)
+            id_count = len(self._state.dedup_ids)
+            self._admission.enter(self._progress(index, unread, end, anchors), found, is_in_turn=is_in_turn)
+            if id_count > _IDS_AT_ONCE:  # `tidy` alone might not keep up
+                self.forget_old_ids(topic, 2 * (len(self._state.dedup_ids) - id_count))
+            if end < window.chunk.next_offset and may_stop() and _is_worth_a_read(window, end - cursor):
+                break
+        if was_empty and jobs.ready.count and window.is_complete:
+            reader.keep((topic.id, index), window)
+
+    def _progress(self, index: int, unread: Range, end: int, anchors: list[Anchor] | None = None) -> MessagesRead:
+        """The change that says that the range `unread` has been read up to `end`. The caller adds the jobs.
+
+        It shortens a gap if the range is before the cursor. Otherwise it moves the cursor, and any messages that were
+        skipped become a gap.
+        """
+        jobs = self._state.partitions[index]
+        end = min(end, unread.end)
+        if unread.end <= jobs.cursor:
+            return MessagesRead(self._state.number, index, jobs.cursor, gaps=jobs.gaps_without(unread.start, end))
+        gaps = [*jobs.gaps, Range(jobs.cursor, unread.start)] if unread.start > jobs.cursor else None
+        return MessagesRead(self._state.number, index, end, gaps=gaps, anchors=anchors)
+
+    def _skip_damaged(self, index: int, damaged: Range) -> None:
+        """Move a partition's cursor past a damaged range, keep the unread part as a gap, and report the damage."""
+        jobs = self._state.partitions[index]
+        self._damage.note(index, damaged)
+        if damaged.end > jobs.cursor:
+            gaps = [*jobs.gaps, Range(jobs.cursor, damaged.end)]
+            if len(gaps) > 1 and gaps[-2].end == jobs.cursor:
+                gaps[-2:] = [Range(gaps[-2].start, damaged.end)]
+            self._queue.apply(MessagesRead(self._state.number, index, damaged.end, gaps=gaps))
+        self._damage.report()
+
+    def _anchors(self, index: int, window: Window, bounds: Bounds | None) -> list[Anchor] | None:
+        """The two anchors that a partition has after reading this window; None if they stay as they are.
+
+        An anchor is the offset and checksum of a batch, by which the queue notices if the topic's files are replaced.
+        The earlier anchor is kept until its message has been deleted, and the later one is the window's last batch.
+        """
+        latest = window.anchor(len(window.offsets) - 1) if window.offsets else None
+        if latest is None:
+            return None
+        start = bounds.log_start_offset if bounds else 0
+        kept = [anchor for anchor in self._state.partitions[index].anchors if anchor.offset >= start]
+        return [kept[0] if kept else window.anchor(0) or latest, latest]
+
+    def forget_old_ids(self, topic: TopicMetadata, count_max: int | None = None) -> None:
+        """Forget some of the deduplication ids that no unread message can repeat within the window.
+
+        Those are about `count_max` ids at most, and by default `_IDS_AT_ONCE`.
+        """
+        if count_max is None:
+            count_max = _IDS_AT_ONCE
+        behind = self.behind(range(topic.partition_count))
+        oldest_unread_ms = min(
+            [self._admission.read_ms.get(index, 0) for index in behind], default=self._clock.now_ms()
+        )
+        self._state.dedup_ids.forget(oldest_unread_ms - self._queue.settings.dedup_window_ms, count_max)

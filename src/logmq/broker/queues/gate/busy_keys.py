@@ -65,20 +65,24 @@ async def _busy_keys(keys_and_places: KeysAndPlaces, queue: Queue) -> AsyncItera
 
 
 async def _keys_in(lines: Lines, waits_for: KeyWait, sources: Sources, queue: Queue) -> AsyncIterator[BusyKey]:
-    """Yield the keys in whose lines jobs of a queue wait. The jobs of one key follow each other in `lines`."""
+    """Yield the keys in whose lines jobs of a queue wait, each with the number and the age of those jobs.
+
+    The jobs of one key follow each other in `lines`, so a key is complete when the next key begins.
+    """
     partitions = {source.number: source.partition for source in sources.of_queue(queue)}
     key = None
     backlog = 0
     oldest_due_ms = 0
     for waiters in lines.in_steps():
         for waiter in waiters:
-            if waiter.source_number not in partitions:
+            if waiter.source_number not in partitions:  # a job of another queue
                 continue
             if key is not None and key.hash != waiter.key:
                 yield key._replace(backlog=backlog, oldest_due_ms=oldest_due_ms)
                 key = None
             if key is None:
-                key = BusyKey(waiter.key, waits_for, 0, 0, JobId(partitions[waiter.source_number], waiter.offset))
+                first = JobId(partitions[waiter.source_number], waiter.offset)
+                key = BusyKey(waiter.key, waits_for, backlog=0, oldest_due_ms=0, first=first)
                 backlog = 0
                 oldest_due_ms = waiter.due_ms
             backlog += 1
@@ -101,4 +105,8 @@ async def _paced_keys(queue: Queue) -> dict[int, BusyKey]:
             job = (ready_ms, JobId(index, offset))
             oldest[key] = min(oldest.get(key, job), job)
             counts[key] += 1
-    return {key: BusyKey(key, "rate", counts[key], ready_ms, id) for key, (ready_ms, id) in oldest.items()}
+
+    return {
+        key: BusyKey(key, "rate", backlog=counts[key], oldest_due_ms=ready_ms, first=id)
+        for key, (ready_ms, id) in oldest.items()
+    }

@@ -115,7 +115,8 @@ class GateSteps:
         Jobs that are already cleared go straight to the last step. `advance` checks the conditions of the others.
         """
         self.is_in_use = True
-        if cleared := source.jobs.cleared.get_many(offsets).offsets.tolist():
+        cleared = source.jobs.cleared.get_many(offsets).offsets.tolist()
+        if cleared:
             self.keys_and_places.withdraw(source, cleared)
             self.keys_and_places.add(source, cleared)
             offsets = sorted(set(offsets).difference(cleared))
@@ -137,11 +138,11 @@ class GateSteps:
                 self._described_keys[source].update(zip(run.offsets, keys, strict=True))
 
         for message in messages[: _DESCRIBED_COUNT_MAX - len(self._described)]:
-            if (identity := message.identity) is not None:
-                offset = message.first_offset
-                self._described[source, offset] = Job.of_parts(
-                    source, offset, message.key, identity, message.conditions
-                )
+            if message.identity is None:
+                continue
+            offset = message.first_offset
+            job = Job.of_parts(source, offset, message.key, message.identity, message.conditions)
+            self._described[source, offset] = job
 
     def remove(self, source: Source, offsets: list[int], outcome: str) -> None:
         """Tell each step that these jobs are about to end with `outcome`.
@@ -196,36 +197,53 @@ class GateSteps:
         This takes several turns of the event loop, during which the states may change.
         """
         unexamined = []
-        for source in [Source(one.queue, index) for one in self._queues() for index in one.queue.state.partitions]:
+        sources = [Source(one.queue, index) for one in self._queues() for index in one.queue.state.partitions]
+        for source in sources:
             jobs = source.jobs
             start = 0
             while offsets := jobs.conditional.offsets_in(start, NEVER, _LOADED_PER_TURN):
                 end = offsets[-1] + 1
-                cleared = jobs.cleared.between(start, end)
-                self.uniqueness.add(source, jobs.unique_keys.between(start, end))
-                self.keys_and_places.add(source, cleared.offsets.tolist())
-                if jobs.limit_names.count < jobs.limit_keys.count:
-                    unnamed = set(jobs.limit_keys.offsets_in(start, end)) - set(jobs.limit_names.offsets_in(start, end))
-                    self._unnamed += _in_steps(source, sorted(unnamed))
-                if len(cleared.offsets) < len(offsets):
-                    others = set(offsets).difference(cleared.offsets)
-                    gated = others.intersection(jobs.gated.offsets_in(start, end))
-                    self._unknown_holders += _in_steps(source, sorted(others - gated))
-                    unexamined += _in_steps(source, sorted(gated))
+                gated = self._load_range(source, start, end, offsets)
+                unexamined += _in_steps(source, gated)
                 start = end
                 await self._end_step()
+
         self._unexamined.extendleft(reversed(unexamined))  # before those that have arrived meanwhile
         self._is_loaded = True
+
+    def _load_range(self, source: Source, start: int, end: int, offsets: list[int]) -> list[int]:
+        """Enter the jobs with conditions in `[start, end)`, which are at `offsets`, into the steps.
+
+        Returns the jobs among them that are at the gate and have yet to be examined.
+        """
+        jobs = source.jobs
+        cleared = jobs.cleared.between(start, end)
+        self.uniqueness.add(source, jobs.unique_keys.between(start, end))
+        self.keys_and_places.add(source, cleared.offsets.tolist())
+
+        if jobs.limit_names.count < jobs.limit_keys.count:
+            unnamed = set(jobs.limit_keys.offsets_in(start, end)) - set(jobs.limit_names.offsets_in(start, end))
+            self._unnamed += _in_steps(source, sorted(unnamed))
+
+        if len(cleared.offsets) >= len(offsets):
+            return []
+        uncleared = set(offsets).difference(cleared.offsets)
+        gated = uncleared.intersection(jobs.gated.offsets_in(start, end))
+        self._unknown_holders += _in_steps(source, sorted(uncleared - gated))
+        return sorted(gated)
 
     async def _name_limits(self) -> None:
         """Read and store the names of some limits that lack them, so that overrides apply to their jobs."""
         for _ in range(min(_STEPS_PER_ROUND, len(self._unnamed))):
             source, offsets = self._unnamed[0]
-            jobs = await self.read_jobs(source, offsets)
-            limits = [(job.offset, job.keys.limit) for job in jobs if source.jobs.limit_keys.get(job.offset)]
-            if names := sorted([(offset, hash_of_name(limit.name), 0) for offset, limit in limits if limit]):
+            names = []
+            for job in await self.read_jobs(source, offsets):
+                if job.keys.limit and source.jobs.limit_keys.get(job.offset):
+                    names.append((job.offset, hash_of_name(job.keys.limit.name), 0))
+            if names:
                 queue, index = source
-                queue.apply(FactsSet(queue.state.number, index, {"limit_names": Columns.of(names).pack()}))
+                queue.apply(FactsSet(queue.state.number, index, {"limit_names": Columns.of(sorted(names)).pack()}))
+
             self._unnamed.popleft()
             if self._numbers.overrides:
                 self.keys_and_places.review_limits()
@@ -244,6 +262,7 @@ class GateSteps:
 
         If a job's message cannot be read, the job is examined again after `QUEUE_RECHECK_S`.
         """
+        # The intake has described most new jobs, by their keys or in full. Only the other messages have to be read.
         known_keys = self._described_keys[source]
         keys = {offset: known_keys.pop(offset) for offset in offsets if offset in known_keys}
         others = [offset for offset in offsets if offset not in keys]
@@ -256,17 +275,26 @@ class GateSteps:
             if message is None:  # its file may be put back
                 self._unreadable.append((source, [offset]))
                 self._recheck_ms = min(self._recheck_ms, self._clock.now_ms() + round(QUEUE_RECHECK_S * 1000))
-            elif (conditions := _conditions_of(source, message)) is not None:
-                job = Job.of(source, message, conditions)
-                if not conditions.after or (source.still_open([offset]) and not source.jobs.gated.get(offset)):
-                    without_parents.append(job)
-                elif source.jobs.gated.get(offset):
-                    self.roots.note_child(job)
-                    await self.dependencies.add(job, conditions.parents(), even_if_failed=conditions.even_if_failed)
+                continue
+            conditions = _conditions_of(source, message)
+            if conditions is None:
+                continue
+
+            job = Job.of(source, message, conditions)
+            if not conditions.after:
+                without_parents.append(job)
+            elif source.jobs.gated.get(offset):
+                self.roots.note_child(job)
+                await self.dependencies.add(job, conditions.parents(), even_if_failed=conditions.even_if_failed)
+            elif source.still_open([offset]):  # it has left the gate, so its parents have ended
+                without_parents.append(job)
 
         without_parents.sort(key=attrgetter("offset"))  # of two equal calls, the first one stays
-        self._clear(without_parents, await self.uniqueness.originals_for(without_parents))
-        self._store_cleared(source, {offset: keys[offset] for offset in source.still_open(list(keys))}, Columns())
+        originals = await self.uniqueness.originals_for(without_parents)
+        self._clear(without_parents, originals)
+
+        open_keys = {offset: keys[offset] for offset in source.still_open(list(keys))}
+        self._store_cleared(source, open_keys, unique=Columns())
 
     async def _follow_parents(self) -> None:
         """Look up the parents whose lookups are due, and end or clear their children according to the answers."""
@@ -308,7 +336,9 @@ class GateSteps:
             some = [by_offset[offset] for offset in source.still_open(sorted(by_offset))]
             unique = [(job.offset, short_hash(job.call), 0) for job in some if job.call and job in mergeable]
             self._store_cleared(source, {job.offset: job.keys for job in some}, Columns.of(unique))
-            self._count_as_due_now(source, [job.offset for job in some if job.has_parents and job.keys != JobKeys()])
+
+            children_with_keys = [job.offset for job in some if job.has_parents and job.keys != JobKeys()]
+            self._count_as_due_now(source, children_with_keys)
 
     def _store_cleared(self, source: Source, keys: dict[int, JobKeys], unique: Columns) -> None:
         """Store jobs as cleared, and pass them on to the last step.
@@ -337,7 +367,8 @@ class GateSteps:
         queue, index = source
         now_ms = self._clock.now_ms()
         gated = source.jobs.gated.get_many(offsets).entries()
-        if overdue := [offset for offset, due_ms, _ in gated if due_ms < now_ms]:
+        overdue = [offset for offset, due_ms, _ in gated if due_ms < now_ms]
+        if overdue:
             queue.apply(Requeued(queue.state.number, index, pack_run(overdue, now_ms), is_delayed=True, is_gated=True))
 
     async def _end_step(self) -> None:
@@ -365,9 +396,13 @@ class GateSteps:
         Nothing is yielded if the source's queue is no longer open.
         """
         served = next((one for one in self._queues() if one.queue is source.queue), None)
-        if served is not None:
-            async for offset, message in served.dead_letters.each_message(source.partition, offsets):
-                yield offset, None if message is None else source.jobs.computed_headers.added_to(message)
+        if served is None:
+            return
+        async for offset, message in served.dead_letters.each_message(source.partition, offsets):
+            if message is None:
+                yield offset, None
+            else:
+                yield offset, source.jobs.computed_headers.added_to(message)
 
 
 def _conditions_of(source: Source, message: BatchRecord) -> Conditions | None:

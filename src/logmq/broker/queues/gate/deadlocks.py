@@ -57,7 +57,9 @@ class Deadlocks:
         """
         if self._moved_on is not None:
             self._moved_on.update([(source, offset) for offset in offsets])
-        for offset in offsets if self._aside else ():
+        if not self._aside:
+            return
+        for offset in offsets:
             if children := self._aside.pop((source, offset), None):
                 source.queue.chains.rejoin(source.partition, sorted(children))
                 source.queue.wake()
@@ -82,20 +84,25 @@ class Deadlocks:
         Returns whether any child has stepped aside.
         """
         began_s = self._clock.monotonic()
-        moved_on = self._moved_on = set[_Job]()
+        moved_on = set[_Job]()
+        self._moved_on = moved_on
         has_resolved = False
         try:
             if self._may_have_tree_cycles:
                 await break_tree_cycles(self._dependencies, self._turns)
             followers = await self._followers()
             deadlocked = await self._deadlocked(followers)
-            for first in sorted(filter(deadlocked.__contains__, followers), key=_has_never_failed):
+            candidates = [first for first in followers if first in deadlocked]
+            for first in sorted(candidates, key=_has_never_failed):
                 has_resolved |= await self._step_aside(first, followers, moved_on)
         finally:
             self._moved_on = None
 
         now_s = self._clock.monotonic()
-        self._next_search_s = now_s + max(_PAUSE_MIN_S, 0 if has_resolved else _PAUSE_FACTOR * (now_s - began_s))
+        pause_s = _PAUSE_MIN_S
+        if not has_resolved:
+            pause_s = max(pause_s, _PAUSE_FACTOR * (now_s - began_s))
+        self._next_search_s = now_s + pause_s
         return has_resolved
 
     async def _followers(self) -> _Followers:
@@ -106,10 +113,12 @@ class Deadlocks:
                 first = source.queue.chains.first_before(source.partition, offset)
                 if first is not None and first in self._children[source]:
                     followers[source, first].append((source, offset))
+
         async for children in self._turns.over(list(self._dependencies.tree_children.values())):
-            for job in [(child.job.source, child.job.offset) for child in children]:
+            for child in children:
+                job = (child.job.source, child.job.offset)
                 if members := _members_behind(*job):
-                    followers[job] = list(dict.fromkeys([*followers[job], *members]))
+                    followers[job] = list(dict.fromkeys([*followers[job], *members]))  # without repeats
         return followers
 
     def _waiting_for(self, job: _Job, followers: _Followers) -> Iterator[_Job]:
@@ -169,10 +178,14 @@ class Deadlocks:
             return False
 
         has_resolved = False
-        while (offset := queue.chains.first_before(index, needed[1])) is not None:
+        _, needed_offset = needed
+        while (offset := queue.chains.first_before(index, needed_offset)) is not None:
             is_blocking = (source, offset) in waiting and offset in self._children[source]
-            if not is_blocking or not waiting.keys().isdisjoint(moved_on):  # the cycle may have ended by itself
+            if not is_blocking:
                 break
+            if not waiting.keys().isdisjoint(moved_on):  # the cycle may have ended by itself
+                break
+
             queue.chains.leave(index, [offset])
             queue.wake()
             for job in (needed, (source, offset)):

@@ -114,19 +114,21 @@ class Dependencies:
         watched, since the others will usually end before that parent. When that parent has ended, the job is added
         again for the parents before it.
         """
-        child = Child(job, even_if_failed, self._clock.now_ms(), len(set(uuids)))
-        if (known := self.children.get(job.source, {}).get(job.offset)) is not None:
+        child = Child(job, even_if_failed, since_ms=self._clock.now_ms(), parent_count=len(set(uuids)))
+        known = self.children.get(job.source, {}).get(job.offset)
+        if known is not None:
             if known.parents or not known.unwatched_count:
                 return
             child.since_ms = known.since_ms
             child.failed_parents = known.failed_parents
             child.ended_trees = known.ended_trees
             uuids = uuids[: known.unwatched_count]
-        else:
-            self.member_count += job.tree is not None
+        elif job.tree is not None:
+            self.member_count += 1
         self.children.setdefault(job.source, {})[job.offset] = child
 
-        if len(uuids) > max(1, JOB_PARENTS_WATCHED_MAX - self._watched_count):
+        watchable_count = max(1, JOB_PARENTS_WATCHED_MAX - self._watched_count)
+        if len(uuids) > watchable_count:
             child.unwatched_count = len(uuids) - 1
             with suppress(LogMQError):  # the lookup of the watched parent reports it
                 child.unwatched_count = await self._last_obstacle(child, uuids)
@@ -140,15 +142,19 @@ class Dependencies:
                 await asyncio.sleep(0)
             if child.is_removed:
                 return
-            some = [
-                uuid for uuid in dict.fromkeys(uuids[start : start + _PARENTS_PER_TURN]) if uuid not in child.parents
-            ]
+
+            step = dict.fromkeys(uuids[start : start + _PARENTS_PER_TURN])  # without repeats
+            some = [uuid for uuid in step if uuid not in child.parents]
             child.parents.update(some)
             self._watched_count += len(some)
-            roots = [uuid for uuid in some if self._means_tree(child, uuid)] if self._trees.is_in_use else []
+
+            roots = []
+            if self._trees.is_in_use:
+                roots = [uuid for uuid in some if self._means_tree(child, uuid)]
             for root in roots:
                 self._watch_tree(child, root)
-            deadline_ms = self.watch.add(child, filterfalse(set(roots).__contains__, some), child.since_ms)
+            single_jobs = filterfalse(set(roots).__contains__, some)
+            deadline_ms = self.watch.add(child, single_jobs, child.since_ms)
 
         deadlines = self._deadlines.setdefault(child.job.source, DueList())
         deadlines.update(Columns([child.job.offset], [deadline_ms], [0]))
@@ -175,18 +181,25 @@ class Dependencies:
 
     def remove(self, source: Source, offsets: Iterable[int]) -> None:
         """Stop watching parents for the jobs at these offsets. Jobs that wait for no parents are ignored."""
-        if not (children := self.children.get(source)):
+        children = self.children.get(source)
+        if not children:
             return
+
         for offset in offsets:
-            if (child := children.pop(offset, None)) is not None:
-                child.is_removed = True
-                self._watched_count -= len(child.parents)
-                self.member_count -= child.job.tree is not None
-                self.watch.remove(child, child.parents)
-                for root in self.tree_children.keys() & child.parents if self.tree_children else ():
+            child = children.pop(offset, None)
+            if child is None:
+                continue
+            child.is_removed = True
+            self._watched_count -= len(child.parents)
+            if child.job.tree is not None:
+                self.member_count -= 1
+
+            self.watch.remove(child, child.parents)
+            if self.tree_children:
+                for root in self.tree_children.keys() & child.parents:
                     self._unwatch_tree(child, root)
-                if source in self._deadlines:
-                    self._deadlines[source].remove([offset])
+            if source in self._deadlines:
+                self._deadlines[source].remove([offset])
 
     def _unwatch_tree(self, child: Child, root: str) -> None:
         self.tree_children[root].pop(child, None)
@@ -223,17 +236,24 @@ class Dependencies:
         child = self.children.get(source, {}).get(offset)
         if child is None or not child.parents:
             return None
-        some = next(iter(child.parents))
-        remark = self.watch.absence_of(some) if some in self.watch.missing else ""
-        if child in self.tree_children.get(some, ()):
-            obstacle = self._trees.endings.obstacle(some)
-            remark = ", whose tree has not ended" if obstacle is None else f", whose tree waits for {obstacle}"
-        if some in self.watch.damage:
-            remark = f", which cannot be looked up: {self.watch.damage[some]}"
+
+        example = next(iter(child.parents))
+        remark = self._remark_on(child, example)
         if child.parent_count == 1:
-            return f"its parent {some}{remark}"
+            return f"its parent {example}{remark}"
         count = "at least 1" if child.unwatched_count else len(child.parents)
-        return f"{count} of its {child.parent_count} parents, such as {some}{remark}"
+        return f"{count} of its {child.parent_count} parents, such as {example}{remark}"
+
+    def _remark_on(self, child: Child, uuid: str) -> str:
+        """In words that follow a parent's name, why a child still waits for it. Empty for an unfinished job."""
+        if uuid in self.watch.damage:
+            return f", which cannot be looked up: {self.watch.damage[uuid]}"
+        if child in self.tree_children.get(uuid, ()):
+            obstacle = self._trees.endings.obstacle(uuid)
+            return ", whose tree has not ended" if obstacle is None else f", whose tree waits for {obstacle}"
+        if uuid in self.watch.missing:
+            return self.watch.absence_of(uuid)
+        return ""
 
     # -- in the background ---------------------------------------------------------------------------------------------
 
@@ -264,7 +284,9 @@ class Dependencies:
         """
         child = self.children.get(source, {}).get(offset)
         deadlines = self._deadlines.get(source)
-        if child is not None and child.job.uuid != uuid and deadlines is not None and not deadlines.get(offset):
+        if child is None or deadlines is None:
+            return
+        if child.job.uuid != uuid and not deadlines.get(offset):
             deadlines.put(offset, self._clock.now_ms() + _DEADLINE_RECHECK_MS, 0)
 
     def _break_cycles(self, child: Child) -> None:
@@ -277,7 +299,8 @@ class Dependencies:
         job = child.job
         if all(uuid == job.uuid for uuid in watch.uuids_at(job.source, job.offset)):
             return
-        descendants = [child]
+
+        descendants = [child]  # grows during the loop
         seen = {child}
         for one in descendants:
             for uuid in watch.uuids_at(one.job.source, one.job.offset):
@@ -294,8 +317,10 @@ class Dependencies:
         """
         count = 0
         while self.watch.verdicts:
-            self._apply(*self.watch.verdicts.popleft())
-            if not (count := count + 1) % _VERDICTS_PER_TURN:
+            child, uuid, verdict = self.watch.verdicts.popleft()
+            self._apply(child, uuid, verdict)
+            count += 1
+            if count % _VERDICTS_PER_TURN == 0:
                 await asyncio.sleep(0)
 
     def _apply(self, child: Child, uuid: str, verdict: Verdict) -> None:
@@ -312,7 +337,7 @@ class Dependencies:
                 return
             verdict = self._verdict_on_tree(child, uuid)
         elif verdict.is_of_root and uuid != child.job.tree:
-            verdict = verdict_on_tree(uuid, None)
+            verdict = verdict_on_tree(uuid, outcome=None)  # the tree has expired
 
         child.parents.remove(uuid)
         self._watched_count -= 1
@@ -371,16 +396,22 @@ class Dependencies:
     def _known_verdict(self, child: Child, uuid: str, parent: Parent | None) -> Verdict | None:
         """The verdict on a parent that has just been looked up; None if the child has to watch that parent."""
         if self._means_tree(child, uuid):
-            return None if self._trees.endings.ended_ms(uuid) is None else self._verdict_on_tree(child, uuid)
+            has_tree_ended = self._trees.endings.ended_ms(uuid) is not None
+            return self._verdict_on_tree(child, uuid) if has_tree_ended else None
         if parent is None or not parent.has_ended:
             return None
         verdict = verdict_on_found(uuid, parent)
-        return None if verdict.is_of_root and uuid != child.job.tree else verdict
+        is_of_other_tree = verdict.is_of_root and uuid != child.job.tree
+        return None if is_of_other_tree else verdict
 
 
 def _empty_in_turns(maps: list[dict[Any, Any]]) -> None:
     """Empty these dictionaries over several turns of the event loop, so that freeing them does not stall the broker."""
-    if maps := list(filter(None, maps)):
-        for _ in range(min(len(maps[0]), _PARENTS_PER_TURN)):
-            maps[0].popitem()
-        asyncio.get_running_loop().call_soon(_empty_in_turns, maps)
+    remaining = [one for one in maps if one]
+    if not remaining:
+        return
+
+    first = remaining[0]
+    for _ in range(min(len(first), _PARENTS_PER_TURN)):
+        first.popitem()
+    asyncio.get_running_loop().call_soon(_empty_in_turns, remaining)

@@ -45,7 +45,9 @@ class Exclusion:
         self.withdraw(source, offsets)
 
     def _take_out(self, key: int, source: Source, offset: int) -> None:
-        if not self.holders.remove(key, source.number, offset):
+        """Take a key from a job that holds it, or else take the job out of the key's line."""
+        was_holder = self.holders.remove(key, source.number, offset)
+        if not was_holder:
             self.lines.remove(key, source.number, offset)
         if key in self.lines.keys:
             self._freed[key] = None
@@ -56,13 +58,14 @@ class Exclusion:
         """Let due jobs, each with its key, ask for that key. Returns those that get it; the others get in line."""
         waiters = []
         for job, key in asking:
-            waiters.append((Waiter(key, _rank(job.attempts), job.due_ms, job.source.number, job.offset), job))
+            waiter = Waiter(key, _rank(job.attempts), job.due_ms, job.source.number, job.offset)
+            waiters.append((waiter, job))
 
         granted = []
         joining: list[Waiter] = []
         for waiter, job in sorted(waiters):
-            is_behind = waiter.key in self.lines.keys or (bool(joining) and joining[-1].key == waiter.key)
-            if is_behind or self.holders.count(waiter.key):
+            follows_new_waiter = bool(joining) and joining[-1].key == waiter.key
+            if follows_new_waiter or waiter.key in self.lines.keys or self.holders.count(waiter.key):
                 joining.append(waiter)
                 self._unlendable.discard(waiter.key)
             else:
@@ -76,9 +79,12 @@ class Exclusion:
         granted = []
         while self._freed:
             key, _ = self._freed.popitem()
-            while (waiter := self.lines.first(key)) and not self.holders.count(key):
+            while waiter := self.lines.first(key):
+                if self.holders.count(key):
+                    break
                 self.lines.remove(key, waiter.source_number, waiter.offset)
-                if (job := self._sources.job_in_line(waiter)) is not None:
+                job = self._sources.job_in_line(waiter)
+                if job is not None:
                     self.holders.add(key, waiter.source_number, waiter.offset)
                     granted.append(job)
         return granted
@@ -87,7 +93,8 @@ class Exclusion:
         """The source and the offset of another job that holds the exclusive key of the given job, if there is one."""
         for _, key in source.jobs.cleared.exclusive_keys([offset]):
             for holder in self.holders.of_key(key):
-                if (job := (self._sources[holder.source_number], holder.offset)) != (source, offset):
+                job = (self._sources[holder.source_number], holder.offset)
+                if job != (source, offset):
                     return job
         return None
 
@@ -108,13 +115,17 @@ class Exclusion:
                 continue
             self._unlendable.add(key)
             for waiter in self.lines.of_key(key):
-                if (job := self._sources.job_in_line(waiter)) is not None and not job.is_follower:
-                    self._unlendable.discard(key)
-                    if lenders := self._lenders(key, is_held_up):
-                        self._lend(waiter, lenders)
-                        yield job
-                    break
-                yield None
+                job = self._sources.job_in_line(waiter)
+                if job is None or job.is_follower:
+                    yield None
+                    continue
+
+                self._unlendable.discard(key)
+                lenders = self._lenders(key, is_held_up)  # they may have changed since the last step
+                if lenders:
+                    self._lend(waiter, lenders)
+                    yield job
+                break
 
     def _lenders(self, key: int, is_held_up: Callable[[Source, int], bool]) -> list[tuple[Source, int]]:
         """The holders of a key, if key order holds up all of them. Only stored states can have several."""
@@ -138,4 +149,5 @@ class Exclusion:
 
 
 def _rank(attempts: int) -> int:
+    """A job's rank in a line. Retries go first."""
     return _RETRY if attempts else _UNSTARTED

@@ -68,15 +68,20 @@ class GatedJobs(GatedJobsView):
         source = Source(queue, id.partition)
         if steps.keys_and_places.limits.is_in_line(source, id.offset):
             jobs = await steps.read_jobs(source, [id.offset])
-            limit = jobs[0].keys.limit if jobs else None
-            return "" if limit is None else f"a place in the limit {limit.name!r}"
+            for job in jobs:  # none if the message cannot be read
+                if job.keys.limit is not None:
+                    return f"a place in the limit {job.keys.limit.name!r}"
+            return ""
 
         holder = self._holder_before(source, id.offset)
         if holder is None:
             return ""
         holder_source, holder_offset = holder
         jobs = await steps.read_jobs(holder_source, [holder_offset])
-        return _same_key(jobs[0].uuid) if jobs and jobs[0].uuid else ""
+        for job in jobs:
+            if job.uuid:
+                return _same_key(job.uuid)
+        return ""
 
     def _holder_before(self, source: Source, offset: int) -> tuple[Source, int] | None:
         """The job that holds the exclusive key for which a job waits; None also if that job is not due yet."""
@@ -111,7 +116,8 @@ class GatedJobs(GatedJobsView):
                 break
             first, end = offsets[0], offsets[-1] + 1
             delayed = set(self._delayed_in(source).offsets_in(first, end))
-            found += [entry for entry in source.jobs.gated.between(first, end).entries() if entry[0] not in delayed]
+            gated = source.jobs.gated.between(first, end).entries()
+            found += [(offset, due_ms, attempts) for offset, due_ms, attempts in gated if offset not in delayed]
             if len(found) < count_max and len(offsets) == JOBS_PER_STEP:
                 await asyncio.sleep(0)
         return found[:count_max]

@@ -38,7 +38,10 @@ class Source(NamedTuple):
 
     def due_ms(self, offset: int) -> int:
         """Return the time at which a gated job is due, or 0 if the job is not at the gate."""
-        _, due_ms, _ = self.jobs.gated.get(offset) or (offset, 0, 0)
+        entry = self.jobs.gated.get(offset)
+        if entry is None:
+            return 0
+        _, due_ms, _ = entry
         return due_ms
 
     def deadline_ms(self, offset: int) -> int:
@@ -54,7 +57,8 @@ class Source(NamedTuple):
         if self.jobs.may_resume(offset):
             return False
         deadline_ms = self.deadline_ms(offset)
-        if (entry := self.jobs.gated.get(offset)) is None:
+        entry = self.jobs.gated.get(offset)
+        if entry is None:
             return deadline_ms > now_ms and self.jobs.is_unstarted(offset)
         _, due_ms, attempts = entry
         return deadline_ms > max(now_ms, due_ms) and not attempts
@@ -63,9 +67,8 @@ class Source(NamedTuple):
         """Select the jobs that have conditions, have not ended, and are not cleared yet. `offsets` must ascend."""
         jobs = self.jobs
         cleared = set(jobs.cleared.get_many(offsets).offsets)
-        return [
-            one for one in jobs.conditional.get_many(offsets).offsets if one not in cleared and one not in jobs.failed
-        ]
+        conditional = jobs.conditional.get_many(offsets).offsets
+        return [offset for offset in conditional if offset not in cleared and offset not in jobs.failed]
 
     def is_ready(self, offset: int) -> bool:
         """Whether a job has passed the gate, and waits neither for a time nor at a worker."""
@@ -122,7 +125,8 @@ class Sources:
     def job_in_line(self, waiter: Waiter) -> DueJob | None:
         """The job that a line has; None if it has been put off, which the gate has yet to hear of."""
         source = self._by_number[waiter.source_number]
-        if (gated := source.jobs.gated.get(waiter.offset)) is None:
+        gated = source.jobs.gated.get(waiter.offset)
+        if gated is None:
             return None
         offset, due_ms, attempts = gated
         return DueJob(source, offset, due_ms, attempts) if due_ms == waiter.due_ms else None
@@ -153,7 +157,9 @@ class Job(Struct, eq=False):
         job = cls.of_parts(source, message.offset, message.key, identity_of(message), conditions)
         job.is_tick = is_tick(message.headers)
         if job.call is not None and source.was_retried(job.offset):
-            job.retried_content = digest((message.value or b"").replace((job.uuid or "").encode(), b""))
+            value = message.value or b""
+            uuid = (job.uuid or "").encode()
+            job.retried_content = digest(value.replace(uuid, b""))
             job.latest_due_ms = None
         elif job.latest_due_ms is not None:  # the queue's state has the due time after the latest call
             first_due_ms, _, _ = read_job_headers(message.headers, message.timestamp_ms)
@@ -166,19 +172,29 @@ class Job(Struct, eq=False):
     ) -> Job:
         """Build the gate's description of a job from decoded parts of its message. `is_tick` is left False."""
         task, uuid = identity
-        unique = conditions.unique
         tree = None if conditions.tree is None else conditions.tree.root
-        inputs = conditions.after if tree is None else b"%b/%b" % (conditions.after, tree.encode())
+
+        call = None
+        if conditions.unique is not None:
+            inputs = conditions.after
+            if tree is not None:
+                inputs = b"%b/%b" % (conditions.after, tree.encode())
+            call = digest(b"%a %b %b" % (task, inputs, conditions.unique))
+
+        latest_due_ms = None
+        if conditions.debounce_ms is not None:
+            latest_due_ms = _latest_due_ms(source.due_ms(offset), conditions)
+
         return cls(
             source,
             offset,
             uuid,
             has_parents=bool(conditions.after),
             has_message_key=key is not None,
-            call=None if unique is None else digest(b"%a %b %b" % (task, inputs, unique)),
+            call=call,
             keys=keys_of(task, conditions),
             tree=tree,
-            latest_due_ms=None if conditions.debounce_ms is None else _latest_due_ms(source.due_ms(offset), conditions),
+            latest_due_ms=latest_due_ms,
         )
 
     @property

@@ -60,9 +60,9 @@ class KeysAndPlaces:
         self.pass_on()
 
     def withdraw(self, source: Source, offsets: list[int]) -> None:
-        """Take jobs out of their lines that have come back to the gate, have new due times, or were parked.
+        """Take jobs out of their lines, after they have come back to the gate, got new due times, or were parked.
 
-        What they no longer hold goes to the next jobs in `add`.
+        The keys and places that they no longer hold go to the next jobs when `add` is called.
         """
         jobs = source.jobs
         parked = _parked_at_gate(source, offsets)
@@ -98,16 +98,20 @@ class KeysAndPlaces:
 
     def due_ms(self) -> int:
         """Return the time at which `start_due` next has work, or NEVER if it has none."""
-        return 0 if self._unreviewed or self.limits.changed else self._next_due_ms()
+        if self._unreviewed or self.limits.changed:
+            return 0
+        return self._next_due_ms()
 
     def _next_due_ms(self) -> int:
+        """The earliest time at which a delayed job may be due."""
         return min([delayed.wake_ms() for delayed in self.delayed.values()], default=NEVER)
 
     async def start_due(self) -> None:
         """Let the jobs that have become due ask for their keys and places, and release those that get them."""
         self.pass_on()
 
-        keys, self._unreviewed = self._unreviewed, []
+        keys = self._unreviewed
+        self._unreviewed = []
         async for key in in_turns(keys, _JOBS_PER_TURN):
             self.limits.changed[key] = None
             self.pass_on()
@@ -129,7 +133,8 @@ class KeysAndPlaces:
         while sources and len(due) < _SORTED_COUNT:
             source = min(sources, key=lambda one: self.delayed[one].wake_ms())
             number = source.number
-            due += [(due_ms, number, offset) for offset, due_ms, _ in self.delayed[source].pop_due(now_ms).entries()]
+            popped = self.delayed[source].pop_due(now_ms)
+            due += [(due_ms, number, offset) for offset, due_ms, _ in popped.entries()]
             if self.delayed[source].wake_ms() > now_ms:
                 sources.remove(source)
         return sorted(due)
@@ -149,7 +154,9 @@ class KeysAndPlaces:
                     onward.append(job)
                 else:
                     asking.append((job, key))
-        self.pass_on([*onward, *self.exclusion.ask(asking)])
+
+        granted = self.exclusion.ask(asking)
+        self.pass_on(with_keys=[*onward, *granted])
 
     def _arrivals(self, source: Source, times_ms: dict[int, int]) -> Iterator[tuple[DueJob, int | None]]:
         """Yield each of some due jobs, with the exclusive key that it lacks. `times_ms` has their due times, by offset.
@@ -181,7 +188,7 @@ class KeysAndPlaces:
         self._is_passing = True
         try:
             released = list(with_places)
-            asking = {}
+            asking = {}  # by source, the jobs that need places, each with the key of its limit
             for source, jobs in _by_source([*with_keys, *self.exclusion.grant()]).items():
                 limits = source.jobs.limit_keys.get_many(sorted(jobs))
                 keys = dict(zip(limits.offsets, limits.values, strict=True))
@@ -196,6 +203,7 @@ class KeysAndPlaces:
 
         ready = _by_source(released)
         for source, asked in asking.items():
+            # A job that has to wait for its place keeps its exclusive key meanwhile.
             admitted = ready.get(source, {})
             waiting = [job.offset for job, _ in asked if job.offset not in admitted]
             source.queue.outcomes.keep_keys(source.partition, waiting)
@@ -245,4 +253,6 @@ def _by_source(jobs: list[DueJob]) -> dict[Source, dict[int, DueJob]]:
 def _parked_at_gate(source: Source, offsets: list[int]) -> list[int]:
     """Select the jobs that are parked without places."""
     lists = source.jobs.parked_at_gate
-    return [offset for offset in offsets if any(one.get(offset) for one in lists)] if lists else []
+    if not lists:
+        return []
+    return [offset for offset in offsets if any(one.get(offset) for one in lists)]

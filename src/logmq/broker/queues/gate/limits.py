@@ -65,7 +65,8 @@ class Limits:
         self._unlendable.clear()
         number = source.number
         for offset, key, places in filter(None, map(source.jobs.limit_keys.get, offsets)):
-            if not self.holders.remove(key, number, offset):
+            was_holder = self.holders.remove(key, number, offset)
+            if not was_holder:
                 self.lines[source.queue].remove(key, number, offset)
             elif places == NO_MAXIMUM:
                 self._unstarted.remove(key, number, offset)
@@ -98,12 +99,16 @@ class Limits:
             number = source.number
             priorities = source.jobs.priorities
             for job, key in jobs:  # a backlog has so many that a `Waiter` for each would take too long
-                rank = _rank(priorities, job.offset, job.attempts) if priorities.count or job.attempts else _USUAL_RANK
-                by_key[key].append(((key, rank, job.due_ms, number, job.offset), job))
+                rank = _USUAL_RANK
+                if priorities.count or job.attempts:
+                    rank = _rank(priorities, job.offset, job.attempts)
+                row = (key, rank, job.due_ms, number, job.offset)
+                by_key[key].append((row, job))
 
         granted = []
         joining = defaultdict[Queue, list[Row]](list)
         for key, waiters in by_key.items():
+            # Once any job is in the line of a key, all later jobs get in line behind it.
             is_free = not any(key in lines.keys for lines in self._lines_in_use.values())
             waiters.sort(key=itemgetter(0))
             for waiter, job in waiters:
@@ -122,6 +127,7 @@ class Limits:
         return granted
 
     def _line_up(self, queue: Queue, waiters: list[Row]) -> None:
+        """Put jobs into the lines of their queue."""
         self._lines_in_use[queue] = self.lines[queue]
         self.lines[queue].add(waiters)
 
@@ -151,23 +157,31 @@ class Limits:
             if not firsts:
                 return None
             _, first = min(firsts)
-            if (job := self._sources.job_in_line(first)) is not None:
+            job = self._sources.job_in_line(first)
+            if job is not None:
                 return job
-            self.lines[self._sources[first.source_number].queue].remove(key, first.source_number, first.offset)
+
+            source = self._sources[first.source_number]
+            self.lines[source.queue].remove(key, first.source_number, first.offset)
 
     def _excess(self, key: int, job: DueJob) -> int:
         """How many holders of a key have to leave before a job gets a place. Each job has its own numbers."""
         jobs = job.source.jobs
         if places := self._numbers.places_of(jobs, job.offset):
             return self.holders.count(key) + 1 - places
-        ready_max = min(_READY_MAX, _READY_MIN + ceil(BURST_S / self._numbers.interval_s(jobs, job.offset)) - 1)
+
+        # The limit has only a rate.
+        burst_count = ceil(BURST_S / self._numbers.interval_s(jobs, job.offset))
+        ready_max = min(_READY_MAX, _READY_MIN + burst_count - 1)
         return self._unstarted.count(key) + 1 - ready_max
 
     def _admit(self, key: int, job: DueJob) -> None:
+        """Take a job out of its line, and give it a place."""
         self.lines[job.source.queue].remove(key, job.source.number, job.offset)
         self._hold(key, job)
 
     def _hold(self, key: int, job: DueJob) -> None:
+        """Enter a job as the holder of a place."""
         self.holders.add(key, job.source.number, job.offset)
         if job.source.jobs.limit_keys.places_of(job.offset) == NO_MAXIMUM:
             self._unstarted.add(key, job.source.number, job.offset)
@@ -182,13 +196,16 @@ class Limits:
         """Free so many places for a job, if ready jobs of unserved queues hold them. Returns whether that was done."""
         if not job.source.queue.is_served:
             return False
+
         idle = []
         rivals = self._rivals(job)
         for number in rivals.source_numbers(key):
-            if not (source := self._sources[number]).queue.is_served:
+            source = self._sources[number]
+            if not source.queue.is_served:
                 idle += [one for one in rivals.of_source(key, number) if source.is_ready(one.offset)]
         if len(idle) < count:
             return False
+
         for holder in reversed(idle[-count:]):
             self._send_back(holder)
         return True
@@ -247,4 +264,5 @@ class Limits:
 def _rank(priorities: Priorities, offset: int, attempts: int) -> int:
     """A job's rank in a line: each priority has one for its retries, and the next for its other jobs."""
     priority = priorities.priority_of(offset) if priorities.count else 0
-    return _USUAL_RANK - 2 * priority - (1 if attempts else 0)
+    rank = _USUAL_RANK - 2 * priority
+    return rank - 1 if attempts else rank

@@ -74,7 +74,10 @@ class Lines:
     def front_ms(self, key: int, rank: int) -> int:
         """The due time of the first job with this rank in the line of a key; NEVER if there is none."""
         row = self._rows.first_from((key, rank))
-        return NEVER if row is None or (first := Waiter._make(row)).rank != rank else first.due_ms
+        if row is None:
+            return NEVER
+        first = Waiter._make(row)
+        return first.due_ms if first.rank == rank else NEVER
 
     def of_key(self, key: int) -> Iterator[Waiter]:
         """Yield the line of a key. The line may change between two jobs."""
@@ -115,8 +118,9 @@ class Holders:
         """Yield the numbers of the sources that have holders of a key."""
         number = 0
         while (row := self._rows.first_from((key, number))) is not None:
-            yield row[1]
-            number = row[1] + 1
+            _, number, _ = row
+            yield number
+            number += 1
 
     def of_source(self, key: int, source_number: int) -> Iterator[Holder]:
         """Yield the holders of a key that are in one source."""
@@ -138,10 +142,12 @@ class CountedHolders(Holders):
 
     def remove(self, key: int, source_number: int, offset: int) -> bool:
         """Take a key from a job. Returns whether the job has held it."""
-        has_held = self._rows.discard((key, source_number, offset))
-        if has_held and (count := self._counts.pop(key) - 1):
+        if not self._rows.discard((key, source_number, offset)):
+            return False
+        count = self._counts.pop(key) - 1
+        if count:
             self._counts[key] = count
-        return has_held
+        return True
 
     def count(self, key: int) -> int:
         """How many jobs hold a key."""

@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from functools import partial
 from itertools import islice
+from math import ceil
 from typing import Any
 
 from logmq.broker.queues.gate.jobs import Source
@@ -45,7 +46,7 @@ class ParentWatch[C: Hashable]:
     ) -> None:
         """`on_found` gets the place and the uuid of each parent that turns out to be unfinished.
 
-        `on_due` is called when a lookup has become due because of a look at the outboxes.
+        `on_due` is called when a lookup has become due because of a check of the outboxes.
         """
         self.verdicts = deque[tuple[C, str, Verdict]]()
         """For the caller to act on: a child, its parent, and how that has ended."""
@@ -92,6 +93,7 @@ class ParentWatch[C: Hashable]:
         return self._children.pop(uuid, ())
 
     def _end_outbox_check(self, uuid: str) -> None:
+        """Stop asking whether an outbox has a parent."""
         if (check := self._in_outboxes.pop(uuid, None)) is not None:
             check.is_withdrawn = True
 
@@ -128,8 +130,9 @@ class ParentWatch[C: Hashable]:
         The watched parents among those messages are looked up again.
         """
         jobs = source.jobs
-        passed = filter(jobs.has_read, self._unfinished.get(source, ()))
-        self.note_ended(source, [offset for offset in passed if jobs.state_of(offset) is None], "")
+        read = filter(jobs.has_read, self._unfinished.get(source, ()))
+        skipped = [offset for offset in read if jobs.state_of(offset) is None]
+        self.note_ended(source, skipped, outcome="")
 
     def note_recorded(self, uuids: Iterable[str]) -> None:
         """Note that records of these jobs have been stored, so that missing parents among them are looked up again."""
@@ -139,8 +142,9 @@ class ParentWatch[C: Hashable]:
     def absence_of(self, uuid: str) -> str:
         """In words that follow its name, why a child waits for a missing parent."""
         check = self._in_outboxes.get(uuid)
-        outbox = "" if check is None or check.obstacle is None else f", and {check.obstacle}"
-        return f", which is in no queue yet{outbox}"
+        if check is None or check.obstacle is None:
+            return ", which is in no queue yet"
+        return f", which is in no queue yet, and {check.obstacle}"
 
     def look_again(self, uuids: Iterable[str]) -> bool:
         """Schedule another lookup for the missing parents among `uuids`. Returns whether any parent is missing."""
@@ -178,7 +182,7 @@ class ParentWatch[C: Hashable]:
         if self._damage_due_ms <= self._clock.now_ms():
             self._damage_due_ms = NEVER
             self._unchecked += self.damage
-        return -(-len(self._unchecked) // STEP_COUNT)
+        return ceil(len(self._unchecked) / STEP_COUNT)
 
     async def look_up(self, queues: Sequence[ServedQueue]) -> None:
         """Look up the next `STEP_COUNT` parents that are due, and note what has become of each.
@@ -214,21 +218,22 @@ class ParentWatch[C: Hashable]:
             self._decide(uuid, verdict_on_found(uuid, parent))
         else:
             source = Source(parent.served.queue, job.id.partition)
-            self._unfinished.setdefault(source, {}).setdefault(job.id.offset, {})[uuid] = parent.task
+            by_offset = self._unfinished.setdefault(source, {})
+            tasks_by_uuid = by_offset.setdefault(job.id.offset, {})
+            tasks_by_uuid[uuid] = parent.task
             self._on_found(source, job.id.offset, uuid)
 
     def _note_missing(self, uuid: str, began_ms: int, *, is_in_no_outbox: bool) -> None:
         """Note that a parent is in no queue. Children whose deadlines passed before the lookup began give it up.
 
-        `is_in_no_outbox` says that a look before the lookup has shown no root with this uuid in any outbox.
+        `is_in_no_outbox` says that a check before the lookup has shown no root with this uuid in any outbox.
         """
         self.missing[uuid] = None
         overdue = [child for child, deadline_ms in self._children[uuid].items() if deadline_ms <= began_ms]
         if not is_in_no_outbox:
             if overdue and uuid not in self._in_outboxes:
-                self._in_outboxes[uuid] = self._outbox_checks.ask(
-                    uuid, [ALL_OUTBOXES], partial(self._note_outboxes_checked, uuid)
-                )
+                on_clear = partial(self._note_outboxes_checked, uuid)
+                self._in_outboxes[uuid] = self._outbox_checks.ask(uuid, [ALL_OUTBOXES], on_clear)
             return
 
         self._end_outbox_check(uuid)
@@ -237,6 +242,7 @@ class ParentWatch[C: Hashable]:
             self.remove(child, [uuid])
 
     def _note_outboxes_checked(self, uuid: str) -> None:
+        """Have a missing parent looked up a last time, now that no outbox has it."""
         self._unchecked.append(uuid)
         self._on_due()
 

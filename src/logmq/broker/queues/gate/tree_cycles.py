@@ -15,7 +15,7 @@ from logmq.runtime.turns import Turns
 async def break_tree_cycles(dependencies: Dependencies, turns: Turns) -> None:
     """For each tree that jobs wait for, fail the members that wait for those jobs, directly or not."""
     async for root in turns.over(list(dependencies.tree_children)):
-        reached = list(dependencies.tree_children.get(root, ()))
+        reached = list(dependencies.tree_children.get(root, ()))  # grows during the loop
         seen = set(reached)
         async for child in turns.over(reached):
             if child.is_removed:
@@ -37,6 +37,7 @@ def _waiting_for(dependencies: Dependencies, child: Child) -> Iterator[Child]:
 
 
 def _fail(child: Child, root: str) -> None:
+    """Fail a member that waits for its own tree."""
     queue, index = child.job.source
     reason = f"it is a member of the tree {root}, and runs after a job that waits for the end of that tree"
     queue.outcomes.end_unstarted(JobEnd(index, [child.job.offset], "failed", error=reason))

@@ -48,10 +48,13 @@ class _Forerunner(NamedTuple):
 
     def covers(self, call: Job) -> bool:
         """Whether a call is among those, and the job has started and was not cancelled."""
-        jobs, offset = self.job.source.jobs, self.job.offset
-        if call.call != self.job.call or call.source.queue is not self.queue or jobs.cancellations.get(offset):
+        if call.call != self.job.call or call.source.queue is not self.queue:
             return False
-        return call.offset < self.cursors.get(call.source.partition, 0) and not jobs.is_unstarted(offset)
+        jobs = self.job.source.jobs
+        if jobs.cancellations.get(self.job.offset):
+            return False
+        was_read_before = call.offset < self.cursors.get(call.source.partition, 0)
+        return was_read_before and not jobs.is_unstarted(self.job.offset)
 
 
 class Uniqueness:
@@ -82,7 +85,8 @@ class Uniqueness:
         """Index unique jobs by the hashes of their calls. `keys` has rows of `PartitionState.unique_keys`."""
         number = source.number
         self._sources[number] = source
-        buckets, pack = self._buckets, _ROW.pack
+        buckets = self._buckets
+        pack = _ROW.pack
         for offset, key in zip(keys.offsets, keys.values, strict=True):
             buckets[key % _BUCKET_COUNT] += pack(key, number, offset)
 
@@ -96,14 +100,18 @@ class Uniqueness:
     def _discard(self, key: int, source: Source, offset: int) -> None:
         """Remove one job from the index, if it is there. `key` is the short hash of the job's call."""
         bucket = self._buckets[key % _BUCKET_COUNT]
-        if (position := next(_positions(bucket, _ROW.pack(key, source.number, offset)), None)) is not None:
+        row = _ROW.pack(key, source.number, offset)
+        position = next(_positions(bucket, row), None)
+        if position is not None:
             del bucket[position : position + _ROW.size]
 
     def _with_key(self, key: int) -> list[tuple[Source, int]]:
         """Return the source and the offset of each indexed job whose call has the short hash `key`."""
-        if not (bucket := self._buckets.get(key % _BUCKET_COUNT)):
+        bucket = self._buckets.get(key % _BUCKET_COUNT)
+        if not bucket:
             return []
-        rows = [_ROW.unpack_from(bucket, at) for at in _positions(bucket, key.to_bytes(_HASH_SIZE, "little"))]
+        packed_key = key.to_bytes(_HASH_SIZE, "little")
+        rows = [_ROW.unpack_from(bucket, position) for position in _positions(bucket, packed_key)]
         return [(self._sources[number], offset) for _, number, offset in rows]
 
     async def originals_for(self, jobs: list[Job]) -> dict[Scope, Job]:
@@ -117,11 +125,12 @@ class Uniqueness:
             for source, offset in self._with_key(key):
                 if source.can_start(offset, now_ms):
                     wanted[source].append(offset)
-        return {
-            _scope_of(job): job
-            for source, offsets in wanted.items()
-            for job in await self._read(source, sorted(offsets))
-        }
+
+        originals = {}
+        for source, offsets in wanted.items():
+            for job in await self._read(source, sorted(offsets)):
+                originals[_scope_of(job)] = job
+        return originals
 
     def merge(self, jobs: list[Job], originals: dict[Scope, Job]) -> set[Job]:
         """End the duplicates among `jobs` and `originals`, which is the result of `originals_for`.
@@ -136,6 +145,7 @@ class Uniqueness:
             is_late = job.has_computed_keys and job.retried_content is None
             if is_late and self._join_forerunner(job):
                 continue
+
             other = originals.get((job.call, job.source.queue)) or originals.get((job.call, None))
             if other is not None and other.source.can_start(other.offset, now_ms):
                 takes_over = _takes_over(job, other, now_ms)
@@ -148,6 +158,7 @@ class Uniqueness:
                 if takes_over:
                     _merge(other, job, may_deadlock)
 
+            # From now on, later calls are merged into this job.
             if other is not None:
                 del originals[_scope_of(other)]
                 self._discard(short_hash(job.call), other.source, other.offset)
@@ -176,7 +187,8 @@ class Uniqueness:
 
 def _scope_of(job: Job) -> Scope:
     """Return a job's key in `originals`: its call, and its queue unless other queues may merge calls into the job."""
-    return job.call, None if job.serves_other_queues else job.source.queue
+    queue = None if job.serves_other_queues else job.source.queue
+    return job.call, queue
 
 
 def _takes_over(job: Job, waiting: Job, now_ms: int) -> bool:
@@ -251,7 +263,8 @@ def _end_as_duplicate(duplicate: Job, original: Job) -> None:
 def _put_off(job: Job, due_ms: int) -> None:
     """Give a job this due time, if that is later than its own. A job that has passed the gate is left as it is."""
     queue, index = job.source
-    if (gated := job.source.jobs.gated.get(job.offset)) is None:
+    gated = job.source.jobs.gated.get(job.offset)
+    if gated is None:
         return
     _, old_due_ms, attempts = gated
     if due_ms > old_due_ms:

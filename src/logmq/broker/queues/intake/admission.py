@@ -21,7 +21,8 @@ _CLOCK_ERROR_MAX_MS = 3_600_000
 def _last_due_ms(jobs: PartitionState, queue: Queue) -> int:
     """The latest due time that has passed, among the last gated jobs of a partition."""
     now_ms = queue.context.clock.now_ms()
-    last = jobs.gated.get_many(jobs.gated.offsets_before(jobs.cursor, _LAST_JOBS_COUNT)[::-1])
+    newest_first = jobs.gated.offsets_before(jobs.cursor, _LAST_JOBS_COUNT)
+    last = jobs.gated.get_many(newest_first[::-1])
     return max([due_ms for due_ms in last.values if due_ms <= now_ms], default=0)
 
 
@@ -63,13 +64,16 @@ class Admission:
         new = NewJobs(self._exclusive_ms.get(index, 0), self._queue.trees.room_for_roots)
         ids = Deduplication(index, state.dedup_ids, self._queue.settings.dedup_window_ms, state.trees.dedup_ids)
         was_damaged = progress.gaps is not None and not self._state.partitions[index].zones
-        arrived_ms = earliest_ms = 0 if was_damaged else max(self.arrived_ms.get(index, 0), self.idle_ms)
+        earliest_ms = 0 if was_damaged else max(self.arrived_ms.get(index, 0), self.idle_ms)
+
+        arrived_ms = earliest_ms
         for item in found:
             if isinstance(item, UnreadableBatch):
                 new.failed[item.first_offset] = self._failure_of(index, item)
                 continue
             # Producers choose their timestamps, so these count only within what the broker itself has seen.
-            arrived_ms = min(now_ms, max(earliest_ms, now_ms if item.time_ms < 0 else item.time_ms))
+            sent_ms = now_ms if item.time_ms < 0 else item.time_ms
+            arrived_ms = min(now_ms, max(earliest_ms, sent_ms))
             if isinstance(item, KeyedRun):
                 new.add_keyed(item, earliest_ms, now_ms)
             elif not isinstance(item, Message):
@@ -80,10 +84,12 @@ class Admission:
                 new.add(item, arrived_ms, now_ms)
             else:
                 new.note_duplicate(item)
+
         if is_in_turn or ids.times_ms:  # otherwise earlier messages may still be duplicates of old ids
             self.read_ms[index] = max(earliest_ms, ids.last_ms, arrived_ms - _CLOCK_ERROR_MAX_MS)
-        if (order := self._queue.chains.orders) is not None:
-            self._join_chains(index, order[index], new.messages, found)
+        orders = self._queue.chains.orders
+        if orders is not None:
+            self._join_chains(index, orders[index], new.messages, found)
         self._store(progress, new, ids)
 
     def _store(self, progress: MessagesRead, new: NewJobs, ids: Deduplication) -> None:
@@ -103,7 +109,8 @@ class Admission:
         self._exclusive_ms[index] = new.exclusive_ms
         self.has_gated |= bool(new.gated.offsets)
         if new.failed:
-            self.report_malformed(index, min(new.failed), new.failed[min(new.failed)].reason)
+            first_failed = min(new.failed)
+            self.report_malformed(index, first_failed, new.failed[first_failed].reason)
 
     def _with_dedup_ids(self, progress: MessagesRead, ids: Deduplication) -> tuple[MessagesRead, list[JobResult]]:
         """Add the new deduplication ids to a change. Returns that change, and a record for each duplicate.
@@ -127,17 +134,19 @@ class Admission:
                 of_runs.update(zip(item.offsets, item.keys, strict=False))
 
         for keys in filter(None, (of_messages, of_runs)):
-            for offset in list(filter(jobs.cancelled.get, keys)) if jobs.cancelled.count else ():
-                del keys[offset]
+            if jobs.cancelled.count:
+                for offset in list(filter(jobs.cancelled.get, keys)):
+                    del keys[offset]
             order.add(keys, jobs.running.keys())
 
     def _failure_of(self, index: int, batch: UnreadableBatch) -> Failure:
         """Return the failure for the first message of an unreadable batch, and report the other messages as lost.
 
-        One dead job stands for the whole batch, since a few bytes can claim to be billions of messages.
+        One failed job stands for the whole batch, since a few bytes can claim to be billions of messages.
         """
-        if others := batch.next_offset - batch.first_offset - 1:
-            self.report_lost(others, f"in partition {index}, {batch}")
+        other_count = batch.next_offset - batch.first_offset - 1
+        if other_count:
+            self.report_lost(other_count, f"in partition {index}, {batch}")
         return Failure(0, str(batch), self._clock.now_ms())
 
     def report_lost(self, count: int, cause: str) -> None:

@@ -63,7 +63,9 @@ class Backlog:
         length = 0 if bounds is None else self._length(index, bounds)
         if not length and not jobs.gaps:
             return 0
-        density = self._densities.get(index, 1 / _FRAME_SIZE if topic.format is Format.PLAIN else 1)
+
+        assumed_density = 1 / _FRAME_SIZE if topic.format is Format.PLAIN else 1
+        density = self._densities.get(index, assumed_density)
         count = round(density * (length + jobs.gaps_length))
         if bounds is not None:
             count -= self._cancelled(index, bounds)
@@ -78,57 +80,72 @@ class Backlog:
         return counts
 
     def _cancelled(self, index: int, bounds: Bounds) -> int:
+        """How many unread messages of a partition have been cancelled."""
         return self._queue.state.partitions[index].cancelled.count_in(0, self.end_of(bounds))
 
     def _length(self, index: int, bounds: Bounds) -> int:
+        """How many offsets the queue could read after its cursor."""
         cursor = self._queue.state.partitions[index].cursor
         if self._queue.settings.reads_uncommitted:
             return max(0, bounds.high_watermark - max(cursor, bounds.log_start_offset))
         return bounds.lag(cursor)
 
     def note_read(self, index: int, window: Window) -> None:
-        """Learn from a chunk that the queue has read."""
+        """Update a partition's messages per offset from a chunk that the queue has read."""
         if window.is_plain and window.offsets:
             self._densities[index] = _density(window, window.chunk.first_offset)
         elif not window.is_plain:
             self._densities.pop(index, None)
 
     async def measure(self, topic: TopicMetadata, *, again: bool) -> None:
-        """Count the unread messages, or take a sample of them if that would be too slow. `again`: also known ones."""
+        """Count the unread messages, or take a sample of them if that would be too slow.
+
+        Partitions that have been measured before are skipped, unless `again` is set.
+        """
         counter = RecordCounter(self._logs, self._queue.context.reader.gaps)
         for index in range(topic.partition_count):
-            if (
-                (again or index not in self._densities)
-                and (bounds := self.bounds(index))
-                and (self._length(index, bounds) or self._queue.state.partitions[index].zones)
-            ):
+            if index in self._densities and not again:
+                continue
+            bounds = self.bounds(index)
+            if bounds is None:
+                continue
+            if self._length(index, bounds) or self._queue.state.partitions[index].zones:
                 with suppress(LogMQError):  # then the estimate stays as it is
                     self._densities[index] = await self._measured(topic, index, counter)
 
     async def _measured(self, topic: TopicMetadata, index: int, counter: RecordCounter) -> float:
+        """The unread messages per offset in a partition: by an exact count if possible, and otherwise by a sample."""
         partition = TopicPartition(topic.name, index)
         uncommitted = self._queue.settings.reads_uncommitted
         jobs = self._queue.state.partitions[index]
         gaps = jobs.gaps if jobs.zones else []  # otherwise they are damaged
         start = jobs.zones[0].start if jobs.zones else jobs.cursor
         edges = [*chain(*gaps), jobs.cursor]
+
         if topic.format is Format.BATCH and not uncommitted:
             for snapshot in (await take_snapshots(self._logs, [partition])).values():
                 counts = [await counter.count(snapshot, edge) for edge in edges]
                 if all(count.exact for count in counts):
                     length = _unread_part([snapshot.bounds.lag(edge) for edge in edges])
                     return _unread_part([count.value for count in counts]) / max(1, length)
-        reader = self._queue.context.reader
-        return _density(await reader.read(topic, index, start, READ_SIZE, uncommitted=uncommitted), start)
+
+        sample = await self._queue.context.reader.read(topic, index, start, READ_SIZE, uncommitted=uncommitted)
+        return _density(sample, start)
 
 
 def _unread_part(amounts: list[int]) -> int:
-    """`amounts` has what follows the start and the end of each gap, and lastly what follows the cursor."""
+    """Add up the amount in the gaps and the amount after the cursor.
+
+    `amounts` has what follows the start and the end of each gap, and lastly what follows the cursor.
+    """
     return sum(amounts[::2]) - sum(amounts[1::2])
 
 
 def _density(window: Window, offset: int) -> float:
     """The messages per offset in a chunk that was read from this offset."""
-    counts = [header.record_count for _, header in window.headers if not header.attributes & CONTROL]
-    count = len(window.offsets) if window.is_plain else sum(counts)
-    return count / max(1, window.chunk.next_offset - min(offset, window.chunk.first_offset))
+    if window.is_plain:
+        count = len(window.offsets)
+    else:
+        count = sum([header.record_count for _, header in window.headers if not header.attributes & CONTROL])
+    length = window.chunk.next_offset - min(offset, window.chunk.first_offset)
+    return count / max(1, length)

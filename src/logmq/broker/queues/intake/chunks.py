@@ -85,8 +85,11 @@ class ChunkReader:
 
         For each other partition, note that its next messages arrive after this moment.
         """
+        if len(self._state.partitions) > 1:
+            indexes = self.new_messages.among(indexes)
+
         behind = []
-        for index in self.new_messages.among(indexes) if len(self._state.partitions) > 1 else indexes:
+        for index in indexes:
             bounds = self._backlog.bounds(index)
             if bounds is None or self.position(index) < self._backlog.end_of(bounds):
                 behind.append(index)
@@ -218,10 +221,12 @@ class ChunkReader:
             self._admission.report_lost(end - cursor, f"in partition {index}, {error}")
             queue.apply(self._progress(index, unread, end))
             return
+
         self._backlog.note_read(index, window)
         queue.batches.filling.note_read(index, window.message_count, window.size)
         if uncommitted:
             self._isolation.note_uncommitted(index, window)
+
         is_in_turn = not jobs.zones or cursor == self.position(index)
         was_empty = not jobs.ready.count
         anchors = self._anchors(index, window, bounds)
@@ -234,6 +239,7 @@ class ChunkReader:
                 self.forget_old_ids(topic, 2 * (len(self._state.dedup_ids) - id_count))
             if end < window.chunk.next_offset and may_stop() and _is_worth_a_read(window, end - cursor):
                 break
+
         if was_empty and jobs.ready.count and window.is_complete:
             reader.keep((topic.id, index), window)
 
@@ -247,7 +253,10 @@ class ChunkReader:
         end = min(end, unread.end)
         if unread.end <= jobs.cursor:
             return MessagesRead(self._state.number, index, jobs.cursor, gaps=jobs.gaps_without(unread.start, end))
-        gaps = [*jobs.gaps, Range(jobs.cursor, unread.start)] if unread.start > jobs.cursor else None
+
+        gaps = None
+        if unread.start > jobs.cursor:
+            gaps = [*jobs.gaps, Range(jobs.cursor, unread.start)]
         return MessagesRead(self._state.number, index, end, gaps=gaps, anchors=anchors)
 
     def _skip_damaged(self, index: int, damaged: Range) -> None:
@@ -255,9 +264,11 @@ class ChunkReader:
         jobs = self._state.partitions[index]
         self._damage.note(index, damaged)
         if damaged.end > jobs.cursor:
-            gaps = [*jobs.gaps, Range(jobs.cursor, damaged.end)]
-            if len(gaps) > 1 and gaps[-2].end == jobs.cursor:
-                gaps[-2:] = [Range(gaps[-2].start, damaged.end)]
+            gaps = list(jobs.gaps)
+            start = jobs.cursor
+            if gaps and gaps[-1].end == start:  # the last gap grows
+                start = gaps.pop().start
+            gaps.append(Range(start, damaged.end))
             self._queue.apply(MessagesRead(self._state.number, index, damaged.end, gaps=gaps))
         self._damage.report()
 
@@ -267,12 +278,17 @@ class ChunkReader:
         An anchor is the offset and checksum of a batch, by which the queue notices if the topic's files are replaced.
         The earlier anchor is kept until its message has been deleted, and the later one is the window's last batch.
         """
-        latest = window.anchor(len(window.offsets) - 1) if window.offsets else None
+        if not window.offsets:
+            return None
+        latest = window.anchor(len(window.offsets) - 1)
         if latest is None:
             return None
+
         start = bounds.log_start_offset if bounds else 0
         kept = [anchor for anchor in self._state.partitions[index].anchors if anchor.offset >= start]
-        return [kept[0] if kept else window.anchor(0) or latest, latest]
+        if kept:
+            return [kept[0], latest]
+        return [window.anchor(0) or latest, latest]
 
     def forget_old_ids(self, topic: TopicMetadata, count_max: int | None = None) -> None:
         """Forget some of the deduplication ids that no unread message can repeat within the window.
@@ -282,7 +298,6 @@ class ChunkReader:
         if count_max is None:
             count_max = _IDS_AT_ONCE
         behind = self.behind(range(topic.partition_count))
-        oldest_unread_ms = min(
-            [self._admission.read_ms.get(index, 0) for index in behind], default=self._clock.now_ms()
-        )
+        read_times_ms = [self._admission.read_ms.get(index, 0) for index in behind]
+        oldest_unread_ms = min(read_times_ms, default=self._clock.now_ms())
         self._state.dedup_ids.forget(oldest_unread_ms - self._queue.settings.dedup_window_ms, count_max)

@@ -47,10 +47,11 @@ class Damage:
         jobs = self._partitions[index]
         for start, end in jobs.gaps:
             offset = max(start, first)
-            while offset < end and (damaged := self.around(index, offset)) is not None:
+            while offset < end:
+                damaged = self.around(index, offset)
+                if damaged is None:
+                    return Range(offset, end)
                 offset = damaged.end
-            if offset < end:
-                return Range(offset, end)
         return Range(max(jobs.cursor, first), NEVER)
 
     def report(self) -> None:
@@ -63,8 +64,9 @@ class Damage:
         ]
         if not affected:
             if self._queue.problems.pop("damage", None):
-                self._queue.wake()  # one that never skips a job has waited for this
+                self._queue.wake()  # a queue that never skips a job has waited for this
             return
+
         index, (start, end) = min(affected)
         more = f" and in {len(affected) - 1} more ranges" if len(affected) > 1 else ""
         self._queue.report_problem(
@@ -83,11 +85,13 @@ class Damage:
     async def recheck(self) -> bool:
         """Try the ranges again if that is due. Returns whether any has become readable. Raises: Unavailable."""
         context = self._queue.context
-        has_changed = False
         if context.clock.monotonic() < self._recheck_s:
             return False
         self._recheck_s = context.clock.monotonic() + QUEUE_RECHECK_S
-        for index, one in [(index, one) for index, ranges in self._ranges.items() for one in sorted(ranges)]:
+
+        has_changed = False
+        known = [(index, one) for index, ranges in self._ranges.items() for one in sorted(ranges)]
+        for index, one in known:
             with suppress(Damaged, OffsetOutOfRange):
                 await context.reader.read(self._queue.topic(), index, one.start, 1, uncommitted=True)
                 self._forget(index, one)
@@ -100,6 +104,7 @@ class Damage:
 
 
 def _has_jobs(jobs: PartitionState, damaged: Range) -> bool:
+    """Whether a damaged range has unread messages or unfinished jobs."""
     start, end = damaged
     firsts = [waiting.first_offset(start) for waiting in jobs.waiting]
     return (

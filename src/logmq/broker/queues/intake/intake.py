@@ -98,7 +98,12 @@ class Intake:
         behind = self._chunks.behind(indexes)
         if not behind:
             return
-        ends = {index: self.backlog.end_of(bounds) for index in behind if (bounds := self.backlog.bounds(index))}
+
+        ends = {}  # messages that arrive from now on do not prolong the call
+        for index in behind:
+            if bounds := self.backlog.bounds(index):
+                ends[index] = self.backlog.end_of(bounds)
+
         while behind:
             await self._chunks.read(behind)
             if queue.ready_count(partitions) >= count:
@@ -147,9 +152,9 @@ class Intake:
         """Whether unread messages may be more urgent than the next `count` ready jobs. Only for a single broker."""
         if topic.format is Format.PLAIN or self.has_read_all(topic):
             return False
-        return self._priorities.deadline_s is not None or bool(
-            self._priorities.unsearched_ends(range(topic.partition_count), count)
-        )
+        if self._priorities.deadline_s is not None:
+            return True
+        return bool(self._priorities.unsearched_ends(range(topic.partition_count), count))
 
     def has_read_all(self, topic: TopicMetadata) -> bool:
         """Whether the intake waits at the end of every partition, with no new messages to enter.
@@ -166,11 +171,14 @@ class Intake:
         """
         topic = await self.refresh()
         ends = {index: self._chunks.end(index) for index in range(topic.partition_count)}
-        while behind := [
-            index for index in self._chunks.with_capacity(topic) if self._chunks.position(index) < ends[index]
-        ]:
+        while True:
+            with_capacity = self._chunks.with_capacity(topic)
+            behind = [index for index in with_capacity if self._chunks.position(index) < ends[index]]
+            if not behind:
+                break
             await self._chunks.read(behind)
             await asyncio.sleep(0)
+
         for index in ends:
             await self.unstable.read(index)
         if self._state.has_priorities:
@@ -213,7 +221,7 @@ class Intake:
 
     async def read_next_chunk(self, index: int) -> None:
         """Read the first unread messages of a partition. The caller must hold `lock`. Raises: as `fill`."""
-        await self._chunks.read_chunk(self._queue.topic(), index, self._damage.unread(index), lambda: False)
+        await self._chunks.read_chunk(self._queue.topic(), index, self._damage.unread(index), may_stop=lambda: False)
 
     # -- in the background ---------------------------------------------------------------------------------------------
 
@@ -231,9 +239,11 @@ class Intake:
                 if not self._chunks.behind(indexes):
                     if not await self._wait(indexes):
                         continue
-                    if not self._queue.workers.waiting and (pause_s := read_s + _IDLE_PAUSE_S - loop.time()) > 0:
-                        await self._wait([], pause_s)  # a worker that starts to wait interrupts this
-                        continue
+                    if not self._queue.workers.waiting:
+                        pause_s = read_s + _IDLE_PAUSE_S - loop.time()
+                        if pause_s > 0:
+                            await self._wait([], pause_s)  # a worker that starts to wait interrupts this
+                            continue
 
                 if not self._queue.workers.waiting:
                     async with self._queue.context.reader.idle_turns:
@@ -330,12 +340,17 @@ class Intake:
             jobs = self._state.partitions[index]
             if jobs.gaps or jobs.zones or not self._chunks.has_capacity(topic, index):
                 return False
-            if (arrival := read(topic, index, jobs.cursor)) is None:
+            arrival = read(topic, index, jobs.cursor)
+            if arrival is None:
                 return False
+
             if arrival.anchor is not None:
                 is_anchor_kept = jobs.anchors and jobs.anchors[0].offset >= arrival.log_start_offset
-                anchors = [jobs.anchors[0] if is_anchor_kept else arrival.anchor, arrival.anchor]
-                queue.apply(MessagesRead(self._state.number, index, arrival.next_offset, None, anchors, arrival.ready))
+                earlier_anchor = jobs.anchors[0] if is_anchor_kept else arrival.anchor
+                anchors = [earlier_anchor, arrival.anchor]
+                queue.apply(
+                    MessagesRead(self._state.number, index, arrival.next_offset, anchors=anchors, ready=arrival.ready)
+                )
             self.admission.arrived_ms[index] = self.admission.read_ms[index] = arrival.time_ms
         return True
 
@@ -352,9 +367,10 @@ class Intake:
         topic = self._queue.topic()
         if self._watch is None:
             return
-        _, indexes, uncommitted = self._watch
+        indexes = self._watch.indexes
         lacks_partitions = len(indexes) < topic.partition_count and indexes != self._chunks.with_capacity(topic)
-        if lacks_partitions or uncommitted != self._queue.settings.reads_uncommitted:
+        has_other_isolation = self._watch.is_uncommitted != self._queue.settings.reads_uncommitted
+        if lacks_partitions or has_other_isolation:
             self._interrupt()
 
     def restart(self) -> None:
@@ -383,8 +399,10 @@ class Intake:
         state.tidy_occupied()
         self.unstable.tidy()
         self.isolation.release()
+
         for index, jobs in state.partitions.items():
-            start = bounds.log_start_offset if (bounds := self.backlog.bounds(index)) else 0
+            bounds = self.backlog.bounds(index)
+            start = bounds.log_start_offset if bounds else 0
             self._damage.forget_before(index, start)
             if index not in state.occupied or jobs.has_revived:
                 continue
@@ -393,5 +411,6 @@ class Intake:
                 self._queue.apply(Purged(state.number, index, start))
                 after = jobs.waiting_count + jobs.gaps_length
                 self.admission.report_lost(before - after, f"partition {index} was cut off at offset {start}")
+
         self._damage.report()
         self._chunks.forget_old_ids(topic)

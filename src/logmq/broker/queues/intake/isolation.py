@@ -1,7 +1,7 @@
 """Applies `read_committed` to the jobs that a queue has read ahead while its group had `read_uncommitted`.
 
 The state does not say how a job was read, so those that it had when it was loaded are in doubt, too. Only jobs from
-transactional batches need a second look, which they get when they are handed out.
+transactional batches are checked again, when they are handed out.
 """
 
 import asyncio
@@ -50,29 +50,43 @@ class Isolation:
     async def check(self, lock: Lock, selection: Selection) -> None:
         """Take those jobs from a new lock that its worker must not get, if `is_in_doubt`. Raises: Unavailable."""
         index = lock.partition
-        offsets = selection.found
-        end = self._doubtful_ends[lock.partition]
+        end = self._doubtful_ends[index]
         bounds = self._backlog.bounds(index)
         stable = NEVER if bounds is None else bounds.last_stable_offset
+
         for batch in selection.transactional:
-            if batch.start < min(stable, end) and batch != self._committed.get(index):
-                hidden, _ = await self._hidden(index, batch.start, 1)
-                if not hidden or hidden[0].start > batch.start:
-                    self._committed[index] = batch
-                for one in hidden:
-                    if aborted := [offset for offset in lock.attempts if one.start <= offset < one.end]:
-                        self._queue.outcomes.finish(index, aborted)
-                    await self._drop_waiting(index, one)
-        if stable < end and offsets[-1] >= stable:
+            is_decided = batch.start < min(stable, end)
+            if is_decided and batch != self._committed.get(index):
+                await self._drop_if_aborted(lock, batch)
+
+        may_have_open_transaction = stable < end and selection.found[-1] >= stable
+        if may_have_open_transaction:
             self._queue.outcomes.give_back(lock, [offset for offset in lock.attempts if stable <= offset < end])
             while set_some_aside(self._queue, index, Range(stable, end)):
                 self._held[index] = min(self._held.get(index, NEVER), stable)
                 await asyncio.sleep(0)
 
+    async def _drop_if_aborted(self, lock: Lock, batch: Range) -> None:
+        """If a batch was aborted, finish its jobs, both in a lock and among the waiting ones."""
+        index = lock.partition
+        hidden, _ = await self._hidden(index, batch.start, size_max=1)
+        if not hidden or hidden[0].start > batch.start:
+            self._committed[index] = batch
+
+        for one in hidden:
+            aborted = [offset for offset in lock.attempts if one.start <= offset < one.end]
+            if aborted:
+                self._queue.outcomes.finish(index, aborted)
+            await self._drop_waiting(index, one)
+
     def release(self) -> None:
         """Make the jobs ready again that an open transaction no longer holds back."""
         for index, start in list(self._held.items()):
-            if (bounds := self._backlog.bounds(index)) and (end := self._backlog.end_of(bounds)) > start:
+            bounds = self._backlog.bounds(index)
+            if bounds is None:
+                continue
+            end = self._backlog.end_of(bounds)
+            if end > start:
                 take_back(self._queue, index, Range(start, end))
                 self._held[index] = end
                 if end >= self._doubtful_ends[index]:
@@ -81,10 +95,8 @@ class Isolation:
     async def sweep(self) -> None:
         """Drop the waiting jobs of aborted transactions now, so that they are not counted. Raises: Unavailable."""
         for index in list(self._unswept):
-            while not self._queue.settings.reads_uncommitted and (start := self._unswept.get(index)) is not None:
-                bounds = self._backlog.bounds(index)
-                waiting = self._partitions[index].waiting
-                start = min([one.first_offset(max(start, bounds.log_start_offset if bounds else 0)) for one in waiting])
+            while not self._queue.settings.reads_uncommitted and index in self._unswept:
+                start = self._first_unswept_job(index)
                 if start >= self._doubtful_ends[index]:
                     del self._unswept[index]
                     break
@@ -96,6 +108,13 @@ class Isolation:
                 self._unswept[index] = end
                 await asyncio.sleep(0)
 
+    def _first_unswept_job(self, index: int) -> int:
+        """The offset of the first waiting job that `sweep` has yet to check."""
+        bounds = self._backlog.bounds(index)
+        log_start = bounds.log_start_offset if bounds else 0
+        start = max(self._unswept[index], log_start)
+        return min([jobs.first_offset(start) for jobs in self._partitions[index].waiting])
+
     async def _hidden(self, index: int, offset: int, size_max: int) -> tuple[list[Range], int]:
         """The ranges without committed messages in a chunk from this offset on, and the end of the chunk."""
         queue = self._queue
@@ -106,11 +125,14 @@ class Isolation:
         except OffsetOutOfRange as error:
             return [], error.log_start_offset
         queue.topic()  # it may have been replaced while it was read
+
+        # The chunk has only committed batches, so the hidden ranges are those before, between and after them.
         starts = [offset, *[header.next_offset for _, header in window.headers]]
         ranges = map(Range, starts, [*window.offsets, window.chunk.next_offset], strict=False)
         return [one for one in ranges if one.start < one.end], window.chunk.next_offset
 
     async def _drop_waiting(self, index: int, aborted: Range) -> None:
+        """Finish the waiting jobs in an aborted range, in steps."""
         for waiting in self._partitions[index].waiting:
             while offsets := waiting.offsets_in(*aborted, JOBS_PER_STEP):
                 self._queue.outcomes.finish(index, offsets)

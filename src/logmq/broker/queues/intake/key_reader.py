@@ -55,7 +55,8 @@ class KeyReader:
         filling = self._queue.batches.filling
         for _ in range(BATCH_READS):
             short = (index for index in self._lacking() if not filling.has_jobs_for(index, full_count(index)))
-            if (index := next(short, None)) is None:
+            index = next(short, None)
+            if index is None:
                 break
             await self._step(index)
         if self._queue.lacks_keys:
@@ -94,6 +95,7 @@ class KeyReader:
         await asyncio.sleep(0)
 
     async def _read_next_keys(self, index: int, order: KeyOrder) -> None:
+        """Put the next jobs of a partition into their chains. The caller must hold the intake's lock."""
         jobs = self._state.partitions[index]
         unread = order.unread
         assert unread is not None
@@ -129,9 +131,13 @@ class KeyReader:
 
         first, end = offsets[0], offsets[-1] + 1
         read = list(keys)
-        finished = keys.keys() - (jobs.running.keys() & keys.keys())
+
+        # Jobs may have finished while their keys were read.
+        running = jobs.running.keys() & keys.keys()
+        finished = keys.keys() - running
         for waiting in _chained_lists(jobs):
-            finished.difference_update(waiting.offsets_in(first, end) if finished else ())
+            if finished:
+                finished.difference_update(waiting.offsets_in(first, end))
         for offset in finished:
             del keys[offset]
         order.add(keys, jobs.running.keys())

@@ -78,8 +78,10 @@ class Lookahead:
         """What to read next to get at these ascending offsets. None if no zone before `end` has any of them."""
         zones = self._readable(index, end)
         for one in zones:
-            if wanted := offsets[bisect_left(offsets, one.start) : bisect_left(offsets, one.end)]:
-                return self._next_towards(index, one._replace(start=wanted[0], end=wanted[-1] + 1), zones)
+            wanted = offsets[bisect_left(offsets, one.start) : bisect_left(offsets, one.end)]
+            if wanted:
+                narrowed = one._replace(start=wanted[0], end=wanted[-1] + 1)
+                return self._next_towards(index, narrowed, zones)
         return None
 
     def doubtful_range(self, index: int, end: int, ready_max: int) -> Range | None:
@@ -97,7 +99,7 @@ class Lookahead:
         jobs = self._partitions[index]
         if not self._may_skip_to(index, chosen.start):
             return self._damage.unread(index)
-        if len(jobs.gaps) > _GAPS_MAX:
+        if len(jobs.gaps) > _GAPS_MAX:  # the shortest gap is read first
             by_start = {one.start: one for one in zones}
             lengths = [(gap.end - gap.start, by_start[gap.start]) for gap in jobs.gaps if gap.start in by_start]
             _, chosen = min(lengths, default=(0, chosen))

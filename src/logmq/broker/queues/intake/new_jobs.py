@@ -39,7 +39,9 @@ class NewJobs:
         self.ready.append_run(run.offsets, arrived_ms)
         if isinstance(run, RankedRun):
             offsets = list(compress(run.offsets, run.priorities))
-            self._priorities.extend(Columns(offsets, filter(None, run.priorities), bytes(2 * len(offsets))))
+            priorities = filter(None, run.priorities)
+            no_attempts = bytes(2 * len(offsets))
+            self._priorities.extend(Columns(offsets, priorities, no_attempts))
 
     def add_keyed(self, run: KeyedRun, earliest_ms: int, now_ms: int) -> None:
         """Add jobs that are due at once. Their timestamps count only between `earliest_ms` and `now_ms`."""
@@ -50,13 +52,16 @@ class NewJobs:
             self.ready.append_run(run.offsets, min(now_ms, max(earliest_ms, run.time_ms)))
             return
 
+        # No job is due before an earlier job, so that the jobs get in line in their order.
         _, *times_ms = accumulate(run.times_ms, max, initial=max(self.exclusive_ms, earliest_ms))
         if times_ms[-1] > now_ms:
             times_ms = [min(time_ms, now_ms) for time_ms in times_ms]
         self.exclusive_ms = times_ms[-1]
+
         self.keyed_runs.append(run)
         self.gated.append_run(run.offsets, NEVER)
-        self.delayed.extend(Columns(run.offsets, times_ms, bytes(2 * len(times_ms))))
+        no_attempts = bytes(2 * len(times_ms))
+        self.delayed.extend(Columns(run.offsets, times_ms, no_attempts))
 
     def add(self, message: Message, arrived_ms: int, now_ms: int) -> None:
         """Add the job of one message as ready, delayed or gated, with its priority and deadline, as its headers say."""
@@ -68,6 +73,7 @@ class NewJobs:
         if conditions.exclusive is not None or conditions.limit is not None:
             self.exclusive_ms = min(now_ms, max(self.exclusive_ms, arrived_ms))
             due_ms = max(due_ms, self.exclusive_ms)
+
         self.messages.append(message)
         if message.priority:
             self._priorities.append(offset, message.priority)
@@ -75,12 +81,16 @@ class NewJobs:
             self.deadlines.append(offset, conditions.expires_ms)
         if conditions.tree is not None:
             self.members[conditions.tree.root].append(offset)
-            self._roots += [conditions.tree.root] if message.is_root else []
+            if message.is_root:
+                self._roots.append(conditions.tree.root)
 
         is_gated = conditions.involve_other_jobs or (message.is_root and len(self._roots) > self._room_for_roots())
         if is_gated:
             self.gated.append(offset, arrived_ms if conditions.after else NEVER)
-        (self.delayed if due_ms > now_ms or is_gated else self.ready).append(offset, due_ms)
+        if is_gated or due_ms > now_ms:
+            self.delayed.append(offset, due_ms)
+        else:
+            self.ready.append(offset, due_ms)
 
     def note_duplicate(self, message: Message) -> None:
         """Note a message that becomes no job. If it names a tree, that tree may have waited only for this message."""

@@ -60,9 +60,12 @@ class PrioritySearch:
         A message is urgent if it may be among the `count` next jobs. Returns the end offset of each such partition, by
         its index.
         """
+        if len(self._state.partitions) > 1:
+            indexes = self._chunks.new_messages.among(indexes)
+
         lookahead = self._lookahead
         ends = {}
-        for index in self._chunks.new_messages.among(indexes) if len(self._state.partitions) > 1 else indexes:
+        for index in indexes:
             if bounds := self._backlog.bounds(index):
                 end = self._backlog.end_of(bounds)
                 is_searched = lookahead.position(index) >= end
@@ -115,6 +118,7 @@ class PrioritySearch:
                             break
                 except READ_FAILURES as error:
                     failure = error
+
         self._queue.wake()
         if failure is not None and not turns:
             raise failure
@@ -127,14 +131,19 @@ class PrioritySearch:
         Returns whether that has made any progress.
         """
         lookahead = self._lookahead
-        if (start := lookahead.position(index)) < end:
+        start = lookahead.position(index)
+        if start < end:
             await lookahead.search(index)
             return lookahead.position(index) != start
-        if (unread := lookahead.urgent_range(index, end, count)) is None:
+
+        unread = lookahead.urgent_range(index, end, count)
+        if unread is None:
             return False
-        await self._chunks.read_chunk(
-            self._queue.topic(), index, unread, lambda: not lookahead.urgent_range(index, end, count)
-        )
+
+        def has_enough_urgent_jobs() -> bool:
+            return not lookahead.urgent_range(index, end, count)
+
+        await self._chunks.read_chunk(self._queue.topic(), index, unread, may_stop=has_enough_urgent_jobs)
         return self._damage.unread(index, unread.start).start != unread.start
 
     # -- for the tools -------------------------------------------------------------------------------------------------

@@ -54,7 +54,7 @@ class UnreadChildren:
         return self._read_ms
 
     async def parents(self) -> AsyncIterator[list[str]]:
-        """The parents of all that are unread now, even in open transactions. Raises: Damaged, Unavailable."""
+        """Yield the parents of each unread message, even in open transactions. Raises: Damaged, Unavailable."""
         await self._logs.refresh_bounds(self._queue.topic().partitions())
         self.may_have_duplicates = any(self._first_unread(index) < end for index, end in self._dedup_ends.items())
         for index, end in self._ends().items():

@@ -58,16 +58,19 @@ class UnstableJobs:
 
     def drop(self, offsets: list[int]) -> None:
         """Forget jobs that were cancelled."""
-        self.delayed.remove(self.ready.remove(offsets))
+        not_ready = self.ready.remove(offsets)
+        self.delayed.remove(not_ready)
 
     def decide(self, producer_id: int, *, commit: bool) -> None:
         """End the transaction of a producer."""
-        if (messages := self.undecided.pop(producer_id, None)) is not None and commit:
+        messages = self.undecided.pop(producer_id, None)
+        if messages is not None and commit:
             self.ready.add(messages.ready.pop_range(0))
             self.delayed.add(messages.delayed.pop_range(0))
 
 
 def _arrival_ms(time_ms: int, now_ms: int) -> int:
+    """When a message counts as having arrived: at its timestamp, unless that is missing or in the future."""
     return time_ms if 0 <= time_ms < now_ms else now_ms
 
 
@@ -105,7 +108,8 @@ class UnstableIntake:
         if (bounds := self._backlog.bounds(index)) is None:
             return Range(0, 0)
         cursor = self._queue.state.partitions[index].cursor
-        return Range(max(self._backlog.end_of(bounds), cursor, bounds.log_start_offset), bounds.high_watermark)
+        start = max(self._backlog.end_of(bounds), cursor, bounds.log_start_offset)
+        return Range(start, bounds.high_watermark)
 
     def jobs(self, index: int) -> UnstableJobs | None:
         """The jobs of a partition that have been looked at; None if no transaction is open."""
@@ -113,6 +117,7 @@ class UnstableIntake:
         if start >= end:
             self._partitions.pop(index, None)
             return None
+
         unstable = self._partitions.get(index)
         if unstable is None or unstable.position < start:
             unstable = self._partitions[index] = UnstableJobs(start)
@@ -153,19 +158,23 @@ class UnstableIntake:
         queue = self._queue
         start = unstable.position
         window = await queue.context.reader.read(queue.topic(), index, start, READ_SIZE, uncommitted=True)
-        batches = deque(one for one in window.headers if one[1].next_offset > start)
+        batches = deque((position, header) for position, header in window.headers if header.next_offset > start)
         cancelled = queue.state.partitions[index].cancelled
 
         def pass_batches(offset: int) -> None:
-            while batches and batches[0][1].next_offset <= offset:
-                position, header = batches.popleft()
+            """Drop the batches that end by this offset, and end the transactions whose markers are among them."""
+            while batches:
+                position, header = batches[0]
+                if header.next_offset > offset:
+                    return
+                batches.popleft()
                 if header.attributes & CONTROL and header.record_count:
                     unstable.decide(header.producer_id, commit=is_commit(window.chunk.data, position))
 
         async for found, next_offset in scan(window, Range(start, NEVER), needs_keys=False):
             for item in found:
                 pass_batches(item.next_offset - 1)
-                header = batches[0][1]
+                _, header = batches[0]
                 target = unstable.undecided[header.producer_id] if header.attributes & TRANSACTIONAL else unstable
                 target.add(item, queue.context.clock.now_ms())
                 if cancelled.count:

@@ -139,7 +139,9 @@ class TopicEnds:
         end.last_commits = dict.fromkeys(range(len(end.watched)), self.commit_number)
 
     def _end_watch(self, topic: str) -> None:
-        if (end := self._ends.get(topic)) is not None and not end.waiting:
+        """Stop watching the partitions of a topic, unless a queue waits at its end."""
+        end = self._ends.get(topic)
+        if end is not None and not end.waiting:
             del self._ends[topic]
             for partition in end.watched:
                 self._store.unwatch(partition, self._on_commit)
@@ -164,6 +166,7 @@ class TopicEnds:
         end.last_commits[partition.index] = self.commit_number
         if not end.waiting:
             return
+
         end.changed[partition.index] = end.changed.get(partition.index, 0) + 1
         if end.is_gathering:
             return
@@ -179,12 +182,13 @@ class TopicEnds:
         end.changed = {}
         commit_count = max(changed.values(), default=0)
         read = _SharedReads(self.read).read if len(end.waiting) > 1 else self.read
-        for fallen_behind, receive in end.waiting.items() if commit_count else ():
-            try:
-                if not fallen_behind.done() and not receive(changed, read):
-                    fallen_behind.set_result(None)
-            except Exception as error:
-                set_outcome(fallen_behind, None, error)
+        if commit_count:
+            for fallen_behind, receive in end.waiting.items():
+                try:
+                    if not fallen_behind.done() and not receive(changed, read):
+                        fallen_behind.set_result(None)
+                except Exception as error:
+                    set_outcome(fallen_behind, None, error)
 
         pause_s = end.coalescing.pause_after(self._loop.time(), commit_count, len(end.waiting))
         end.is_gathering = pause_s > 0
@@ -202,8 +206,10 @@ class TopicEnds:
         now_ms = self._clock.now_ms()
         if offset == bounds.high_watermark:
             return Arrival(offset, bounds.log_start_offset, now_ms)
-        if not bounds.log_start_offset <= offset < bounds.last_stable_offset == bounds.high_watermark:
+        has_open_transaction = bounds.last_stable_offset != bounds.high_watermark
+        if has_open_transaction or not bounds.log_start_offset <= offset < bounds.high_watermark:
             return None
+
         try:
             chunk = self._store.read_nowait(partition, offset, RECENT_COMMIT_SIZE_MAX, uncommitted=True)
         except LogMQError:
@@ -212,7 +218,13 @@ class TopicEnds:
             return None
 
         window = self._reader.window_of(topic, index, chunk, bounds.compaction_version)
-        if (messages := window.select_ordinary()) is None or (anchor := window.anchor(len(window.offsets) - 1)) is None:
+        messages = window.select_ordinary()
+        if messages is None:
             return None
+        anchor = window.anchor(len(window.offsets) - 1)
+        if anchor is None:
+            return None
+
         self._reader.keep_new((topic.id, index), window, messages)
-        return Arrival(chunk.next_offset, bounds.log_start_offset, now_ms, pack_run(messages.found, now_ms), anchor)
+        ready = pack_run(messages.found, now_ms)
+        return Arrival(chunk.next_offset, bounds.log_start_offset, now_ms, ready=ready, anchor=anchor)

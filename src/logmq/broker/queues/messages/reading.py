@@ -27,9 +27,9 @@ _IDLE_QUEUES_PER_TURN = 20
 _READ_SIZE_MIN = 16 * KIB
 _COUNTED_SIZE_MIN = 16 * KIB
 """Live traffic makes a window for each message, and thousands of them would lengthen the garbage collector's pauses."""
-_first_offset = attrgetter("chunk.first_offset")
 _SIZE_PER_JOB = 512
 """How much is read for each job that is asked for, on top of the minimum."""
+_first_offset = attrgetter("chunk.first_offset")
 
 
 type _Source = tuple[int, int]
@@ -97,7 +97,8 @@ class JobReader:
 
         selection = Selection(size_max, needs_one=False)
         while (position := len(selection.found)) < len(offsets):
-            if (window := self._find(source, offsets[position], bounds.compaction_version)) is None:
+            window = self._find(source, offsets[position], bounds.compaction_version)
+            if window is None:
                 return None
             stop = bisect_left(offsets, window.chunk.next_offset, position)
             window.select_inline(offsets[position:stop], selection)
@@ -110,10 +111,8 @@ class JobReader:
         self, selection: Selection, topic: TopicMetadata, index: int, offsets: list[int]
     ) -> Selection:
         """Add the messages at ascending offsets to an empty selection, and return it. Raises: as `select`."""
-        position = 0
         source = (topic.id, index)
         partition = TopicPartition(topic.name, index)
-        read_count = 0
         if not self._logs.alone:
             await self._logs.refresh_bounds([partition])
         elif self._logs.has_sync_interval and offsets and offsets[-1] >= self._records.bounds(partition).high_watermark:
@@ -121,14 +120,21 @@ class JobReader:
         bounds = self._records.bounds(partition)
         start = bounds.log_start_offset  # the cache may still have what was deleted
         selection.log_start_offset = start
+
+        position = 0
+        read_count = 0
         while position < len(offsets) and not selection.is_full:
             offset = offsets[position]
-            window = self._find(source, offset, bounds.compaction_version) if offset >= start else None
-            end = start
-            if window is None and offset >= start:
-                if not (read_count := read_count + 1) % _READS_PER_TURN:
-                    await asyncio.sleep(0)
-                window, end = await self._read_around(topic, index, offset, len(offsets) - position, selection)
+            window = None
+            end = start  # without a window, the messages before this offset are missing
+            if offset >= start:
+                window = self._find(source, offset, bounds.compaction_version)
+                if window is None:
+                    read_count += 1
+                    if read_count % _READS_PER_TURN == 0:
+                        await asyncio.sleep(0)
+                    window, end = await self._read_around(topic, index, offset, len(offsets) - position, selection)
+
             if window is None:
                 selection.missing += offsets[position : bisect_left(offsets, end, position)]
             else:
@@ -159,9 +165,13 @@ class JobReader:
             into.log_start_offset = error.log_start_offset
             return None, max(offset + 1, error.log_start_offset)
         except Damaged as error:
-            into.damaged.append(damaged_range(error, offset))
-            return None, into.damaged[-1].end
-        return window if window.chunk.data and window.chunk.next_offset > offset else None, offset + 1
+            damaged = damaged_range(error, offset)
+            into.damaged.append(damaged)
+            return None, damaged.end
+
+        if window.chunk.data and window.chunk.next_offset > offset:
+            return window, offset + 1
+        return None, offset + 1
 
     # -- the cache ---------------------------------------------------------------------------------------------------
 
@@ -182,11 +192,14 @@ class JobReader:
         if not counted:
             windows = self._windows.setdefault(source, [])
             windows.insert(bisect_right(windows, window.chunk.first_offset, key=_first_offset), window)
-        size = max(window.size + 200 * len(window.offsets) + KIB, _COUNTED_SIZE_MIN)
+
+        overhead = 200 * len(window.offsets) + KIB  # the objects of each frame or batch, and those of the window
+        size = max(window.size + overhead, _COUNTED_SIZE_MIN)
         self._sizes[window] = source, size
         self._size += size - counted
         while self._size > self._size_max and len(self._sizes) > 1:
-            self._evict(next(iter(self._sizes)))
+            least_recently_used = next(iter(self._sizes))
+            self._evict(least_recently_used)
 
     def keep_new(self, source: _Source, window: Window, messages: Selection) -> None:
         """Cache the window on some messages that have just been committed. `messages` has all of them."""

@@ -127,7 +127,7 @@ class KeyedRun(NamedTuple):
 
 
 class Message(NamedTuple):
-    """A message that needs a closer look. With an `error`, its job can never run."""
+    """A message that is entered by itself, and not in a run. With an `error`, its job can never run."""
 
     first_offset: int
     time_ms: int
@@ -168,7 +168,10 @@ async def scan(window: Window, unread: Range, *, needs_keys: bool) -> AsyncItera
     items = _examine(window, unread, needs_keys)
     takes_long = _takes_long(window, needs_keys)
     while True:
-        found, is_last = await asyncio.to_thread(_step, items) if takes_long else _step(items)
+        if takes_long:
+            found, is_last = await asyncio.to_thread(_step, items)
+        else:
+            found, is_last = _step(items)
         if is_last:
             yield found, window.chunk.next_offset
             return
@@ -181,9 +184,13 @@ def _step(items: Iterator[Found]) -> tuple[list[Found], bool]:
     weight = 0
     for item in items:
         found.append(item)
-        weight += len(item.offsets) // _RANKED_PER_ITEM + 1 if isinstance(item, RankedRun) else 1
-        weight += len(item.keys) // _KEYS_PER_ITEM if isinstance(item, Run) else 0
-        weight += len(item.offsets) // _KEYS_PER_ITEM if isinstance(item, KeyedRun) else 0
+        weight += 1
+        if isinstance(item, RankedRun):
+            weight += len(item.offsets) // _RANKED_PER_ITEM
+        elif isinstance(item, Run):
+            weight += len(item.keys) // _KEYS_PER_ITEM
+        elif isinstance(item, KeyedRun):
+            weight += len(item.offsets) // _KEYS_PER_ITEM
         if weight >= _STEP_COUNT:
             return found, False
     return found, True
@@ -224,8 +231,10 @@ async def members_in(window: Window, unread: Range) -> Counter[str]:
     def search() -> Counter[str]:
         counts = Counter[str]()
         for position, header in window.headers:
-            roots = Counter(roots_in(body := _searchable_body(window, position, header)))
-            if roots and not unread.start <= header.base_offset < header.next_offset <= unread.end:
+            body = _searchable_body(window, position, header)
+            roots = Counter(roots_in(body))
+            is_wholly_unread = unread.start <= header.base_offset < header.next_offset <= unread.end
+            if roots and not is_wholly_unread:
                 roots = _roots_within(header, body, unread)
             counts.update({root.decode(): count for root, count in roots.items()})
         return counts
@@ -278,7 +287,8 @@ def _zone(start: int, end: int, body: bytes, record_count: int) -> Zone:
         return Zone(start, end, has_ids=False, has_delays=False)
     priorities = priorities_in(body, record_count)
     has_ids = may_have_dedup_ids(body) or may_have_lines(body)
-    return Zone(start, end, min(priorities), max(priorities), has_ids, may_have_delays(body))
+    has_delays = may_have_delays(body)
+    return Zone(start, end, lowest=min(priorities), highest=max(priorities), has_ids=has_ids, has_delays=has_delays)
 
 
 def _takes_long(window: Window, needs_keys: bool) -> bool:
@@ -298,6 +308,7 @@ def _examine(window: Window, unread: Range, needs_keys: bool) -> Iterator[Found]
         if offsets := [offset for offset in window.offsets if cursor <= offset < end]:
             yield Run(offsets, window.commit_time_ms(offsets[0]))
         return
+
     data = window.chunk.data
     may_need_records = needs_keys or may_have_job_headers(data)
     if not may_need_records and len(window.headers) > 1 and _is_one_run(window):
@@ -311,21 +322,24 @@ def _examine(window: Window, unread: Range, needs_keys: bool) -> Iterator[Found]
         if header.attributes & CONTROL or not header.record_count or first >= stop:
             continue
         has_gaps = header.record_count <= header.last_offset_delta
-        if may_need_records or has_gaps or header.compression:
-            try:
-                body = body_of(header, data[position : position + header.size], DECOMPRESSED_SIZE_MAX)
-                if needs_keys or has_gaps or may_have_job_headers(body):
-                    split = Split(header, body)
-                    if needs_keys and not may_have_job_headers(body):
-                        yield from _runs_with_keys(split, first, stop)
-                        continue
-                    ranked = None if needs_keys or has_gaps else _ranked_runs(split, first, stop)
-                    yield from _messages(split, first, stop, needs_keys=needs_keys) if ranked is None else ranked
-                    continue
-            except (MalformedRecord, CannotDecompress) as error:
-                yield UnreadableBatch(first, stop, str(error))
-                continue
-        yield from _runs(header, first, stop)
+        if not (may_need_records or has_gaps or header.compression):
+            yield from _runs(header, first, stop)
+            continue
+
+        try:
+            body = body_of(header, data[position : position + header.size], DECOMPRESSED_SIZE_MAX)
+            has_job_headers = may_have_job_headers(body)
+            if needs_keys and not has_job_headers:
+                yield from _runs_with_keys(Split(header, body), first, stop)
+            elif needs_keys or has_gaps:
+                yield from _messages(Split(header, body), first, stop, needs_keys=needs_keys)
+            elif has_job_headers:
+                split = Split(header, body)
+                yield from _ranked_runs(split, first, stop) or _messages(split, first, stop, needs_keys=False)
+            else:
+                yield from _runs(header, first, stop)
+        except (MalformedRecord, CannotDecompress) as error:
+            yield UnreadableBatch(first, stop, str(error))
 
 
 def _is_one_run(window: Window) -> bool:
@@ -364,8 +378,10 @@ def _ranked_runs(split: Split, first: int, stop: int) -> list[RankedRun] | None:
     header = split.header
     if header.record_count < _RUN_COUNT or len(split.positions) <= header.record_count:
         return None
-    if (priorities := trailing_priorities(split.body, split.positions[1:])) is None:
+    priorities = trailing_priorities(split.body, split.positions[1:])
+    if priorities is None:
         return None
+
     runs = []
     for start in range(first, stop, _STEP_COUNT * _RANKED_PER_ITEM):
         offsets = range(start, min(start + _STEP_COUNT * _RANKED_PER_ITEM, stop))
@@ -387,10 +403,11 @@ def _messages(split: Split, first: int, stop: int, *, needs_keys: bool) -> Itera
         try:
             record = split.record(number, known)
         except MalformedRecord as error:
-            message = Message(split.offsets[number], -1, None, error=reason_for(error))
+            message = Message(split.offsets[number], time_ms=-1, key=None, error=reason_for(error))
             conditions = None
         else:
-            if (conditions := keyed.get(record.headers)) is None:
+            conditions = keyed.get(record.headers)
+            if conditions is None:
                 message = _message(record)
                 conditions = None if needs_keys else _conditions_in_run(message, record.headers)
                 if conditions is not None and len(keyed) < KNOWN_HEADERS_MAX:
@@ -433,24 +450,41 @@ def _message(record: BatchRecord) -> Message:
         due_ms, dedup_id, priority = read_job_headers(record.headers, sent_ms)
         conditions = read_conditions(record.headers, due_ms or sent_ms)
     except InvalidJobHeader as error:
-        return Message(record.offset, sent_ms, None, error=str(error))
-    due_ms = due_ms and min(due_ms, _DUE_MAX_MS)
+        return Message(record.offset, sent_ms, key=None, error=str(error))
+    if due_ms:
+        due_ms = min(due_ms, _DUE_MAX_MS)
+
+    # Durations may count from the arrival. Unless the message says when that was, `Message.arrived_at` applies them.
     has_times = due_ms or conditions.expires_ms
     relative_headers = record.headers if has_times and counts_from_arrival(record.headers) else ()
-    arrived_ms = read_arrival(relative_headers, record.timestamp_ms) if relative_headers and not due_ms else None
-    if arrived_ms is not None:
-        conditions = read_conditions(record.headers, arrived_ms)
-        relative_headers = ()
+    if relative_headers and not due_ms:
+        arrived_ms = read_arrival(relative_headers, record.timestamp_ms)
+        if arrived_ms is not None:
+            conditions = read_conditions(record.headers, arrived_ms)
+            relative_headers = ()
     if dedup_id is not None:
         sent_ms = read_arrival(record.headers, record.timestamp_ms) or sent_ms
+
     has_only_keys = conditions.involve_other_jobs and not conditions.after
     identity = identity_of(record) if has_only_keys and not is_tick(record.headers) else None
-    message = Message(
-        record.offset, sent_ms, record.key, due_ms, dedup_id, priority, "", conditions, relative_headers, identity
-    )
-    if (tree := conditions.tree) is None:
-        return message
-    return message._replace(
-        is_root=tree.enqueued_by is None and identity_of(record).uuid == tree.root,
-        is_id_of_tree=dedup_id is not None and (OUTBOX_ID, dedup_id) not in record.headers,
+
+    is_root = False
+    is_id_of_tree = False
+    tree = conditions.tree
+    if tree is not None:
+        is_root = tree.enqueued_by is None and identity_of(record).uuid == tree.root
+        is_id_of_tree = dedup_id is not None and (OUTBOX_ID, dedup_id) not in record.headers
+
+    return Message(
+        first_offset=record.offset,
+        time_ms=sent_ms,
+        key=record.key,
+        due_ms=due_ms,
+        dedup_id=dedup_id,
+        priority=priority,
+        conditions=conditions,
+        relative_headers=relative_headers,
+        identity=identity,
+        is_root=is_root,
+        is_id_of_tree=is_id_of_tree,
     )

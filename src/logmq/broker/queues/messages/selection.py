@@ -1,7 +1,6 @@
 """The messages that were read for some offsets, and what is known about those that could not be read."""
 
 from collections.abc import Callable, Sequence
-from itertools import filterfalse
 
 from msgspec import Struct
 
@@ -99,7 +98,9 @@ class Selection(Struct):
 
     def records(self) -> dict[int, BatchRecord | None]:
         """The messages by their offsets, in order, with None for those that cannot be read."""
-        whole = filterfalse(self.keys.__contains__, self.found) if self.keys else self.found
+        whole = self.found
+        if self.keys:
+            whole = [offset for offset in self.found if offset not in self.keys]
         found: dict[int, BatchRecord | None] = dict.fromkeys(sorted([*whole, *self.missing]))
         found.update({record.offset: record for record in records_of(self.data())})
         return found
@@ -113,7 +114,10 @@ class Selection(Struct):
 
     def add_keys(self, split: Split, offsets: list[int]) -> bool:
         """Add only the keys of some records. Returns False if the whole records are needed."""
-        if self.keys is None or (keys := split.keys(offsets)) is None:
+        if self.keys is None:
+            return False
+        keys = split.keys(offsets)
+        if keys is None:
             return False
         self.keys.update(zip(offsets, keys, strict=True))
         self.found += offsets

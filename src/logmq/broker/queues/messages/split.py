@@ -69,15 +69,19 @@ class Split:
             self.offsets = self._stored_offsets()
 
     def _stored_offsets(self) -> list[int]:
+        """Read the offset of each record from the record itself. Raises: MalformedRecord."""
         body = self.body
         base = self.header.base_offset
+        offsets = []
         try:
-            offsets = [
-                base + varint_at(body, varint_at(body, varint_at(body, position)[1] + 1)[1])[0]
-                for position in self.positions[:-1]
-            ]
+            for position in self.positions[:-1]:
+                _, at = varint_at(body, position)  # the length
+                _, at = varint_at(body, at + 1)  # the timestamp's delta, after the attributes
+                delta, _ = varint_at(body, at)
+                offsets.append(base + delta)
         except IndexError:
             raise MalformedRecord(_CUT_OFF) from None
+
         if offsets != sorted({offset for offset in offsets if base <= offset < self.header.next_offset}):
             raise MalformedRecord(_OUT_OF_ORDER)
         return offsets
@@ -103,18 +107,22 @@ class Split:
         header = self.header
         first = bisect_left(self.offsets, offsets[0])
         numbers: Sequence[int] = range(first, first + len(offsets))
-        if list(self.offsets[first : first + len(offsets)]) != offsets:
+        are_neighbors = list(self.offsets[first : first + len(offsets)]) == offsets
+        if not are_neighbors:
             places = [(bisect_left(self.offsets, offset), offset) for offset in offsets]
             numbers = [number for number, offset in places if offset in self.offsets[number : number + 1]]
             offsets = [self.offsets[number] for number in numbers]
         if malformed := self._malformed(numbers):
             numbers = [number for number in numbers if self.offsets[number] not in malformed]
             offsets = [self.offsets[number] for number in numbers]
+
         if not numbers:
             return Part(b"", [], malformed)
         if stored and len(numbers) == header.record_count and positions[-1] == len(body):
             return Part(stored, offsets, malformed)
-        if numbers[-1] - numbers[0] + 1 == len(numbers):
+
+        is_run = numbers[-1] - numbers[0] + 1 == len(numbers)
+        if is_run:
             records = body[positions[numbers[0]] : positions[numbers[-1] + 1]]
         else:
             records = b"".join([body[positions[number] : positions[number + 1]] for number in numbers])
@@ -151,8 +159,11 @@ class Split:
         None if the batch has gaps or is cut off, or a key is very long. It runs for every job of an ordered queue, so
         the varints are read inline.
         """
-        if not len(self.positions) - 1 == self.header.record_count == self.header.last_offset_delta + 1:
+        is_cut_off = len(self.positions) - 1 != self.header.record_count
+        has_gaps = self.header.record_count != self.header.last_offset_delta + 1
+        if is_cut_off or has_gaps:
             return None
+
         body = self.body
         positions = self.positions
         base = self.header.base_offset
@@ -168,7 +179,7 @@ class Split:
                 at += 1
                 while body[at] > 0x7F:  # the offset's delta
                     at += 1
-                size = body[at + 1]
+                size = body[at + 1]  # the key's size in zigzag encoding: doubled, and odd for a null key
                 at += 2
                 if size > 0x7F:
                     if body[at] > 0x7F:
@@ -191,11 +202,18 @@ class Split:
         if not numbers or numbers[-1] < self.sound_count:
             return {}
 
-        try:
-            doubtful = self._unusual(numbers) if abs(self.header.base_timestamp_ms) < _TIME_END // 2 else numbers
-        except IndexError:
-            doubtful = numbers
-        if doubtful and (faults := {self.offsets[one]: fault for one in doubtful if (fault := self._fault(one))}):
+        doubtful = numbers
+        if abs(self.header.base_timestamp_ms) < _TIME_END // 2:  # otherwise even a short delta may overflow
+            try:
+                doubtful = self._unusual(numbers)
+            except IndexError:
+                doubtful = numbers
+
+        faults = {}
+        for number in doubtful:
+            if fault := self._fault(number):
+                faults[self.offsets[number]] = fault
+        if faults:
             return faults
 
         is_run = numbers[-1] - numbers[0] + 1 == len(numbers)
@@ -215,8 +233,8 @@ class Split:
         unusual = []
         for number in numbers:
             at = positions[number]
-            signs = body[at]
-            high = body[at + 1] if signs > 0x7F else 0
+            signs = body[at]  # the first byte of the length, which is odd if the length is negative
+            high = body[at + 1] if signs > 0x7F else 0  # all second bytes together; above 0x7F if any has a third
             at += 3 if signs > 0x7F else 2  # the length and the attributes
             if body[at] > 0x7F:  # the timestamp's delta
                 at += 1

@@ -58,10 +58,12 @@ class Positions:
 
     def keep(self, split: Split) -> None:
         """Remember the record positions of a split batch, and forget the least recently used ones beyond the limit."""
-        self._count += len(split.positions) - len(self._by_header.pop(split.header, ()))
+        replaced = self._by_header.pop(split.header, ())
+        self._count += len(split.positions) - len(replaced)
         self._by_header[split.header] = split.positions
         while self._count > QUEUE_POSITIONS_COUNT:
-            self._count -= len(self._by_header.pop(next(iter(self._by_header))))
+            least_recently_used = next(iter(self._by_header))
+            self._count -= len(self._by_header.pop(least_recently_used))
 
 
 class Window:
@@ -92,11 +94,15 @@ class Window:
         """The log's compaction version before the chunk was read; None if it is unknown."""
         self.size = len(chunk.data)
         self.is_plain = chunk.is_plain(topic)
-        self.headers = [] if self.is_plain else list(batches.headers(chunk.data))
+        self.headers: list[tuple[int, BatchHeader]] = []
+        """The position in the chunk and the header of each batch. A plain topic has none."""
         if self.is_plain:
-            self.offsets = [chunk.first_offset + start for start in frames.walk(chunk.data)[0]]
+            starts = frames.walk(chunk.data)[0]
+            self.offsets = [chunk.first_offset + start for start in starts]
         else:
+            self.headers = list(batches.headers(chunk.data))
             self.offsets = [header.base_offset for _, header in self.headers]
+
         self._payloads: dict[int, bytes] | None = None
         """The payloads of the frames by their offsets, once a worker has needed one."""
         self._split: Split | None = None
@@ -128,9 +134,12 @@ class Window:
     def anchor(self, number: int) -> Anchor | None:
         """The anchor of a frame or batch; None for a batch that compaction or a conversion may have written."""
         if self.is_plain:
-            start, *ends = [offset - self.chunk.first_offset for offset in self.offsets[number : number + 2]]
-            return Anchor(self.offsets[number], crc32c(memoryview(self.chunk.data)[start : ends[0] if ends else None]))
-        header = self.headers[number][1]
+            start, *next_starts = [offset - self.chunk.first_offset for offset in self.offsets[number : number + 2]]
+            end = next_starts[0] if next_starts else None
+            frame = memoryview(self.chunk.data)[start:end]
+            return Anchor(self.offsets[number], crc32c(frame))
+
+        _, header = self.headers[number]
         is_original = header.record_count > header.last_offset_delta and not header.attributes & CONTROL
         return Anchor(header.base_offset, header.crc) if is_original else None
 
@@ -152,7 +161,8 @@ class Window:
             return None
 
         for position, header in self.headers:
-            if header.attributes & ~LOG_APPEND_TIME or header.record_count <= header.last_offset_delta:
+            has_gaps = header.record_count <= header.last_offset_delta
+            if has_gaps or header.attributes & ~LOG_APPEND_TIME:
                 return None
             end = position + header.size
             batch = data[position:end]
@@ -183,25 +193,34 @@ class Window:
         if self.is_plain:
             self._select_frames(offsets, into)
             return []
+
         position = 0
         while position < len(offsets) and not into.is_full:
+            # A batch that was checked before, and of which all messages are wanted, is added as it is.
             first = offsets[position]
-            if (sound := self._sound.get(first)) is not None and into.size + sound.size <= into.size_max:
+            sound = self._sound.get(first)
+            if sound is not None and into.size + sound.size <= into.size_max:
                 stop = position + sound.record_count
                 if stop <= len(offsets) and offsets[stop - 1] == first + sound.record_count - 1:
                     into.add(self.chunk.data[sound.start : sound.end], offsets[position:stop], sound.size)
                     position = stop
                     continue
 
-            number = bisect_right(self.offsets, offsets[position]) - 1
-            stop = bisect_left(offsets, self.headers[number][1].next_offset, position) if number >= 0 else position
-            if stop == position:
-                into.missing.append(offsets[position])
+            # Otherwise the wanted records are cut out of the batch.
+            number = bisect_right(self.offsets, first) - 1
+            stop = position
+            if number >= 0:
+                _, header = self.headers[number]
+                stop = bisect_left(offsets, header.next_offset, position)
+            if stop == position:  # no batch has this offset
+                into.missing.append(first)
                 position += 1
-            elif (count := self._select_records(number, offsets[position:stop], into)) is None:
+                continue
+
+            count = self._select_records(number, offsets[position:stop], into)
+            if count is None:
                 return offsets[position:]
-            else:
-                position += count
+            position += count
         return []
 
     def _select_frames(self, offsets: list[int], into: Selection) -> None:
@@ -214,17 +233,22 @@ class Window:
             payloads = frames.cut(self.chunk.data, starts, len(self.chunk.data))
             self._payloads = dict(zip(self.offsets, payloads, strict=True))
             self.size = 2 * len(self.chunk.data)
+
         found = list(filter(self._payloads.__contains__, offsets))
         payloads = list(map(self._payloads.__getitem__, found))
         size = HEADER_SIZE + sum(map(len, payloads)) + len(found) * _RECORD_OVERHEAD_SIZE
         if found and into.size + size > into.size_max:
-            sizes = list(accumulate([len(one) + _RECORD_OVERHEAD_SIZE for one in payloads], initial=HEADER_SIZE))
-            count = max(bisect_right(sizes, into.size_max - into.size) - 1, int(into.fits(sizes[1])))
+            record_sizes = [len(one) + _RECORD_OVERHEAD_SIZE for one in payloads]
+            sizes = list(accumulate(record_sizes, initial=HEADER_SIZE))  # of a batch with 0, 1, 2, ... messages
+            count_min = 1 if into.fits(sizes[1]) else 0
+            count = max(count_min, bisect_right(sizes, into.size_max - into.size) - 1)
             if count < len(found):
-                into.is_full, offsets = True, offsets[: bisect_left(offsets, found[count])]
+                into.is_full = True
+                offsets = offsets[: bisect_left(offsets, found[count])]
             found = found[:count]
             payloads = payloads[:count]
             size = sizes[count]
+
         if len(found) < len(offsets):
             into.missing += sorted({*offsets}.difference(found))
         if found:
@@ -248,17 +272,23 @@ class Window:
                 return None
         if into.add_keys(split, offsets):
             return len(offsets)
-        if (count := split.count_within(offsets, size_left)) < len(offsets):
+
+        count = split.count_within(offsets, size_left)
+        if count < len(offsets):
             if not count and (into.found or not into.needs_one):
                 into.is_full = True
                 return 0
             offsets = offsets[: max(1, count)]
 
-        stored = self.chunk.data[position : position + size] if len(offsets) == header.record_count else b""
-        is_checked = header.base_offset in self._sound
-        split.sound_count = header.record_count if is_checked else self._sound_counts.get(header.base_offset, 0)
+        is_whole_batch = len(offsets) == header.record_count
+        stored = self.chunk.data[position : position + size] if is_whole_batch else b""
+        if header.base_offset in self._sound:
+            split.sound_count = header.record_count
+        else:
+            split.sound_count = self._sound_counts.get(header.base_offset, 0)
         part = split.part(offsets, stored)
         self._sound_counts[header.base_offset] = split.sound_count
+
         if part.offsets:
             part_size = HEADER_SIZE + len(split.body) if part.batch is stored else len(part.batch)
             into.add(part.batch, part.offsets, part_size)
@@ -266,6 +296,7 @@ class Window:
                 into.transactional.append(Range(header.base_offset, header.next_offset))
             elif part.batch is stored and header.record_count > header.last_offset_delta:
                 self._sound[header.base_offset] = _SoundBatch(position, position + size, header.record_count, part_size)
+
         if len(part.offsets) < len(offsets):
             absent = {*offsets}.difference(part.offsets)
             into.missing += sorted(absent)

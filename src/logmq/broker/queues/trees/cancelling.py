@@ -35,8 +35,10 @@ class Cancelling:
         """Cancel those of the members at these ascending offsets that are unfinished, and not cancelled already."""
         jobs = queue.state.partitions[index]
         unfinished = [offset for offset in jobs.members.get_many(offsets).offsets if offset not in jobs.failed]
-        known = set(jobs.cancellations.get_many(sorted(jobs.running.keys() & unfinished)).offsets)
-        if new := [offset for offset in unfinished if offset not in known]:
+        running = sorted(jobs.running.keys() & unfinished)
+        already_cancelled = set(jobs.cancellations.get_many(running).offsets)
+        new = [offset for offset in unfinished if offset not in already_cancelled]
+        if new:
             queue.outcomes.cancel(index, new)
             queue.wake()
             self._tell_workers()
@@ -57,7 +59,8 @@ class Cancelling:
 
         for index, jobs in list(queue.state.partitions.items()):
             for offsets in jobs.members.steps_with(numbers, JOBS_PER_STEP):
-                if queue.closed is not None or not any(root in parts and parts[root].unfinished for root in roots):
+                has_unfinished = any(root in parts and parts[root].unfinished for root in roots)
+                if queue.closed is not None or not has_unfinished:
                     return
                 self.cancel(queue, index, offsets)
                 await asyncio.sleep(0)

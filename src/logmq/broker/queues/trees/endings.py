@@ -91,7 +91,8 @@ class Endings:
 
     def note(self, root: str) -> None:
         """Note that the members of a tree have changed."""
-        if (quiet := self._quiet.pop(root, None)) is not None and quiet.outbox_check is not None:
+        quiet = self._quiet.pop(root, None)
+        if quiet is not None and quiet.outbox_check is not None:
             quiet.outbox_check.is_withdrawn = True
 
         parts = self._ledger.parts_of(root).values()
@@ -102,7 +103,8 @@ class Endings:
         if not parts:
             return
 
-        quiet = self._quiet[root] = _Quiet()
+        quiet = _Quiet()
+        self._quiet[root] = quiet
         if outboxes := self._outboxes_of(root):
             quiet.outbox_check = self._outbox_checks.ask(root, outboxes, partial(self.confirm, root))
         else:
@@ -145,7 +147,9 @@ class Endings:
         """Whether a tree may have members that no queue has read."""
         if root in self._unread.counts or self._unread.damage or self._unqueued.is_waiting(root):
             return True
-        return self.obstacle(root) is not None if root in self._quiet else bool(self._outboxes_of(root))
+        if root in self._quiet:
+            return self.obstacle(root) is not None
+        return bool(self._outboxes_of(root))
 
     def obstacle(self, root: str) -> str | None:
         """In words, what keeps a tree without unfinished members from ending, if anything."""
@@ -153,18 +157,21 @@ class Endings:
             return None
         if root in self._unread.counts:
             return "members that their queue has not read yet"
-        if root in self._quiet and self._unqueued.is_waiting(root):
+        if root not in self._quiet:
+            return None
+        if self._unqueued.is_waiting(root):
             return "members in a topic that has no queue"
-        if root in self._quiet and self._unread.damage:
+        if self._unread.damage:
             return f"messages that cannot be read, and may be members: {self._unread.damage}"
-        return self._quiet[root].obstacle if root in self._quiet else None
+        return self._quiet[root].obstacle
 
     # -- checking ------------------------------------------------------------------------------------------------------
 
     async def _run(self) -> None:
         """Check the trees that are due, or at least search the unread messages once."""
         while True:
-            roots = self._in_check = list(islice(self._due, _TREES_PER_STEP))
+            roots = list(islice(self._due, _TREES_PER_STEP))
+            self._in_check = roots
             for root in roots:
                 del self._due[root]
             try:
@@ -179,12 +186,18 @@ class Endings:
 
     async def check(self, roots: list[str]) -> None:
         """Search the unread messages, and end those of these trees that nothing holds open. Raises: LogMQError."""
-        if not (queues := self._queues()):
+        queues = self._queues()
+        if not queues:
             self._held |= dict.fromkeys(roots)
             return
-        inactive = [root for root in roots if root not in self._active]
-        periods = {root: self._quiet.get(root) for root in inactive}  # None for a tree that has ended before
-        periods = {root: quiet for root, quiet in periods.items() if quiet is None or quiet.obstacle is None}
+
+        periods = {}  # the quiet periods of the trees that have passed steps 1 and 2
+        for root in roots:
+            quiet = self._quiet.get(root)  # None for a tree that has ended before
+            may_be_in_outbox = quiet is not None and quiet.obstacle is not None
+            if root not in self._active and not may_be_in_outbox:
+                periods[root] = quiet
+
         await self._unqueued.search(queues)
         self._mark_lost_members()
         await self._unread.search(queues)
@@ -222,6 +235,7 @@ class Endings:
         return has_outbox and self._ledger.is_older_than_loss(root)
 
     def _end(self, roots: list[str]) -> None:
+        """Store the ends of trees that have passed a check, and announce them."""
         for root in roots:
             if self._may_have_lost_rows(root):
                 self._ledger.mark_incomplete(root)

@@ -44,7 +44,9 @@ class Ledger:
     def ended_ms(self, root: str) -> int | None:
         """When a tree was last found to have ended; None if its members have changed since, or it is unknown."""
         times_ms = [part.ended_ms for part in self.parts_of(root).values()]
-        return None if None in times_ms else max(filter(None, times_ms), default=None)
+        if None in times_ms:
+            return None
+        return max(filter(None, times_ms), default=None)
 
     def outcome_of(self, root: str) -> TreeOutcome:
         """How a tree has ended, given that it has."""
@@ -53,11 +55,9 @@ class Ledger:
         if self.may_lack_members(root):
             return "failed"
         parts = self.parts_of(root).values()
-        return (
-            "failed"
-            if any(part.failed or part.discarded or part.cancelled or part.expired for part in parts)
-            else "done"
-        )
+        if any(part.failed or part.discarded or part.cancelled or part.expired for part in parts):
+            return "failed"
+        return "done"
 
     def counts_of(self, root: str, unread_count: int) -> TreeCounts:
         """A tree's members by state. Only the running jobs of its queues are looked at; all else is counters."""
@@ -89,7 +89,8 @@ class Ledger:
 
     def mark_incomplete(self, root: str) -> None:
         """Store that a known tree may lack members."""
-        self.change(next(iter(self.parts_of(root))), root, may_lack_members=True)
+        queue = next(iter(self.parts_of(root)))
+        self.change(queue, root, may_lack_members=True)
 
     def add_cancelled(self, queue: Queue, counts: Mapping[str, int]) -> None:
         """Count members as cancelled that a queue will never read. `counts` has their numbers by root."""
@@ -113,13 +114,18 @@ def _part_in(queue: Queue, root: str) -> TreePart:
 
 
 def _is_older_than_loss(queue: Queue, part: TreePart) -> bool:
-    logs, first = queue.context.logs, part.first_member
-    if first is None or (topic := logs.topics.by_name.get(queue.state.topic)) is None:
+    """Whether the first member of this part of a tree was stored before the broker may have last lost data."""
+    logs = queue.context.logs
+    first = part.first_member
+    topic = logs.topics.by_name.get(queue.state.topic)
+    if first is None or topic is None:
         return False
-    return logs.epochs.is_before_loss(logs.epochs.epoch_of(first.offset + 1, topic, first.partition))
+    epoch = logs.epochs.epoch_of(first.offset + 1, topic, first.partition)
+    return logs.epochs.is_before_loss(epoch)
 
 
 def _store(queue: Queue, parts: list[TreePart]) -> None:
+    """Store parts of trees in a queue's state, in rows of a limited size."""
     for start in range(0, len(parts), _PARTS_PER_ROW):
         queue.apply(TreesSet(queue.state.number, parts[start : start + _PARTS_PER_ROW]))
 
@@ -145,5 +151,8 @@ def _joined(own: TreePart, deleted: TreePart, unread_count: int, ends: list[Part
 
 def _running_count(queue: Queue, part: TreePart) -> int:
     """How many of the jobs that workers hold in a queue belong to this part of a tree."""
-    partitions = queue.state.partitions.values()
-    return sum([jobs.members.get_many(sorted(jobs.running)).values.count(part.number) for jobs in partitions])
+    count = 0
+    for jobs in queue.state.partitions.values():
+        running_members = jobs.members.get_many(sorted(jobs.running))
+        count += running_members.values.count(part.number)
+    return count

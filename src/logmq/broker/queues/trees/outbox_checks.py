@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from heapq import heappop, heappush
+from typing import NamedTuple
 
 from msgspec import Struct
 
@@ -33,13 +34,21 @@ class OutboxCheck(Struct, eq=False):
     is_withdrawn: bool = False
 
 
+class _Due(NamedTuple):
+    """When a question is asked next. The ticket orders questions with the same time."""
+
+    time_s: float
+    ticket: int
+    check: OutboxCheck
+
+
 class OutboxChecks:
     """The open questions about the outboxes of one group. Not thread-safe."""
 
     def __init__(self, group: str, context: QueueContext) -> None:
         self._group = group
         self._context = context
-        self._due: list[tuple[float, int, OutboxCheck]] = []
+        self._due: list[_Due] = []
         """A heap, by the time at which each is asked next."""
         self._has_news = asyncio.Event()
         problems = context.logs.store.metrics.problems
@@ -62,13 +71,15 @@ class OutboxChecks:
         self._due.clear()
 
     def _repeat(self, check: OutboxCheck, due_s: float) -> None:
-        heappush(self._due, (due_s, check.question.ticket, check))
+        """Have a question asked at this time."""
+        heappush(self._due, _Due(due_s, check.question.ticket, check))
 
     async def _run(self) -> None:
         """Ask the questions that are due, until none is left."""
         while self._due:
             self._has_news.clear()
-            if (pause_s := self._due[0][0] - self._context.clock.monotonic()) > 0:
+            pause_s = self._due[0].time_s - self._context.clock.monotonic()
+            if pause_s > 0:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(pause_s):
                         await self._has_news.wait()
@@ -79,11 +90,12 @@ class OutboxChecks:
         """Remove and return the next questions. Those that are nearly due go along, so that calls stay few."""
         until_s = self._context.clock.monotonic() + _PAUSE_MIN_S / 2
         checks: list[OutboxCheck] = []
-        while self._due and self._due[0][0] <= until_s and len(checks) < _QUESTIONS_AT_ONCE:
-            checks.append(heappop(self._due)[-1])
+        while self._due and self._due[0].time_s <= until_s and len(checks) < _QUESTIONS_AT_ONCE:
+            checks.append(heappop(self._due).check)
         return [check for check in checks if not check.is_withdrawn]
 
     async def _ask(self, checks: list[OutboxCheck]) -> None:
+        """Ask these questions once. Repeat those that meet an obstacle, and call `on_clear` for the others."""
         if not checks:
             return
         try:
@@ -98,8 +110,8 @@ class OutboxChecks:
         for check, obstacle in zip(checks, obstacles, strict=True):
             check.obstacle = obstacle
             if obstacle is not None:
-                self._repeat(
-                    check, now_s + min(max((now_s - check.asked_s) * _PAUSE_SHARE, _PAUSE_MIN_S), _PAUSE_MAX_S)
-                )
+                age_s = now_s - check.asked_s
+                pause_s = min(max(age_s * _PAUSE_SHARE, _PAUSE_MIN_S), _PAUSE_MAX_S)
+                self._repeat(check, now_s + pause_s)
             elif not check.is_withdrawn:
                 check.on_clear()

@@ -87,6 +87,7 @@ class Trees:
             self.follow(queue)
             parts = queue.state.trees.by_root.values()
             self._unqueued.skip({end for part in parts for end in part.inherited_ends})
+
         self.since_ms = 0
         for root in dict.fromkeys([root for queue in queues for root in queue.state.trees.by_root]):
             if (ended_ms := self.ledger.ended_ms(root)) is not None:
@@ -107,18 +108,23 @@ class Trees:
         queue.owner.after(MessagesRead, partial(self._cancel_arrivals, queue))
 
     def _note_news(self, queue: Queue, change: object) -> None:
-        """OutboxCheck at the trees whose members a change has moved."""
+        """Tell `endings` of the trees whose members a change has moved."""
         trees = queue.state.trees
-        if not (news := trees.news):
+        news = trees.news
+        if not news:
             return
         trees.news = {}
+
         if isinstance(change, MessagesRead) and (end := queue.unread_ends.get(change.partition)):
-            self.endings.doubt_outboxes([root for root, new in change.new_members.items() if new and new[0] < end])
+            # Members that were unread when the queue was loaded may have run before, without a trace.
+            older = [root for root, offsets in change.new_members.items() if offsets and offsets[0] < end]
+            self.endings.doubt_outboxes(older)
 
         for root, were_retried in news.items():
             self._note_changed(root, may_have_grown=were_retried)
 
     def _note_changed(self, root: str, *, may_have_grown: bool = False) -> None:
+        """Note that a tree's members have changed. If a cancelled tree may have more members, cancel those too."""
         self.endings.note(root)
         if may_have_grown and self.ledger.is_cancelled(root):
             self._cancelling.sweep(self.ledger.parts_of(root))
@@ -220,22 +226,27 @@ class Trees:
         return await self._report_now(root)
 
     async def _report_now(self, root: str) -> TreeReport:
-        if not await self._is_known(root) and (obstacle := await self._wait_for_arrival(root)) is not None:
-            return TreeReport(root, TreeCounts(), is_exact=False, waits_for=obstacle)
+        """Check a tree, and describe it as it is now. Raises: as `report`."""
+        if not await self._is_known(root):
+            obstacle = await self._wait_for_arrival(root)
+            if obstacle is not None:
+                return TreeReport(root, TreeCounts(), is_exact=False, waits_for=obstacle)
 
         endings = self.endings
         ended_ms = endings.ended_ms(root)
-        if ended_ms is not None and not self.ledger.has_root(root) and self.ledger.outcome_of(root) == "done":
+        has_ended = ended_ms is not None
+        if has_ended and not self.ledger.has_root(root) and self.ledger.outcome_of(root) == "done":
             raise UnknownJob(f"group {self._group} has no tree {root}: some jobs name it, but it is not a known root")
 
         queues = [*self.ledger.parts_of(root), *self._unread.queues_with(root)]
+        may_have_more = not has_ended and endings.may_have_more(root)
         return TreeReport(
             root,
             self.ledger.counts_of(root, self._unread.counts[root]),
-            is_exact=not (self.ledger.may_lack_members(root) or (ended_ms is None and endings.may_have_more(root))),
-            outcome=None if ended_ms is None else self.ledger.outcome_of(root),
+            is_exact=not (self.ledger.may_lack_members(root) or may_have_more),
+            outcome=self.ledger.outcome_of(root) if has_ended else None,
             is_cancelled=self.ledger.is_cancelled(root),
-            waits_for=None if ended_ms is not None else endings.obstacle(root),
+            waits_for=None if has_ended else endings.obstacle(root),
             ended_ms=ended_ms,
             topics=sorted({queue.state.topic for queue in queues}),
         )
@@ -278,7 +289,8 @@ class Trees:
             return report
 
         parts = self.ledger.parts_of(root)
-        queue = next(iter([*parts, *self._unread.queues_with(root), *self._queues()]))
+        candidates = [*parts, *self._unread.queues_with(root), *self._queues()]  # any of them can store the mark
+        queue = next(iter(candidates))
         self.follow(queue)
         self.ledger.change(queue, root, is_cancelled=True, ended_ms=None)
         if not parts:

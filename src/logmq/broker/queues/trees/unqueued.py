@@ -79,6 +79,7 @@ class UnqueuedMembers:
                 self.lost |= self._waiting.pop(topic_id).roots
 
     async def _search_topic(self, topic: TopicMetadata) -> None:
+        """Search the messages of a topic that have arrived since its last search."""
         logs = self._context.logs
         partitions = list(topic.partitions())
         await reveal_acknowledged(logs, partitions)

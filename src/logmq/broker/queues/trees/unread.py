@@ -63,13 +63,17 @@ class UnreadMembers:
         async with self._lock:
             for (queue, index), partition in partitions.items():
                 await self._search_partition(queue, index, logs.records.bounds(partition).high_watermark)
-            self.damage = max([one.damage for search in self._searches.values() for one in search.chunks], default="")
+            damages = [chunk.damage for search in self._searches.values() for chunk in search.chunks]
+            self.damage = max(damages, default="")  # any of them that is not empty
 
     async def count_before(self, queue: Queue, ends: Mapping[int, int]) -> Counter[str]:
         """The unread members of a queue before these offsets, by root. Call `search` first. Raises: LogMQError."""
         counts = Counter[str]()
         for index, end in ends.items():
-            for chunk in list(self._searches[queue, index].chunks) if (queue, index) in self._searches else ():
+            search = self._searches.get((queue, index))
+            if search is None:
+                continue
+            for chunk in list(search.chunks):
                 if chunk.span.end <= end:
                     counts += chunk.counts
                 elif chunk.span.start < end:
@@ -79,7 +83,9 @@ class UnreadMembers:
 
     def queues_with(self, root: str) -> list[Queue]:
         """The queues that have unread members of a tree."""
-        searches = self._searches.items() if root in self.counts else ()
+        if root not in self.counts:
+            return []
+        searches = self._searches.items()
         return [queue for (queue, _), search in searches if any(root in chunk.counts for chunk in search.chunks)]
 
     def ends_of(self, queue: Queue) -> list[PartitionEnd]:
@@ -87,15 +93,18 @@ class UnreadMembers:
         ends = []
         for index, jobs in queue.state.partitions.items():
             search = self._searches.get((queue, index))
-            searched = 0 if search is None else min([search.end, *[span.start for span in search.pending]])
+            searched = 0
+            if search is not None:
+                searched = min([search.end, *[span.start for span in search.pending]])
             ends.append(PartitionEnd(queue.state.topic_id, index, max(jobs.cursor, searched)))
         return ends
 
     def forget(self, queue: Queue) -> Counter[str]:
         """Stop counting the members in a queue that is being deleted, and return their numbers by root."""
         counts = Counter[str]()
-        for key in [key for key in self._searches if key[0] is queue]:
-            for chunk in self._searches.pop(key).chunks:
+        indexes = [index for one, index in self._searches if one is queue]
+        for index in indexes:
+            for chunk in self._searches.pop((queue, index)).chunks:
                 counts.update(self._uncounted(chunk).counts)
         return counts
 
@@ -112,11 +121,12 @@ class UnreadMembers:
             search.end = end
 
         while search.pending:
-            if (span := _first_unread(jobs, search.pending[0])) is None:
+            span = _first_unread(jobs, search.pending[0])
+            if span is None:
                 search.pending.popleft()
                 continue
             chunk = await _search_chunk(queue, index, span)
-            queue.topic()
+            queue.topic()  # it may have been replaced while it was read
             search.pending[0] = Range(chunk.span.end, search.pending[0].end)
             if chunk.counts or chunk.damage:
                 search.chunks.append(chunk)
@@ -153,15 +163,19 @@ class UnreadMembers:
 def _partitions_of(queue: Queue) -> list[TopicPartition]:
     """The partitions in which a queue may have members. A plain topic has no headers."""
     with suppress(UnknownTopic):  # the queue is about to be deleted, or its files are missing
-        if (topic := queue.topic()).format is not Format.PLAIN:
+        topic = queue.topic()
+        if topic.format is not Format.PLAIN:
             return list(topic.partitions())
     return []
 
 
 def _first_unread(jobs: PartitionState, span: Range) -> Range | None:
     """The first part of a range that the queue has not read, if any."""
-    parts = (Range(max(start, span.start), min(end, span.end)) for start, end in (*jobs.gaps, (jobs.cursor, NEVER)))
-    return next((part for part in parts if part.start < part.end), None)
+    for unread in [*jobs.gaps, Range(jobs.cursor, NEVER)]:
+        part = Range(max(unread.start, span.start), min(unread.end, span.end))
+        if part.start < part.end:
+            return part
+    return None
 
 
 async def _search_chunk(queue: Queue, index: int, span: Range) -> Chunk:

@@ -33,7 +33,7 @@ class Deduplication:
         self._window_ms = window_ms
 
     def is_duplicate(self, offset: int, dedup_id: bytes, arrived_ms: int) -> bool:
-        """Decide about the next message."""
+        """Whether the next message repeats an id within the window. Notes its original if so, and else its id."""
         self.last_ms = arrived_ms
         if not self._window_ms:
             return False
@@ -44,8 +44,12 @@ class Deduplication:
             return False
 
         is_late = arrived_ms < latest_ms
-        steps_ms = (-self._window_ms, 0, self._window_ms) if is_late else ()
-        for name in [dedup_id, *[self._name_at(dedup_id, arrived_ms + step_ms) for step_ms in steps_ms]]:
+        names = [dedup_id]
+        if is_late:  # the original may be in the message's own window, or in a neighboring window
+            for step_ms in (-self._window_ms, 0, self._window_ms):
+                names.append(self._name_at(dedup_id, arrived_ms + step_ms))
+
+        for name in names:
             first_ms = self._time_ms(name)
             if first_ms is not None and abs(arrived_ms - first_ms) < self._window_ms:
                 self.originals[offset] = self._job(name)
@@ -53,15 +57,17 @@ class Deduplication:
 
         if is_late:
             self._note(self._name_at(dedup_id, arrived_ms), arrived_ms, job)
-        else:
+        else:  # the job that has been the latest is kept under the name for its window
             self._note(self._name_at(dedup_id, latest_ms), latest_ms, self._job(dedup_id))
             self._note(dedup_id, arrived_ms, job)
         return False
 
     def is_duplicate_in_tree(self, offset: int, dedup_id: bytes, root: str) -> bool:
-        """Decide about the next message, which is a member of a tree."""
-        stored = self._of_trees.get(root)
-        original = self.tree_ids.get(root, {}).get(dedup_id) or (None if stored is None else stored.job_of(dedup_id))
+        """Whether the next message repeats an id within its tree. Notes its original if so, and else its id."""
+        original = self.tree_ids.get(root, {}).get(dedup_id)
+        if original is None and root in self._of_trees:
+            original = self._of_trees[root].job_of(dedup_id)
+
         if original is None:
             self.tree_ids.setdefault(root, {})[dedup_id] = JobId(self._partition, offset)
         else:
@@ -69,7 +75,10 @@ class Deduplication:
         return original is not None
 
     def _name_at(self, dedup_id: bytes, time_ms: int) -> bytes:
-        """Jobs with one id are at least a window apart, so each gets a name of its own."""
+        """The name of an id in the window that has this time.
+
+        Jobs with one id are at least a window apart, so each gets a name of its own.
+        """
         return blake2b(b"%d %b" % (time_ms // self._window_ms, dedup_id), digest_size=16).digest()
 
     def _time_ms(self, name: bytes) -> int | None:

@@ -69,7 +69,7 @@ class Intake:
         self._state = queue.state
         self._logs = queue.context.logs
         self._watch: _Watch | None = None
-        """The current wait for new messages, its partitions, and whether it counts uncommitted ones."""
+        """The current wait for new messages, if any."""
         self._arrived: set[int] = set()
         """The partitions that have had commits during that wait, whose messages have yet to be entered."""
         self._pause: asyncio.TimerHandle | None = None

@@ -59,7 +59,8 @@ test-slow: $(VENV)/.installed-extra
 	$(PYTEST) $(WATCHDOG) --part=extra -m "not alone" $(PYTEST_ARGS)
 
 # Worker processes depend most on the version of Python, so CI repeats their tests with the other version.
-PROCESS_TESTS := $(addprefix tests/integration/python/workers/,test_work_children.py test_work_processes.py test_troubled_children.py test_first_process.py)
+PROCESS_TESTS := $(addprefix tests/integration/python/workers/test_,\
+	start_methods.py work_processes.py work_children.py troubled_children.py first_process.py)
 test-processes: $(VENV)/.installed-dev
 	$(PYTEST) $(WATCHDOG) --dist worksteal --part=extra $(PROCESS_TESTS) $(PYTEST_ARGS)
 

@@ -54,7 +54,7 @@ def test_a_lost_machine_is_restored_with_messages_groups_settings_users_and_rule
         command = [sys.executable, "-m", "logmq"]
         assert "3d" in run([*command, "topic", "describe", "orders"], variables={"LOGMQ_SERVER": server})[1]
         assert "billing" in run([*command, "acl", "list"], variables={"LOGMQ_SERVER": server})[1]
-    code, output = run(serve_command(tmp_path / "data", "--backup", backup))
+    code, output = run(serve_command(tmp_path / "data", "--backup", backup, "--authentication=required"))
     assert (code, "another broker has taken it over" in output) == (1, True), output
 
 

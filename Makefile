@@ -110,8 +110,11 @@ test-sample:
 
 lint: lint-style lint-form lint-types lint-layers lint-names ## Style, form, types, layers and private names
 
+# ruff has one table of banned names, which pyproject.toml applies only to the simulated packages. This ban is for all of src.
 lint-style: $(VENV)/.installed-dev
 	$(BIN)/ruff check .
+	$(BIN)/ruff check src --isolated --target-version py314 --select TID251 --extend-exclude src/logmq/values/signatures.py \
+		--config 'lint.flake8-tidy-imports.banned-api."inspect.signature".msg = "Use logmq.values.signatures, which allows names under TYPE_CHECKING."'
 lint-form: $(VENV)/.installed-dev
 	$(BIN)/ruff format --check .
 lint-types: $(VENV)/.installed-dev

@@ -156,7 +156,7 @@ def test_python_without_venv(checkout: Checkout) -> None:
 @pytest.mark.parametrize("variables", [{"FAIL": "uv"}, {"PIP_SETTINGS": "global.index-url='https://mirror.example'"}])
 def test_pip_installs_if_uv_cannot(checkout: Checkout, variables: dict[str, str]) -> None:
     """uv is not even tried if pip has an index of its own, which uv would bypass."""
-    assert checkout.make("lint-style", variables=variables).returncode == 0
+    assert checkout.make("lint-form", variables=variables).returncode == 0
     *before, install, _ = checkout.calls()
     assert install.startswith("python -m pip install")
     assert install.endswith("--constraint requirements-dev.txt --editable .[dev]")

@@ -24,6 +24,7 @@ GUIDES = [
 STEPS = {guide: steps for guide in GUIDES if (steps := list(examples(str(guide.relative_to(ROOT)))))}
 WITH_OWN_TESTS = ("testing", "production")
 NAMED = [guide for guide in STEPS if guide.parent.name == "jobs" and guide.stem not in WITH_OWN_TESTS]
+UNNAMED_IN_CI = ("failures", "workers")
 END_OF_STEP = "-- end of step --"
 
 pytestmark = pytest.mark.slow
@@ -61,7 +62,10 @@ def test_the_examples_of_a_guide_work(guide: Path, tmp_path: Path) -> None:
     follow(STEPS[guide], tmp_path)
 
 
-@pytest.mark.parametrize("guide", NAMED, ids=lambda path: path.stem)
+@pytest.mark.parametrize(
+    "guide",
+    [pytest.param(one, id=one.stem, marks=[] if one.stem in UNNAMED_IN_CI else pytest.mark.release) for one in NAMED],
+)
 def test_they_also_work_without_an_application_name(guide: Path, tmp_path: Path) -> None:
     assert 'logmq.Client(application="shop")' in guide.read_text()
     steps = [(kind, without_a_name(code), shown and without_a_name(shown)) for kind, code, shown in STEPS[guide]]

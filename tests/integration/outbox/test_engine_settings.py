@@ -104,7 +104,7 @@ def pooled_tenant(logmq_own_broker, pgbouncer_url):
         yield Tenant(logmq_own_broker, pgbouncer_url, stack)
 
 
-@pytest.mark.parametrize("driver", DRIVERS)
+@pytest.mark.parametrize("driver", ["psycopg", pytest.param("psycopg_async", marks=pytest.mark.release), "asyncpg"])
 @pytest.mark.parametrize("setting", SETTINGS)
 def test_a_setting_applies_even_if_the_relay_has_already_connected(tenant, driver, setting):
     engine = tenant.start_relay(driver)
@@ -114,7 +114,7 @@ def test_a_setting_applies_even_if_the_relay_has_already_connected(tenant, drive
 
 
 @pytest.mark.needs("pgbouncer")
-@pytest.mark.parametrize("driver", ["psycopg", "asyncpg"])
+@pytest.mark.parametrize("driver", [pytest.param("psycopg", marks=pytest.mark.release), "asyncpg"])
 @pytest.mark.parametrize("setting", SETTINGS)
 def test_behind_pgbouncer(pooled_tenant, driver, setting):
     """With the engine that SQLAlchemy's manual recommends for it."""

@@ -74,7 +74,7 @@ async def _handle_despite_faults(simulation: Simulation) -> None:
 
 
 @pytest.mark.parametrize("broker_count", [1, pytest.param(3, marks=pytest.mark.slow)])
-@pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.slow) for seed in (1, 2)]])
+@pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.release) for seed in (1, 2)]])
 def test_each_group_sees_the_events_of_each_key_in_order(seed: int, broker_count: int, tmp_path: Path) -> None:
     """An event may be repeated after a crash, but only before the next one of its key."""
     simulate(_handle_despite_faults, Random(seed), tmp_path, broker_count=broker_count)

@@ -91,19 +91,29 @@ class Batches:
             ready = self._while_pacing(index, count) or ready
 
         jobs = self._state.partitions[index]
-        has_followers = jobs.blocked.count and self._chains.orders is not None
-        has_limits = jobs.batch_limits.count or jobs.conditional.count or jobs.bookmarks.size
+        has_followers = jobs.blocked.count > 0 and self._chains.orders is not None
+        has_limits = bool(jobs.batch_limits.count or jobs.conditional.count or jobs.bookmarks.size)
         if not (has_followers or has_limits or any(ready.values())):
-            return Batch(dict.fromkeys(ready, 1), {})
+            return Batch(attempts=dict.fromkeys(ready, 1), after={})
 
-        batch = Batch(attempts={}, after={})
         if jobs.conditional.get(next(iter(ready))):
-            return batch
+            return Batch(attempts={}, after={})
         if jobs.conditional.count:  # without the jobs that take turns, the offsets ascend, as the heap requires
             ready = {offset: tried for offset, tried in ready.items() if not jobs.conditional.get(offset)}
-        priority = jobs.priorities.priority_of(next(iter(ready)))
+        return self._choose_singly(index, ready, count, has_followers=has_followers, has_limits=has_limits)
 
-        # The heap has the candidates. Choosing a job makes the next job of its key a candidate, with `previous` set.
+    def _choose_singly(
+        self, index: int, ready: dict[int, int], count: int, *, has_followers: bool, has_limits: bool
+    ) -> Batch:
+        """Fill a batch job by job, with the lowest offset first, within the batch limit of each job.
+
+        Choosing a job makes the next job of its key a candidate too.
+        """
+        jobs = self._state.partitions[index]
+        priority = jobs.priorities.priority_of(next(iter(ready)))
+        batch = Batch(attempts={}, after={})
+
+        # Each candidate has its offset, its used attempts, and the chosen job that it follows, if any.
         heap: list[tuple[int, int, int | None]] = [(offset, tried, None) for offset, tried in ready.items()]
         lines: dict[int, Iterator[int]] = {}  # the followers of the last chosen job of each key
         while heap and len(batch.attempts) < count:
@@ -126,7 +136,8 @@ class Batches:
                 line = self._chains.next_in_line(index, offset, count) if previous is None else lines.pop(previous)
                 lines[offset] = line
                 follower = next(line, None)
-                if follower is not None and (used := jobs.blocked.attempts_of(follower)) is not None:
+                used = None if follower is None else jobs.blocked.attempts_of(follower)
+                if follower is not None and used is not None:
                     heappush(heap, (follower, used, offset))
         return batch
 

@@ -136,7 +136,8 @@ class Capacity:
         settings = self._queue.settings
         if self.rate is not None and self.rate.allowed(self._clock.monotonic()) <= 0:
             return f"its queue is at its rate limit ({settings.rate_max:g} per second)"
-        if problems := self.backpressure_problems():
+        problems = self.backpressure_problems()
+        if problems:
             return problems[0]
         if self._queue.batches.failures.pause_left_s():
             return "the calls of its handler keep failing, so the queue pauses between them"

@@ -69,7 +69,7 @@ async def read_lock(
     queue.outcomes.give_back(lock, unsent)  # their followers go with them
     if selection.is_full and not lock.keeps_attempts:
         queue.state.partitions[lock.partition].note_unsent(len(unsent))
-    if len(lock.attempts) < len(selection.found):
+    if len(lock.attempts) < len(selection.found):  # the selection has jobs that the lock has lost
         queue.outcomes.give_back(lock, list(lock.attempts))
         return Selection(0)
     return selection

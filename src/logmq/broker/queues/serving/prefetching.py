@@ -58,7 +58,10 @@ def _partitions_to_prefetch(served: ServedQueue) -> list[int]:
     if not any(jobs.priorities.count for jobs in in_turn.values()):
         return [index for index, jobs in in_turn.items() if jobs.ready.count or jobs.blocked.count]
 
-    priorities = {index: jobs.most_urgent()[0] for index, jobs in in_turn.items() if jobs.ready.count}
+    priorities: dict[int, int] = {}
+    for index, jobs in in_turn.items():
+        if jobs.ready.count:
+            priorities[index], _ = jobs.most_urgent()
     highest = max(priorities.values(), default=0)
     return [index for index, priority in priorities.items() if priority == highest]
 

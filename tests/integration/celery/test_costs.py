@@ -43,7 +43,7 @@ def patient_timers(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("logmq.api.reading.direct_watch._FALL_BACK_AFTER_S", WAIT_S / 2)
     monkeypatch.setattr("logmq.protocols.kafka.handlers.keys._TIME_MAX_S", 20)
     monkeypatch.setattr("logmq.broker.queues.storing.state_log.QUEUE_WRITE_DELAY_S", 20)
-    monkeypatch.setattr("logmq.broker.queues.records.results._GATHER_S", 20)
+    monkeypatch.setattr("logmq.broker.queues.records.result_mover._GATHER_S", 20)
 
 
 @pytest.fixture(scope="module")

@@ -18,7 +18,7 @@ from tests.unit.protocols.text_session import ManualTime
 
 from logmq.api.kafka.link import framed
 from logmq.broker.queues.operations.job_watcher import JobWatcher
-from logmq.broker.queues.records.results import Results
+from logmq.broker.queues.records.result_mover import ResultMover
 from logmq.limits import KIB, MIB, READ_SIZE, TRANSIT_PATIENCE_S
 from logmq.model import Format
 from logmq.records.batches import Compression
@@ -317,7 +317,7 @@ async def test_results_that_wait_for_the_disk_hold_up_no_other_outcome(http, sta
 
 async def test_few_jobs_start_until_large_results_are_moved(http, staged, monkeypatch):
     may_move = asyncio.Event()
-    move = Results._move
+    move = ResultMover._move
 
     async def held_move(results):
         await may_move.wait()
@@ -326,7 +326,7 @@ async def test_few_jobs_start_until_large_results_are_moved(http, staged, monkey
     async def taken_count(**options):
         return len((await http.client.post(f"{QUEUE}/take", params={"count": 100, **options})).json()["jobs"])
 
-    monkeypatch.setattr(Results, "_move", held_move)
+    monkeypatch.setattr(ResultMover, "_move", held_move)
     await send(staged, *[b"job"] * 51)
     worker = await Worker(staged.session()).start(1)
     await worker.ask(replace(worker.done(0), json=RESULT), limit=1)

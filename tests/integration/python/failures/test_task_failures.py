@@ -34,7 +34,7 @@ class Terminal(io.StringIO):
 @pytest.fixture(autouse=True)
 def _complete_counts(monkeypatch):
     """The broker counts the jobs that have just ended, however long it takes to store and read their records."""
-    monkeypatch.setattr("logmq.broker.queues.records.results._MOVE_WAIT_S", 60)
+    monkeypatch.setattr("logmq.broker.queues.records.result_mover._MOVE_WAIT_S", 60)
     monkeypatch.setattr(admin, "JOB_SEARCH_TIME_S", 60)
 
 

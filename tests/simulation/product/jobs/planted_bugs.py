@@ -35,7 +35,7 @@ from logmq.broker.queues.letters.erasure import LetterErasure
 from logmq.broker.queues.lookup.originals import Original
 from logmq.broker.queues.messages import arrivals
 from logmq.broker.queues.records.job_index import JobIndex
-from logmq.broker.queues.records.results import Results
+from logmq.broker.queues.records.result_mover import ResultMover
 from logmq.broker.queues.serving import served
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
@@ -305,7 +305,7 @@ def a_debounced_job_has_no_longest_wait(patch: Patch) -> None:
     patch.setattr("logmq.broker.queues.gate.jobs._latest_due_ms", lambda _first_due_ms, _conditions: NEVER)
 
 
-async def _append_slowly(self: Results, batches: Any, append: Any = Results._append) -> Any:
+async def _append_slowly(self: ResultMover, batches: Any, append: Any = ResultMover._append) -> Any:
     """As when another broker leads the topic of the results, and is slow."""
     await asyncio.sleep(1)
     return await append(self, batches)
@@ -315,18 +315,18 @@ async def _append_slowly(self: Results, batches: Any, append: Any = Results._app
     "answers_agree",
     enqueue(1, calls(script=("reject",))),
     operator=[Step(1.6, "cancel last")],
-    patches={"logmq.broker.queues.records.results.Results._append": _append_slowly},
+    patches={"logmq.broker.queues.records.result_mover.ResultMover._append": _append_slowly},
 )
 def the_newer_record_is_dropped_by_a_move(patch: Patch) -> None:
     """A move forgets the records that it has chosen by their keys, even if one was replaced meanwhile."""
-    oldest, forget = Results._oldest, Results._forget
+    oldest, forget = ResultMover._oldest, ResultMover._forget
 
-    def choose(self: Results) -> Any:
+    def choose(self: ResultMover) -> Any:
         self.chosen = oldest(self)
         return self.chosen
 
-    patch.setattr(Results, "_oldest", choose)
-    patch.setattr(Results, "_forget", lambda self, _moved, counts: forget(self, self.chosen, counts))
+    patch.setattr(ResultMover, "_oldest", choose)
+    patch.setattr(ResultMover, "_forget", lambda self, _moved, counts: forget(self, self.chosen, counts))
 
 
 @planted(

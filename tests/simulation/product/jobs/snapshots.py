@@ -77,7 +77,7 @@ def _fields_of(jobs: PartitionState) -> dict[str, object]:
     fields["bookmarks"] = jobs.bookmarks.by_offset
     fields["computed_headers"] = jobs.computed_headers.by_offset
     fields["zones"] = [at for one in jobs.zones for at in range(one.start, one.end)]  # loading may merge them
-    for name in ("dead", "revived"):
+    for name in ("buried", "revived"):
         fields[name] = {topic: _entries(letters) for topic, letters in fields[name].items() if letters.count}
     fields["running"] = {
         offset: asdict(lock) | {"attempts": dict(lock.attempts), "expires_s": None, "late_starts_ms": None}

@@ -9,7 +9,7 @@ from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_e
 
 from logmq.api.jobs.reasons import reason_text
 from logmq.broker.queue_topics import results_topic
-from logmq.broker.queues.records import activity, failed_jobs, results
+from logmq.broker.queues.records import activity, failed_jobs, result_mover
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.errors import InvalidJobRequest, Unavailable
 from logmq.wire.failure_causes import cause_of, summary_of
@@ -177,7 +177,7 @@ async def test_a_move_that_is_repeated_counts_once(rig: SingleRig, monkeypatch: 
     """First the queue repeats it after a crash, and then both copies are in the topic."""
     await set_up(rig)
     with monkeypatch.context() as patch:
-        patch.setattr(results.Results, "_forget", lambda *_: (_ for _ in ()).throw(Unavailable("a crash")))
+        patch.setattr(result_mover.ResultMover, "_forget", lambda *_: (_ for _ in ()).throw(Unavailable("a crash")))
         await run(rig, 3, KEY_ERROR)
         await asyncio.sleep(0.5)
         await rig.restart(crash=True)

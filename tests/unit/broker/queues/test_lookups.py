@@ -13,6 +13,7 @@ from tests.unit.broker.queues.rig import DEAD, GROUP, TOPIC, Job, Rig, on_both_e
 
 from logmq.broker.queues.records import job_index
 from logmq.broker.queues.records.results import Results
+from logmq.broker.queues.records.results_topic import ResultsTopic
 from logmq.broker.queues.records.uuids import Uuids
 from logmq.errors import NotCoordinator
 from logmq.wire.job_records import new_uuid
@@ -242,7 +243,7 @@ async def test_a_failure_does_not_outlast_the_success_after_it(rig: Rig, monkeyp
     async def expiring(*arguments: Any) -> AsyncIterator[Any]:
         async for messages in messages_of(*arguments):
             yield messages
-            monkeypatch.setattr(Results, "expired_ms", lambda _: rig.clock.now_ms())
+            monkeypatch.setattr(ResultsTopic, "expired_ms", lambda _: rig.clock.now_ms())
 
     monkeypatch.setattr(job_index.JobIndex, "messages_of", expiring)
     assert (await rig.broker.queues.job(GROUP, TOPIC, FIRST)).ended.outcome == "done"

@@ -21,7 +21,8 @@ from tests.unit.broker.queues.rig import (
 from logmq.broker.producing.contents import Content
 from logmq.broker.queue_topics import results_topic
 from logmq.broker.queues.lookup.parents import find_parents
-from logmq.broker.queues.records import activity, job_index, results
+from logmq.broker.queues.records import activity, job_index
+from logmq.broker.queues.records import results_topic as topic_module
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.values import RESULTS_LOG, Block
 from logmq.broker.queues.tools import changing
@@ -180,8 +181,8 @@ async def test_a_lookup_after_a_restart_reads_little_of_a_long_history(
         await rig.ack(*await rig.take(10), json=b"1")
         await asyncio.sleep(0.5)
 
-    keys_of = Mock(wraps=results.keys_of)
-    monkeypatch.setattr(results, "keys_of", keys_of)
+    keys_of = Mock(wraps=topic_module.keys_of)
+    monkeypatch.setattr(topic_module, "keys_of", keys_of)
     await rig.restart()
     assert (await find(rig, uuids[17])).result == b"1"
     assert 0 < keys_of.call_count < 20
@@ -308,10 +309,10 @@ async def test_other_messages_in_a_queue_of_tasks_get_no_records(rig: Rig, monke
 
 @on_one_broker
 async def test_records_that_cannot_be_stored_do_not_stop_the_queue(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in ("records.results", "core.capacity"):
+    for module in ("records.result_mover", "core.capacity"):
         monkeypatch.setattr(f"logmq.broker.queues.{module}.JOB_RESULTS_UNMOVED_SIZE", 2_000)
     await set_up(rig)
-    monkeypatch.setattr(results.Results, "_open_topic", lambda _: rig.broker.topics.find("missing"))
+    monkeypatch.setattr(topic_module.ResultsTopic, "open", lambda _: rig.broker.topics.find("missing"))
     for _ in range(10):
         await enqueue(rig, 8)
         await rig.ack(*await rig.take(8))
@@ -468,10 +469,10 @@ async def test_a_move_takes_small_steps_unless_it_is_large(
 ) -> None:
     await set_up(rig)
     await enqueue(rig, count)
-    mover = served_queue(rig).results
-    read = Mock(wraps=mover._messages)  # each read ends a turn of the loop
-    monkeypatch.setattr(mover, "_messages", read)
-    async with mover._moving:
+    mover = served_queue(rig).results._mover
+    read = Mock(wraps=mover._messages.read)  # each read ends a turn of the loop
+    monkeypatch.setattr(mover._messages, "read", read)
+    async with mover.lock:
         for _ in range(count // 600):
             await rig.ack(*await rig.take(600))
 

@@ -107,7 +107,7 @@ async def test_both_records_of_a_task_share_one_decoding(rig: Rig, monkeypatch: 
     decoded = []
     decode = Enqueued.of
     monkeypatch.setattr(Enqueued, "of", lambda message: decoded.append(message.offset) or decode(message))
-    monkeypatch.setattr("logmq.broker.queues.records.results._UNREPORTED_COUNT_MAX", 2)
+    monkeypatch.setattr("logmq.broker.queues.records.job_messages._UNREPORTED_COUNT_MAX", 2)
     jobs = await take_tasks(rig, 1, 2, 3)
     await rig.ack(*jobs)
     await asyncio.sleep(2)

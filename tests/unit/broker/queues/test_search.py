@@ -18,7 +18,7 @@ from tests.unit.broker.queues.rig import (
 
 from logmq.broker.queues.intake import chunks
 from logmq.broker.queues.operations import search
-from logmq.broker.queues.records import activity, results
+from logmq.broker.queues.records import activity, result_mover
 from logmq.broker.queues.tools import search_logs, search_records
 from logmq.broker.queues.tools.arguments import arguments_of, shown
 from logmq.broker.queues.tools.selection import JobSelection
@@ -201,14 +201,14 @@ async def test_the_first_records_of_a_queue_are_found_once_during_their_move(
     rig: Rig, monkeypatch: pytest.MonkeyPatch, is_appended: bool
 ) -> None:
     """Before the append there is no results topic. After it, they are both in the topic and in the queue."""
-    append = results.Results._append
+    append = result_mover.ResultMover._append
 
     async def stalling(*arguments: object) -> None:
         if is_appended:
             await append(*arguments)
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(results.Results, "_append", stalling)
+    monkeypatch.setattr(result_mover.ResultMover, "_append", stalling)
     await set_up(rig)
     await enqueue(rig, 1, 2)
     await rig.ack(*await rig.take(2))

@@ -18,6 +18,7 @@ from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.letters.dead_letters import DeadLetters
 from logmq.broker.queues.records.activity import MINUTE_MS, Activity
 from logmq.broker.queues.records.failed_jobs import FailedJobs
+from logmq.broker.queues.records.results_topic import ResultsTopic
 from logmq.broker.queues.state.summary import Coverage, SummaryUpdate
 from logmq.broker.queues.state.values import JobResult, Place, Range
 from logmq.broker.queues.storing.stored_ends import StoredEnd, jobs_of, stored_end_of
@@ -41,13 +42,16 @@ type _Step = tuple[list[StoredEnd], int]
 class Summaries:
     """What the records of one queue add up to. Not thread-safe. Its coroutines raise Unavailable."""
 
-    def __init__(self, queue: Queue, dead_letters: DeadLetters, topic: str, next_move: list[JobResult]) -> None:
-        """`next_move` may be in the topic already, if a crash has interrupted it."""
+    def __init__(
+        self, queue: Queue, dead_letters: DeadLetters, topic: ResultsTopic, next_move: list[JobResult]
+    ) -> None:
+        """`next_move` has the results of the queue's next move, which a crash may have left in the topic already."""
         self.activity = Activity(queue)
         self.failed = FailedJobs(queue, dead_letters)
         self._queue = queue
         self._logs = queue.context.logs
-        self._partition = TopicPartition(topic, 0)
+        self._topic = topic
+        self._partition = TopicPartition(topic.name, 0)
         self._end: int | None = None
         self._summary = queue.state.summary
         self._failures_end = 0
@@ -90,7 +94,8 @@ class Summaries:
         """Count the batches of a move, which has `stored` some offsets. The caller must apply the result at once."""
         cells = []
         async for batch in in_turns(moved, 2):
-            cells += self.activity.cells_of(batch, self.failed.add(batch))
+            chain_ids = self.failed.add(batch)
+            cells += self.activity.cells_of(batch, chain_ids)
 
         coverage = None
         if stored is not None:  # a gap beyond these offsets was in a topic that has been deleted
@@ -109,7 +114,7 @@ class Summaries:
 
     def expired_ms(self) -> int:
         """The time up to which records have expired."""
-        return self._queue.context.clock.now_ms() - self._queue.settings.result_retention_ms
+        return self._topic.expired_ms()
 
     # -- earlier records -----------------------------------------------------------------------------------------------
 
@@ -138,8 +143,10 @@ class Summaries:
             self._seen = []
 
     async def _count_gaps(self, deadline_s: float) -> None:
+        """Count the records in the gaps, until none is left or a monotonic time has come."""
         for gap in self._summary.coverage.gaps:
-            async with aclosing(self._read(gap, b"", max(self.activity.start_ms(), self.expired_ms()))) as steps:
+            start_ms = max(self.activity.start_ms(), self.expired_ms())
+            async with aclosing(self._read(gap, marker=b"", start_ms=start_ms)) as steps:
                 async for ends, offset in steps:
                     self._count_earlier(ends, offset)
                     if self._queue.context.clock.monotonic() >= deadline_s or not self.is_counting:
@@ -158,13 +165,15 @@ class Summaries:
         if len(newer) > _REPEAT_DISTANCE:
             self._seen = [newer, set()]
 
-        cells = self.activity.add_earlier(self.activity.cells_of(new, self.failed.add(new, are_earlier=True)))
+        chain_ids = self.failed.add(new, are_earlier=True)
+        cells = self.activity.add_earlier(self.activity.cells_of(new, chain_ids))
+
         coverage = self._summary.coverage
         gaps = [Range(max(gap.start, offset), gap.end) for gap in coverage.gaps if gap.end > offset]
         self._queue.update_summary(SummaryUpdate(cells=cells, coverage=replace(coverage, gaps=tuple(gaps))))
 
     async def _read(self, offsets: Range, marker: bytes, start_ms: int) -> AsyncGenerator[_Step]:
-        """The records with these bytes after a time. Those that are deleted or damaged are left out."""
+        """Yield the records after `start_ms` that contain the bytes `marker`, except deleted and damaged ones."""
         offset, end = offsets
         if offset >= end:
             return
@@ -203,7 +212,8 @@ def _steps_in(data: bytes, offsets: Range, marker: bytes) -> Iterator[_Step]:
         if len(ends) >= _RECORDS_PER_TURN:
             yield ends, reached
             ends = []
-        ends += filter(None, map(stored_end_of, messages_with(marker, header, data[position : position + header.size])))
+        messages = messages_with(marker, header, data[position : position + header.size])
+        ends += filter(None, map(stored_end_of, messages))
         reached = header.next_offset
     if reached > offsets.start:
         yield ends, reached
@@ -220,7 +230,8 @@ def messages_with(marker: bytes, header: BatchHeader, batch: bytes) -> list[Batc
     with suppress(MalformedRecord):
         starts = record_positions(body, header.record_count)
         while 0 <= found_at < starts[-1]:
-            message, end = decode_record(body, starts[bisect_right(starts, found_at) - 1], header)
+            record_start = starts[bisect_right(starts, found_at) - 1]
+            message, end = decode_record(body, record_start, header)
             messages.append(message)
             found_at = body.find(marker, end)
     return messages
@@ -228,4 +239,5 @@ def messages_with(marker: bytes, header: BatchHeader, batch: bytes) -> list[Batc
 
 def _identity(id: Place, time_ms: int, key: bytes) -> int:
     """A hash that is equal for a record before its move and for each of its copies in the topic."""
-    return hash((id, time_ms, key.partition(b"@")[2]))
+    _, _, after_id = key.partition(b"@")  # jobs that were cancelled together share a key until the move
+    return hash((id, time_ms, after_id))

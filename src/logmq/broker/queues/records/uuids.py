@@ -9,7 +9,7 @@ from contextlib import suppress
 
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.letters.dead_letters import DeadLetters
-from logmq.broker.queues.records.dead_uuids import DeadUuids
+from logmq.broker.queues.records.buried_uuids import BuriedUuids
 from logmq.broker.queues.records.job_index import IndexedLog, JobIndex
 from logmq.broker.queues.records.results import Results
 from logmq.broker.queues.state.values import JobKeys
@@ -34,7 +34,7 @@ class Uuids:
     """The uuids of one queue. Not thread-safe."""
 
     def __init__(self, queue: Queue, results: Results, dead_letters: DeadLetters) -> None:
-        self.dead = DeadUuids(queue, dead_letters.lookup)
+        self.dead = BuriedUuids(queue, dead_letters.lookup)
         self._queue = queue
         self._results = results
         self._indexes: dict[int, JobIndex] = {}

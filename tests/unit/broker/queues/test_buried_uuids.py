@@ -6,7 +6,7 @@ import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_one_broker
 
 from logmq.broker.queues.letters.letter_lookup import LetterLookup
-from logmq.broker.queues.records import dead_uuids
+from logmq.broker.queues.records import buried_uuids
 from logmq.errors import UnknownJob
 from logmq.wire.jobs import JobId, Outcome
 
@@ -50,7 +50,7 @@ async def test_any_number_of_failed_jobs_is_found(rig: Rig, count: int) -> None:
 
 @on_one_broker
 async def test_many_letters_are_read_before_anybody_asks(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(dead_uuids, "_UNREAD_COUNT_MAX", 0)
+    monkeypatch.setattr(buried_uuids, "_UNREAD_COUNT_MAX", 0)
     await prepare(rig)
     await fail(rig, range(100))
     monkeypatch.delattr(LetterLookup, "read")

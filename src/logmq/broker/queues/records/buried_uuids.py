@@ -45,7 +45,7 @@ class _Index:
         return sum([jobs.count for jobs in self.latecomers.values()])
 
 
-class DeadUuids:
+class BuriedUuids:
     """The uuids of one queue's jobs with dead letters, at 32 bytes each. Not thread-safe."""
 
     def __init__(self, queue: Queue, letters: LetterLookup) -> None:

@@ -7,7 +7,7 @@ The topic may be led by another broker, or be missing or full, so a move has thr
     3. store `Buried`    their offsets in the dead-letter topic
 
 After a crash, whoever loads the queue repeats step 2, and the topic recognizes the batch if it has it already. Until
-step 3 the jobs are listed as dead, are never handed out, and keep retention from deleting their messages.
+step 3 the jobs are listed as failed, are never handed out, and keep retention from deleting their messages.
 """
 
 import asyncio
@@ -57,15 +57,17 @@ REASON_HEADER = HEADER_PREFIX + "message"
 _TIME_HEADER = HEADER_PREFIX + "timestamp"
 """Only a dead letter that is a copy of its message has it."""
 
+_PROBLEM = "dead letters"
 _QUOTA_PAUSE_S = 0.5
-"""How often a queue looks at the letters that wait for a quota."""
+"""How often a queue checks the letters that wait for a quota."""
 
 
 def original_of(letter: BatchRecord, offset: int) -> BatchRecord:
     """The message that a dead letter was made from."""
-    sent = [value for name, value in letter.headers if name == _TIME_HEADER and value and value.isdigit()]
-    headers = tuple([one for one in letter.headers if not one[0].startswith(HEADER_PREFIX)])
-    return replace(letter, offset=offset, timestamp_ms=int(sent[-1]) if sent else -1, headers=headers)
+    times = [value for name, value in letter.headers if name == _TIME_HEADER and value and value.isdigit()]
+    sent_ms = int(times[-1]) if times else -1
+    headers = tuple([(name, value) for name, value in letter.headers if not name.startswith(HEADER_PREFIX)])
+    return replace(letter, offset=offset, timestamp_ms=sent_ms, headers=headers)
 
 
 def reason_in(letter: BatchRecord) -> str:
@@ -129,9 +131,10 @@ class DeadLetters:
 
     async def wait(self) -> None:
         """Wait until the jobs that have failed so far are in the dead-letter topic, or an error or quota intervenes."""
-        if self._moving.is_running and "dead letters" not in self._queue.problems and self._queue.closed is None:
-            self._waiting.append(asyncio.get_running_loop().create_future())
-            await self._waiting[-1]
+        if self._moving.is_running and _PROBLEM not in self._queue.problems and self._queue.closed is None:
+            moved = asyncio.get_running_loop().create_future()
+            self._waiting.append(moved)
+            await moved
 
     def _has_work(self) -> bool:
         """Whether the queue is open, and has failed jobs to move or an interrupted move to finish."""
@@ -153,17 +156,18 @@ class DeadLetters:
                     is_throttled = await self._move_all()
             except LogMQError as error:
                 problem = f"dead letters stay in the queue until they can be stored in {self.topic_name()}: {error}"
-                self._queue.report_problem("dead letters", problem)
+                self._queue.report_problem(_PROBLEM, problem)
                 self._release(waiting + self._waiting)
                 await asyncio.sleep(DEAD_LETTER_RETRY_S)
             else:
-                self._queue.problems.pop("dead letters", None)
+                self._queue.problems.pop(_PROBLEM, None)
                 if is_throttled:
                     self._release(waiting)
                     await asyncio.sleep(_QUOTA_PAUSE_S)
             finally:
                 self._release(waiting)
-        self._queue.problems.pop("dead letters", None)
+
+        self._queue.problems.pop(_PROBLEM, None)
         self._release(self._waiting)
         self._waiting = []
         self._queue.outcomes.payers.clear()
@@ -179,33 +183,50 @@ class DeadLetters:
         if self._state.move is not None:
             await self._resume(self._state.move)
         self._queue.advance()
+
         await self.choose_name()
         if (name := self.topic_name()) is None:
             for (index, _), offsets in self._failed().items():
                 self._queue.outcomes.finish(index, offsets)
             self._queue.wake()
             return False
+
         target = await self._open_target(name)
         await store_ownership(self._queue, name)
+
         refusal = None
         is_throttled = False
         for (index, user), offsets in self._failed().items():
+            destination = Destination(name, target.id, index % target.partition_count)
             position = 0
-            while position < len(offsets) and not self._charge(user, 0):
+            while position < len(offsets) and not self._is_over_quota(user):
                 letters = await self._letters(index, offsets[position : position + DEAD_LETTERS_AT_ONCE])
                 position += len(letters)
-                refusals = {
-                    offset: self._unread(index, offset, letter) or _refusal(target, letter)
-                    for offset, letter in letters.items()
-                }
-                refusal = next(filter(None, refusals.values()), refusal)
-                if fitting := {offset: letters[offset] for offset, error in refusals.items() if error is None}:
-                    await self._move(index, fitting, Destination(name, target.id, index % target.partition_count))
+                fitting, first_refusal = self._fitting(index, letters, target)
+                refusal = first_refusal or refusal
+                if fitting:
+                    await self._move(index, fitting, destination)
                     self._charge(user, sum(map(size_of, fitting.values())))
-            is_throttled |= position < len(offsets)
+            if position < len(offsets):
+                is_throttled = True
+
         if refusal is not None:
             raise refusal
         return is_throttled
+
+    def _fitting(
+        self, index: int, letters: dict[int, BatchRecord], target: TopicMetadata
+    ) -> tuple[dict[int, BatchRecord], LogMQError | None]:
+        """The letters that can be moved to `target` now, and why the first of the others cannot."""
+        fitting = {}
+        first_refusal: LogMQError | None = None
+        for offset, letter in letters.items():
+            refusal = self._unread(index, offset, letter) or _refusal(target, letter)
+            if refusal is None:
+                fitting[offset] = letter
+            elif first_refusal is None:
+                first_refusal = refusal
+        return fitting, first_refusal
 
     def _failed(self) -> dict[tuple[int, str], list[int]]:
         """The offsets of the failed jobs, by their partition and the user who pays for their letters."""
@@ -213,7 +234,8 @@ class DeadLetters:
         payers = self._queue.outcomes.payers
         for index, jobs in self._state.partitions.items():
             for offset in sorted(jobs.failed):
-                failed.setdefault((index, payers.get(JobId(index, offset), "") if payers else ""), []).append(offset)
+                user = payers.get(JobId(index, offset), "") if payers else ""
+                failed.setdefault((index, user), []).append(offset)
         return failed
 
     def _charge(self, user: str, size: int) -> bool:
@@ -221,13 +243,19 @@ class DeadLetters:
         users = self._context.users()
         return bool(user and users is not None and users.charge_produce(user, size))
 
+    def _is_over_quota(self, user: str) -> bool:
+        """Whether a user's dead letters have to wait for that user's produce quota."""
+        return self._charge(user, 0)
+
     def _unread(self, index: int, offset: int, letter: BatchRecord) -> Damaged | None:
         """The error for a letter that lacks the copy of its message because the message is damaged; otherwise None.
 
         Such a job is not moved until its message can be read again.
         """
         damaged = self._damage.around(index, offset)
-        if damaged is None or not self._queue.settings.copies_dead_letters or _TIME_HEADER in dict(letter.headers):
+        if damaged is None or not self._queue.settings.copies_dead_letters:
+            return None
+        if _TIME_HEADER in dict(letter.headers):  # the letter has the copy
             return None
         return Damaged(str(TopicPartition(self._state.topic, index)), *damaged)
 
@@ -241,6 +269,7 @@ class DeadLetters:
         if name == source.name:
             raise InvalidSetting(DEAD_LETTER_TOPIC, "a topic cannot be its own dead-letter topic")
         self._check_rights(name)
+
         try:
             target = await topics.find(name)
         except UnknownTopic:
@@ -250,6 +279,7 @@ class DeadLetters:
             with suppress(TopicExists):
                 await topics.create(name, format=Format.BATCH, partition_count=1, overrides=settings)
             target = await topics.find(name)
+
         target = await topics.conversions.prepare_for_keys(name)
         if target.format is Format.PLAIN:
             raise ValuesOnly(name, "headers", "headers")
@@ -276,11 +306,14 @@ class DeadLetters:
 
         The letter also has a copy of the job's message, `record`, if that exists and the queue's settings ask for it.
         """
+        if not self._queue.settings.copies_dead_letters:
+            record = None
         facts = {"delivery.count": failure.attempts, "message": failure.reason}
-        record = record if self._queue.settings.copies_dead_letters else None
         if record is not None:
             facts["timestamp"] = record.timestamp_ms
-        added = (*job_headers(self._state, JobId(index, offset)), *[header(name, fact) for name, fact in facts.items()])
+        added = job_headers(self._state, JobId(index, offset))
+        added += tuple([header(name, fact) for name, fact in facts.items()])
+
         if record is None:
             return BatchRecord(0, 0, None, None, added)
         return BatchRecord(0, 0, record.key, record.value, original_of(record, offset).headers + added)
@@ -308,28 +341,17 @@ class DeadLetters:
     async def _append(self, move: Move, letters: list[BatchRecord]) -> None:
         """Once the move is durable, append its letters to their topic (step 2), and note their offsets (step 3)."""
         await self._queue.log.flush()
-        count = len(letters)
-        now_ms = self._queue.context.clock.now_ms()
-        keys, values, headers = zip(*[(one.key, one.value, one.headers) for one in letters], strict=True)
-        data = batch_of(
-            body=encode_fields(keys, values, headers, [0] * count, range(count)),
-            base_offset=0,
-            last_offset_delta=count - 1,
-            record_count=count,
-            base_timestamp_ms=now_ms,
-            max_timestamp_ms=now_ms,
-            producer=(move.producer_id, move.epoch, 0),
-        )
-        partition = TopicPartition(move.destination.topic, move.destination.partition)
-        producer = ProducerBatch(move.producer_id, move.epoch, 0, count)
-        append = Append(partition, data, (0,), (0,), count, now_ms, producer, is_outcome=True)
+        append = _append_of(move, letters, self._context.clock.now_ms())
         (place,) = all_stored(await self._logs.records.append([append]))
+
         failed = self._state.partitions[move.partition].failed
         attempts = [failed[offset].attempts for offset in move.offsets]
         jobs = Columns(move.offsets, range(place.first_offset, place.next_offset), attempts)
         self._queue.apply(Buried(self._state.number, move.partition, move.destination, jobs.pack()))
-        for offset in move.offsets if self._queue.outcomes.payers else ():
-            self._queue.outcomes.payers.pop(JobId(move.partition, offset), None)
+
+        if payers := self._queue.outcomes.payers:
+            for offset in move.offsets:
+                payers.pop(JobId(move.partition, offset), None)
         self._queue.wake()  # it hands out nothing while too many jobs have failed
 
     # -- reading -------------------------------------------------------------------------------------------------------
@@ -366,7 +388,8 @@ class DeadLetters:
         """
         while offsets and (messages := await self.messages(index, offsets)):
             yield messages
-            if offsets := offsets[len(messages) :]:
+            offsets = offsets[len(messages) :]
+            if offsets:
                 await asyncio.sleep(0)
 
     async def keys(self, index: int, offsets: list[int]) -> Keys:
@@ -394,11 +417,17 @@ class DeadLetters:
     def needed(self, *, with_failed: bool) -> dict[str, dict[int, int]]:
         """By topic and partition, the offset from which retention has to keep this queue's dead letters.
 
-        The letters of jobs that were sent back count, and with `with_failed` also those of jobs that are still dead.
+        The letters of jobs that were sent back count, and with `with_failed` also those of jobs that are still failed.
         """
         needed: dict[str, dict[int, int]] = {}
-        for jobs in self._state.partitions.values() if self._queue.may_hold else ():
-            for (topic, _, index), letters in [*jobs.revived.items(), *(jobs.buried.items() if with_failed else ())]:
+        if not self._queue.may_hold:
+            return needed
+
+        for jobs in self._state.partitions.values():
+            lists = list(jobs.revived.items())
+            if with_failed:
+                lists += jobs.buried.items()
+            for (topic, _, index), letters in lists:
                 if letters.count:
                     offsets = needed.setdefault(topic, {})
                     offsets[index] = min(offsets.get(index, NEVER), letters.lowest_value())
@@ -415,30 +444,64 @@ class DeadLetters:
                 await self._logs.topics.alter(name, overrides=settings)
 
     async def forget_deleted(self) -> None:
-        """Forget the dead jobs whose dead letters have been deleted. Raises: Unavailable."""
+        """Forget the failed jobs whose dead letters have been deleted. Raises: Unavailable."""
         partitions = self._state.partitions
-        in_use = {one for jobs in partitions.values() for one, dead in jobs.buried.items() if dead.count}
+        in_use = {one for jobs in partitions.values() for one, letters in jobs.buried.items() if letters.count}
         for destination in sorted([one for one in in_use if not one.is_lost]):
-            partition = TopicPartition(destination.topic, destination.partition)
-            start = NEVER
-            if (topic := await self.lookup.topic_of(destination)) is not None and topic.id == destination.topic_id:
-                await self._logs.refresh_bounds([partition])
-                start = self._logs.records.bounds(partition).log_start_offset
+            start = await self._start_of(destination)
             if start > self._starts.get(destination, 0):
                 await self.lookup.find_copies(destination)
                 for index in list(partitions):
                     await self._forget_before(index, destination, start)
                 self._starts[destination] = start
 
+    async def _start_of(self, destination: Destination) -> int:
+        """The offset at which a dead-letter partition begins now; NEVER if its topic has been deleted."""
+        topic = await self.lookup.topic_of(destination)
+        if topic is None or topic.id != destination.topic_id:
+            return NEVER
+        partition = TopicPartition(destination.topic, destination.partition)
+        await self._logs.refresh_bounds([partition])
+        return self._logs.records.bounds(partition).log_start_offset
+
     async def _forget_before(self, index: int, destination: Destination, start: int) -> None:
-        """Finish the dead jobs of a partition whose letters in `destination` were before the offset `start`."""
-        dead = self._state.partitions[index].buried[destination]
-        offset = 0
-        while some := list(islice(dead.entries(offset), JOBS_PER_STEP)):
-            if gone := [job for job, at, _ in some if at < start]:
+        """Finish the failed jobs of a partition whose letters in `destination` were before the offset `start`."""
+        buried = self._state.partitions[index].buried[destination]
+        next_offset = 0
+        while entries := list(islice(buried.entries(next_offset), JOBS_PER_STEP)):
+            gone = [offset for offset, letter_offset, _ in entries if letter_offset < start]
+            if gone:
                 self._queue.outcomes.finish(index, gone)
-            offset = some[-1][0] + 1
+            last_offset, _, _ = entries[-1]
+            next_offset = last_offset + 1
             await asyncio.sleep(0)
+
+
+def _append_of(move: Move, letters: list[BatchRecord], now_ms: int) -> Append:
+    """Encode the letters of a move as the first batch of the move's idempotent producer."""
+    count = len(letters)
+    keys = [letter.key for letter in letters]
+    values = [letter.value for letter in letters]
+    headers = [letter.headers for letter in letters]
+    data = batch_of(
+        body=encode_fields(keys, values, headers, [0] * count, range(count)),
+        base_offset=0,
+        last_offset_delta=count - 1,
+        record_count=count,
+        base_timestamp_ms=now_ms,
+        max_timestamp_ms=now_ms,
+        producer=(move.producer_id, move.epoch, 0),
+    )
+    return Append(
+        TopicPartition(move.destination.topic, move.destination.partition),
+        data,
+        starts=(0,),
+        offsets=(0,),
+        offset_count=count,
+        timestamp_ms=now_ms,
+        producer=ProducerBatch(move.producer_id, move.epoch, 0, count),
+        is_outcome=True,
+    )
 
 
 def _refusal(target: TopicMetadata, letter: BatchRecord) -> LogMQError | None:

@@ -63,7 +63,8 @@ class LetterErasure:
         self._buried_count = 0
         self._settled_count: int | None = None
         """The `_released_count` that the last complete round began with."""
-        self._began_s = self._pause_s = 0.0
+        self._began_s = 0.0
+        self._pause_s = 0.0
         """When the last round began, and how much later the next round may begin."""
         queue.owner.after(Buried, self._count_buried)
 
@@ -85,6 +86,7 @@ class LetterErasure:
         return self._destination() is None or self._released_count() == self._settled_count
 
     def _count_buried(self, change: Buried) -> None:
+        """Count the jobs that have just got a letter."""
         if not change.is_revived:
             self._buried_count += packed_count(change.jobs)
 
@@ -95,19 +97,23 @@ class LetterErasure:
 
     def _destination(self) -> Destination | None:
         """The queue's automatic topic, if its letters are for the queue alone, as far as this broker can tell."""
-        group, source = self._state.group, self._state.topic
+        group = self._state.group
+        source = self._state.topic
+        if not is_task_queue(group, source):
+            return None
         registry = self._context.registry
-        if not is_task_queue(group, source) or (entry := registry.of_group(group).get(source)) is None:
+        if (entry := registry.of_group(group).get(source)) is None:
             return None
 
         name = automatic_letter_topic(group, source, is_unique=entry.has_unique_name)
         topic = self._logs.topics.by_name.get(name)
-        if topic is None or may_delete(topic) or registry.of_topic(name) or registry.owners_of(name) != [group]:
+        if topic is None or may_delete(topic):
             return None
-        return Destination(name, topic.id, 0)
+        is_shared = bool(registry.of_topic(name)) or registry.owners_of(name) != [group]
+        return None if is_shared else Destination(name, topic.id, 0)
 
     async def _run(self) -> None:
-        """One round. After an error, a later round goes on."""
+        """Make one round through the partitions of the dead-letter topic. After an error, a later round goes on."""
         self._began_s = self._context.clock.monotonic()
         self._pause_s = _PAUSE_S
         released_count = self._released_count()
@@ -123,6 +129,7 @@ class LetterErasure:
             self._settled_count = released_count
 
     def _stored_loss_ms(self) -> int:
+        """When the queue may last have forgotten jobs, according to its entry; 0 if it never has."""
         entry = self._context.registry.of_group(self._state.group).get(self._state.topic)
         return 0 if entry is None else entry.forgot_ms
 
@@ -159,12 +166,14 @@ class LetterErasure:
         partition = TopicPartition(destination.topic, destination.partition)
         log_end = self._logs.records.bounds(partition).high_watermark
         lists = all_letter_lists(self._state)
-        candidate_count = log_end - start - sum([letters.count for place, letters in lists if place == destination])
+        needed_count = sum([letters.count for place, letters in lists if place == destination])
+        candidate_count = log_end - start - needed_count
 
         end = offset = start
         while candidate_count > 0 and offset < log_end:
             page = await self._read(partition, offset, log_end)
-            if erasable := [letter.offset for letter in page.records if self._can_go(letter)]:
+            erasable = [letter.offset for letter in page.records if self._can_go(letter)]
+            if erasable:
                 end = erasable[-1] + 1
             candidate_count -= len(erasable)
             offset = page.next_offset
@@ -172,6 +181,7 @@ class LetterErasure:
         return end
 
     async def _read(self, partition: TopicPartition, offset: int, end: int) -> RecordPage:
+        """Read some messages in `[offset, end)`, and lengthen the pause after this round for them."""
         page = await find_records(self._logs, partition, offset, min(DEAD_LETTERS_AT_ONCE, end - offset), READ_SIZE)
         if page.next_offset <= offset:
             raise Unavailable(f"{partition} ends before offset {end}")
@@ -197,7 +207,7 @@ class LetterErasure:
         """Whether a message needs a copy. A letter needs none if its job has a later letter in the same log."""
         id = self._known_job(letter)
         place = None if id is None else place_of(id, self._state)
-        has_successor = place is not None and place[0] == destination and place[1] > letter.offset
+        has_successor = place is not None and place.destination == destination and place.offset > letter.offset
         return not (has_successor or self._can_go(letter))
 
     def _may_trim(self, destination: Destination) -> bool:
@@ -218,7 +228,7 @@ class LetterErasure:
         self._pause_s += len(data) / _COPY_RATE
         latest_ms = max(letter.timestamp_ms for letter in letters)
         partition = TopicPartition(destination.topic, destination.partition)
-        append = Append(partition, data, (0,), (0,), len(letters), latest_ms)
+        append = Append(partition, data, starts=(0,), offsets=(0,), offset_count=len(letters), timestamp_ms=latest_ms)
         (copies,) = all_stored(await self._logs.records.append([append]))
 
         moved = defaultdict[int, dict[int, int]](dict)

@@ -9,6 +9,7 @@ letter is looked for again whenever the queue is loaded.
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
 from logmq.broker.consuming.reading import find_records
 from logmq.broker.queues.core.holds import may_delete
@@ -31,6 +32,13 @@ HEADER_PREFIX = "__dlq.errors."
 _LETTERS_AT_ONCE = 1_000
 
 
+class LetterPlace(NamedTuple):
+    """Where a dead letter is stored."""
+
+    destination: Destination
+    offset: int
+
+
 def header(name: str, fact: object) -> tuple[str, bytes]:
     """One of the headers that a dead letter gets."""
     return HEADER_PREFIX + name, str(fact).encode(errors="replace")
@@ -46,18 +54,23 @@ def job_of(letter: BatchRecord, state: QueueState) -> JobId | None:
     """The job that a message names in its headers; None if the message is not a dead letter of this queue."""
     facts = dict(letter.headers)
     try:
-        id = JobId(*[int(facts.get(HEADER_PREFIX + name) or b"") for name in ("partition", "offset")])
+        partition = int(facts.get(HEADER_PREFIX + "partition") or b"")
+        offset = int(facts.get(HEADER_PREFIX + "offset") or b"")
     except ValueError:
         return None
+    id = JobId(partition, offset)
     return id if set(letter.headers).issuperset(job_headers(state, id)) else None
 
 
-def place_of(id: JobId, state: QueueState) -> tuple[Destination, int] | None:
-    """The partition and the offset of the letter of a job that is dead or was sent back."""
+def place_of(id: JobId, state: QueueState) -> LetterPlace | None:
+    """Where the letter of a job is, if the job is buried or was sent back."""
     jobs = state.partitions.get(id.partition)
-    for destination, letters in () if jobs is None else letter_lists(jobs):
+    if jobs is None:
+        return None
+    for destination, letters in letter_lists(jobs):
         if (entry := letters.get(id.offset)) is not None:
-            return destination, entry[1]
+            _, letter_offset, _ = entry
+            return LetterPlace(destination, letter_offset)
     return None
 
 
@@ -78,17 +91,18 @@ class LetterLookup:
         return topic if destination.partition < topic.partition_count else None
 
     async def letter_of(self, id: JobId) -> BatchRecord | None:
-        """The dead letter of a job that is dead or was sent back; None if it has none, or that is deleted or lost."""
+        """The dead letter of a job that is buried or was sent back; None if it has none, or that is deleted or lost."""
         if (place := place_of(id, self._state)) is None:
             return None
-        destination, letter_offset = place
-        return (await self.read(id.partition, destination, {id.offset: letter_offset})).get(id.offset)
+        letters = await self.read(id.partition, place.destination, {id.offset: place.offset})
+        return letters.get(id.offset)
 
     async def letters_of_dead(self, index: int, offsets: list[int]) -> dict[int, BatchRecord]:
-        """The letters of those of these jobs that are dead, and whose letters can be read. The offsets must ascend."""
+        """The letters of those of these jobs that are buried, as far as they can be read. The offsets must ascend."""
         found: dict[int, BatchRecord] = {}
         for destination, letters in list(self._state.partitions[index].buried.items()):
-            if places := {offset: at for offset, at, _ in letters.get_many(offsets).entries()}:
+            places = {offset: letter_offset for offset, letter_offset, _ in letters.get_many(offsets).entries()}
+            if places:
                 found |= await self.read(index, destination, places)
         return found
 
@@ -102,17 +116,30 @@ class LetterLookup:
         for destination in sorted({one for one, _ in all_letter_lists(self._state)}):
             await self.find_copies(destination)
         for index, jobs in list(self._state.partitions.items()):
-            for destination, letters in letter_lists(jobs):
-                if not destination.is_lost and (doubtful := await self._doubtful(destination, letters)):
-                    jobs.relocate_letters(doubtful, destination, destination.lost())
-                    self._queue.log.rewrite()  # new letters may get these offsets
-            for destination, letters in letter_lists(jobs):
-                places = [(offset, at) for offset, at, _ in letters.entries()] if destination.is_lost else []
-                for start in range(0, len(places), _LETTERS_AT_ONCE):
-                    if await self.read(index, destination, dict(places[start : start + _LETTERS_AT_ONCE])):
-                        self._queue.log.rewrite()
-                    await asyncio.sleep(0)
+            await self._mark_doubtful(jobs)
+            await self._search_lost(index, jobs)
         self.report()
+
+    async def _mark_doubtful(self, jobs: PartitionState) -> None:
+        """Mark the letters of a partition's jobs as lost, unless recovery has found their part of the topic intact."""
+        for destination, letters in letter_lists(jobs):
+            if destination.is_lost:
+                continue
+            if doubtful := await self._doubtful(destination, letters):
+                jobs.relocate_letters(doubtful, destination, destination.lost())
+                self._queue.log.rewrite()  # new letters may get these offsets
+
+    async def _search_lost(self, index: int, jobs: PartitionState) -> None:
+        """Try to read the lost letters of a partition's jobs, and store a snapshot if any of them are back."""
+        for destination, letters in letter_lists(jobs):
+            if not destination.is_lost:
+                continue
+            places = [(offset, letter_offset) for offset, letter_offset, _ in letters.entries()]
+            for start in range(0, len(places), _LETTERS_AT_ONCE):
+                some = dict(places[start : start + _LETTERS_AT_ONCE])
+                if await self.read(index, destination, some):
+                    self._queue.log.rewrite()
+                await asyncio.sleep(0)
 
     async def _doubtful(self, destination: Destination, letters: JobList) -> list[int]:
         """The jobs whose letters are not in a part of the topic that recovery has found intact."""
@@ -126,35 +153,53 @@ class LetterLookup:
         return [offset for offset, at, _ in letters.entries() if at >= end or any(at in one for one in damaged)]
 
     async def read(self, index: int, destination: Destination, places: Mapping[int, int]) -> dict[int, BatchRecord]:
-        """The letters of jobs, whose offsets `places` has. Notes which of them are lost, and which are back."""
+        """Read the letters of some jobs of a partition, and note which of them are lost, and which are back.
+
+        `places` has the offset of each letter, by the offset of its job. The result is by the same offsets.
+        """
         topic = await self.topic_of(destination)
-        if topic is None or not (destination.is_lost or topic.id == destination.topic_id):
+        if topic is None:
             return {}
-        wanted = sorted(set(places.values()))
-        records = dict[int, BatchRecord | None]()
-        damaged = []
-        while len(records) < len(wanted):
-            reading = self._queue.context.reader.select(topic, destination.partition, wanted[len(records) :], READ_SIZE)
-            selection = await reading
-            records |= selection.records()
-            damaged += [range(*one) for one in selection.damaged]
+        if topic.id != destination.topic_id and not destination.is_lost:
+            return {}  # the letters were deleted with their topic
+        records, damaged = await self._messages_at(topic, destination.partition, sorted(set(places.values())))
+
         found = {}
         lost = []
         copied = {}
-        for offset, at in places.items():
-            letter = records[at]
-            if letter is not None and set(letter.headers).issuperset(job_headers(self._state, JobId(index, offset))):
+        for offset, letter_offset in places.items():
+            id = JobId(index, offset)
+            letter = records[letter_offset]
+            if letter is not None and set(letter.headers).issuperset(job_headers(self._state, id)):
                 found[offset] = letter
-            elif (place := place_of(JobId(index, offset), self._state)) and place[0] == destination and place[1] != at:
-                copied[offset] = place[1]  # by erasure.py, during the read
-            elif letter is not None or any(at in one for one in damaged):
+                continue
+            place = place_of(id, self._state)
+            if place is not None and place.destination == destination and place.offset != letter_offset:
+                copied[offset] = place.offset  # by erasure.py, during the read
+            elif letter is not None or any(letter_offset in one for one in damaged):
                 lost.append(offset)
+
         jobs = self._state.partitions[index]
         if destination.is_lost:
             jobs.relocate_letters(list(found), destination, destination._replace(topic_id=topic.id))
         else:
             jobs.relocate_letters(lost, destination, destination.lost())
-        return found | await self.read(index, destination, copied) if copied else found
+
+        if copied:
+            found |= await self.read(index, destination, copied)
+        return found
+
+    async def _messages_at(
+        self, topic: TopicMetadata, index: int, offsets: list[int]
+    ) -> tuple[dict[int, BatchRecord | None], list[range]]:
+        """The message or None at each of these ascending offsets of a partition, and the damaged ranges among them."""
+        messages: dict[int, BatchRecord | None] = {}
+        damaged = []
+        while len(messages) < len(offsets):
+            selection = await self._queue.context.reader.select(topic, index, offsets[len(messages) :], READ_SIZE)
+            messages |= selection.records()
+            damaged += [range(*one) for one in selection.damaged]
+        return messages, damaged
 
     async def find_copies(self, destination: Destination) -> None:
         """Give the jobs whose letters are before the start of their log the copies that erasure.py has made.
@@ -164,6 +209,7 @@ class LetterLookup:
         topic = await self.topic_of(destination)
         if topic is None or topic.id != destination.topic_id or not is_task_queue(self._state.group, self._state.topic):
             return
+
         partition = TopicPartition(destination.topic, destination.partition)
         bounds = self._logs.records.bounds(partition)
         lists = all_letter_lists(self._state)
@@ -179,11 +225,13 @@ class LetterLookup:
             await asyncio.sleep(0)
 
     def _refer_to_copies(self, letters: Iterable[BatchRecord], destination: Destination, start: int) -> None:
+        """Let each job whose letter was before the offset `start` refer to its copy among these letters."""
         copies = defaultdict[int, dict[int, int]](dict)
         for letter in letters:
-            if (id := job_of(letter, self._state)) is None or (place := place_of(id, self._state)) is None:
+            if (id := job_of(letter, self._state)) is None:
                 continue
-            if place[0] == destination and place[1] < start:
+            place = place_of(id, self._state)
+            if place is not None and place.destination == destination and place.offset < start:
                 copies[id.partition][id.offset] = letter.offset
         for index, offsets in copies.items():
             self._queue.apply(LettersCopied(self._state.number, index, (destination, offsets)))
@@ -202,8 +250,9 @@ class LetterLookup:
 
 
 def letter_lists(jobs: PartitionState) -> list[tuple[Destination, JobList]]:
-    """The lists that have dead letters, of dead jobs and of those that were sent back."""
-    return [pair for pair in (*jobs.buried.items(), *jobs.revived.items()) if pair[1].count]
+    """The lists of a partition that have dead letters: of buried jobs, and of those that were sent back."""
+    lists = (*jobs.buried.items(), *jobs.revived.items())
+    return [(destination, letters) for destination, letters in lists if letters.count]
 
 
 def all_letter_lists(state: QueueState) -> list[tuple[Destination, JobList]]:

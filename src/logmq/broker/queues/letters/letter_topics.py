@@ -66,9 +66,15 @@ async def _owner_of(logs: TopicLogs, letters: TopicMetadata) -> tuple[str, str] 
     partition = letters.partitions()[0]
     await logs.refresh_bounds([partition])
     with suppress(Damaged, UnreadableBatch):
-        page = await find_records(logs, partition, logs.records.bounds(partition).log_start_offset, 1, KIB)
-        facts = dict(page.records[0].headers if page.records else ())
-        if (group := facts.get(HEADER_PREFIX + "group")) and (topic := facts.get(HEADER_PREFIX + "topic")):
+        start = logs.records.bounds(partition).log_start_offset
+        page = await find_records(logs, partition, start, 1, KIB)
+        if not page.records:
+            return None
+
+        facts = dict(page.records[0].headers)
+        group = facts.get(HEADER_PREFIX + "group")
+        topic = facts.get(HEADER_PREFIX + "topic")
+        if group and topic:
             return group.decode(errors="replace"), topic.decode(errors="replace")
     return None
 
@@ -78,19 +84,18 @@ async def automatic_topics_of(context: QueueContext, topic: str) -> list[str]:
 
     Raises: Unavailable.
     """
-    stems = f"dlq.{topic}."[:STEM_SIZE_MAX], f"dlq.{topic.replace('.', '_')}-"[:STEM_SIZE_MAX]
+    usual_stem = f"dlq.{topic}."[:STEM_SIZE_MAX]
+    unique_stem = f"dlq.{topic.replace('.', '_')}-"[:STEM_SIZE_MAX]
+    candidates = [name for name in context.logs.topics.names() if name.startswith((usual_stem, unique_stem))]
+
     found = []
-    for name in [name for name in context.logs.topics.names() if name.startswith(stems)]:
+    for name in candidates:
         with suppress(UnknownTopic):
             letters = context.logs.topics.get(name)
-            if_erased = topic.partition(".queue.")[0], topic  # the topic of a task's queue names its group
-            group, source = await _owner_of(context.logs, letters) or if_erased
-            names = [automatic_letter_topic(group, topic, is_unique=is_unique) for is_unique in (False, True)]
-            if source != topic or name not in names:
+            if not await _is_automatic_topic_of(context.logs, letters, topic):
                 continue
-            if not is_named_by_a_group(context.group_settings, name) and await _has_only_letters_of(
-                context.logs, letters, topic
-            ):
+            is_named = is_named_by_a_group(context.group_settings, name)
+            if not is_named and await _has_only_letters_of(context.logs, letters, topic):
                 found.append(name)
             else:
                 _log.warning(
@@ -99,13 +104,27 @@ async def automatic_topics_of(context: QueueContext, topic: str) -> list[str]:
     return found
 
 
+async def _is_automatic_topic_of(logs: TopicLogs, letters: TopicMetadata, topic: str) -> bool:
+    """Whether `letters` has the name of the automatic topic of its owner, and that owner is a queue on `topic`."""
+    if (owner := await _owner_of(logs, letters)) is not None:
+        group, source = owner
+        if source != topic:
+            return False
+    else:  # its letters may have been erased, but the topic of a task's queue names its group
+        group, _, _ = topic.partition(".queue.")
+    return letters.name in [automatic_letter_topic(group, topic, is_unique=is_unique) for is_unique in (False, True)]
+
+
 def is_named_by_a_group(settings: GroupSettings, name: str) -> bool:
     """Whether the settings of any group name this topic as the place for dead letters."""
     return any(settings.own(group).get(DEAD_LETTER_TOPIC) == name for group in settings.names())
 
 
 async def _has_only_letters_of(logs: TopicLogs, letters: TopicMetadata, topic: str) -> bool:
-    """Counting a header in the bytes is enough, and much faster than decoding the letters."""
+    """Whether all messages in `letters` can be read, and are dead letters of messages in `topic`.
+
+    Counting a header in the bytes is enough, and much faster than decoding the letters.
+    """
     mark = encode_headers([header("topic", topic)])[1:]  # without the number of headers
     await logs.refresh_bounds(letters.partitions())
     for partition in letters.partitions():

@@ -29,6 +29,7 @@ async def store_ownership(queue: Queue, letter_topic: str | None) -> None:
 
 
 def _topics_in_use(queue: Queue, letter_topic: str | None) -> set[str]:
+    """The names of the topics that have letters of the queue's jobs, or are about to get some."""
     state = queue.state
     names = {destination.topic for destination, _ in all_letter_lists(state)}
     if state.move is not None:

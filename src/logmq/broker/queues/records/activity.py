@@ -1,6 +1,6 @@
 """Counts how the attempts of each task, release and cause have ended in the last 24 hours.
 
-Each is counted in one cell of the queue's summary: that of its minute during the last hour, and later that of its half
+Each attempt is counted in one cell of the queue's summary: that of its minute during the last hour, and later that of its half
 hour. Charts, rates, totals and metrics are all sums of such cells.
 """
 
@@ -45,7 +45,10 @@ type Cells = list[tuple[int, Slot, Cell]]
 
 
 class _Minute(Struct, gc=False):
-    """The attempts of one task. Every report of a queue needs these, and whole cells take much longer to add."""
+    """The attempts of one task in one minute.
+
+    Every report of a queue needs these sums, and whole cells take much longer to add.
+    """
 
     first_ms: int
     last_ms: int
@@ -56,6 +59,7 @@ class _Minute(Struct, gc=False):
     """Whether each failed attempt has left its job in the queue for another. Celery's make new jobs."""
 
     def add(self, cell: Cell) -> None:
+        """Add the attempts in one of the task's cells."""
         self.first_ms = min(self.first_ms, cell.first_ms)
         self.last_ms = max(self.last_ms, cell.last_ms)
         self.attempt_count += cell.attempt_count
@@ -86,7 +90,7 @@ class Activity:
                     self._before_load[slot.task].append(cell)
 
     def close(self) -> None:
-        """Leave its share of the broker's names to other queues."""
+        """Leave the queue's share of the broker's limit on task names to other queues."""
         self._name_counts.pop(self, None)
         self._before_load.clear()
 
@@ -100,23 +104,34 @@ class Activity:
         """Sum up attempts and jobs that have ended. Those of neither a task nor a handler are left out."""
         hour_ago_ms = self._clock.now_ms() - HOUR_MS
         handler = self._summary.handler
-        has_waits = self._queue.settings.keeps_records  # otherwise only the messages of failed attempts are read
         alike = defaultdict[tuple[int, str, str | None, str | None], list[StoredEnd]](list)
         for end, chain_id in zip(ends, chain_ids, strict=True):
-            if (record := end.record) is not None and (task := handler or record.task) is not None:
-                start_ms = end.time_ms - end.time_ms % (MINUTE_MS if end.time_ms > hour_ago_ms else HALF_HOUR_MS)
-                alike[start_ms, task, record.release, chain_id].append(end)
-        return [
-            (start_ms, Slot(self._name_of(task), release, chain_id), _cell_of(some, has_waits=has_waits))
-            for (start_ms, task, release, chain_id), some in alike.items()
-        ]
+            record = end.record
+            if record is None:
+                continue
+            task = handler or record.task
+            if task is None:
+                continue
+            interval_ms = MINUTE_MS if end.time_ms > hour_ago_ms else HALF_HOUR_MS
+            start_ms = end.time_ms - end.time_ms % interval_ms
+            alike[start_ms, task, record.release, chain_id].append(end)
+
+        has_waits = self._queue.settings.keeps_records  # otherwise only the messages of failed attempts are read
+        cells = []
+        for (start_ms, task, release, chain_id), some in alike.items():
+            slot = Slot(self._name_of(task), release, chain_id)
+            cells.append((start_ms, slot, _cell_of(some, has_waits=has_waits)))
+        return cells
 
     def _name_of(self, task: str) -> str:
         """The name under which a task is counted. Producers choose them, so those beyond a limit share one."""
         if task in self._names:
             return task
-        is_full = OTHER_TASKS in self._names or len(self._names) >= QUEUE_TASK_NAMES_MAX
-        name = OTHER_TASKS if is_full or sum(self._name_counts.values()) >= BROKER_TASK_NAMES_MAX else task
+        is_queue_full = OTHER_TASKS in self._names or len(self._names) >= QUEUE_TASK_NAMES_MAX
+        if is_queue_full or sum(self._name_counts.values()) >= BROKER_TASK_NAMES_MAX:
+            name = OTHER_TASKS
+        else:
+            name = task
         self._names.add(name)
         self._name_counts[self] = len(self._names)
         return name
@@ -141,10 +156,14 @@ class Activity:
         return self._merged(cells)
 
     def _add_before_load(self, task: str, *cells: Cell) -> None:
+        """Replace a task's cells from before the load by one cell: their sum with these cells."""
         self._before_load[task] = [Cell.total([*self._before_load[task], *cells])]
 
     def _merged(self, cells: Cells, freed_count: int = 0) -> Cells:
-        """What the cells of the summary become when these are added. Workers choose the releases and the errors."""
+        """What the cells of the summary become when these are added, after `freed_count` others are deleted.
+
+        Workers choose the releases and the errors, so near the limit on cells, new slots are joined with others.
+        """
         intervals = self._summary.intervals
         count = sum(map(len, intervals.values())) - freed_count
         merged: dict[tuple[int, Slot], Cell] = {}
@@ -160,7 +179,8 @@ class Activity:
             if count >= QUEUE_ACTIVITY_CELLS_MAX and known(start_ms, slot) is None:
                 slot = Slot(OTHER_TASKS, None, None)
             earlier = known(start_ms, slot)
-            count += earlier is None
+            if earlier is None:
+                count += 1
             merged[start_ms, slot] = cell.plus(earlier)
         return [(start_ms, slot, cell) for (start_ms, slot), cell in merged.items()]
 
@@ -206,8 +226,10 @@ class Activity:
         report = {}
         async for task in in_turns(dict.fromkeys([*self._before_load, *self._since_load]), _TASKS_PER_TURN):
             self._add_before_load(task)
-            total = self._before_load[task][0].plus(self._since_load.get(task))
-            total = replace(total, outcomes=dict(+Counter(total.outcomes)))
+            (before_load,) = self._before_load[task]
+            total = before_load.plus(self._since_load.get(task))
+            outcomes = {outcome: count for outcome, count in total.outcomes.items() if count > 0}
+            total = replace(total, outcomes=outcomes)
             report[task] = self._counters(total, recent.get(task, []))
         return report
 
@@ -237,19 +259,20 @@ class Activity:
         advancing = self._queue.runs.advancing_jobs()
         broken = []
         for task, own in by_task.items():
-            # The successes of the release before must not hide that the latest one fails.
-            _, latest, _ = max(own, key=lambda entry: entry[2].last_ms)
-            of_release = [entry for entry in own if entry[1].release == latest.release]
-            in_release = [job for job in advancing[task] if job.release == latest.release]
-            if found := _judge_jobs(task, own, advancing[task]) or _judge_jobs(task, of_release, in_release):
+            found = _judge_jobs(task, own, advancing[task]) or _judge_latest_release(task, own, advancing[task])
+            if found:
                 broken.append(found)
         return broken
 
     def _has_recovered(self, minutes: list[_Minute]) -> bool:
-        """A rare task may never have enough successes to outweigh the retries that led to them."""
+        """Whether a task's last attempt has succeeded, and its failures were only retries that are over now.
+
+        A rare task may never have enough successes to outweigh the retries that led to them.
+        """
         if any(jobs.retrying_kinds.count for jobs in self._queue.state.partitions.values()):
             return False
-        return minutes[0].last_ms > minutes[0].last_failure_ms and all(one.has_only_retries for one in minutes)
+        newest = minutes[0]
+        return newest.last_ms > newest.last_failure_ms and all(one.has_only_retries for one in minutes)
 
     def _recent(self) -> dict[str, list[_Minute]]:
         """By task, the last five minutes, the newest first."""
@@ -268,6 +291,7 @@ class Activity:
         return recent
 
     def _counters(self, total: Cell, recent: list[_Minute]) -> TaskCounters:
+        """A task's counters for a report: the counts in `total`, and the rates in its recent minutes."""
         now_ms = self._clock.now_ms()
         since_ms = min([max(self._loaded_ms, now_ms - _RECENT_MS), *[one.first_ms for one in recent]])
         minutes = max(_RATE_SPAN_MIN_MS, now_ms - since_ms) / MINUTE_MS
@@ -297,7 +321,8 @@ def _judge_jobs(task: str, cells: Cells, advancing: list[AdvancingJob]) -> Broke
     job_count = done_count = 0
     since_ms = 0
     for start_ms, entries in groupby(cells, key=itemgetter(0)):
-        if job_count >= _SAMPLE_COUNT or (job_count >= _FAILURES_MIN and start_ms < since_ms):
+        is_enough_for_rare_task = job_count >= _FAILURES_MIN and start_ms < since_ms
+        if job_count >= _SAMPLE_COUNT or is_enough_for_rare_task:
             break
         for _, _, cell in entries:
             job_count += cell.first_attempt_count
@@ -310,7 +335,17 @@ def _judge_jobs(task: str, cells: Cells, advancing: list[AdvancingJob]) -> Broke
     return BrokenTask(task, job_count, failed_count) if _mostly_fail(failed_count, job_count) else None
 
 
+def _judge_latest_release(task: str, cells: Cells, advancing: list[AdvancingJob]) -> BrokenTask | None:
+    """Judge only the jobs of the release that has run last, whose failures an earlier release's successes may hide."""
+    last_uses = [(cell.last_ms, slot.release) for _, slot, cell in cells]
+    _, release = max(last_uses, key=itemgetter(0))
+    own_cells = [(start_ms, slot, cell) for start_ms, slot, cell in cells if slot.release == release]
+    own_jobs = [job for job in advancing if job.release == release]
+    return _judge_jobs(task, own_cells, own_jobs)
+
+
 def _mostly_fail(failure_count: int, count: int) -> bool:
+    """Whether these are more than half of `count`, and enough failures to judge by."""
     return failure_count >= _FAILURES_MIN and 2 * failure_count > count
 
 

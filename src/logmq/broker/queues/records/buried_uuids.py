@@ -1,4 +1,4 @@
-"""Finds dead and revived jobs by their uuids. They outlive their messages and records, but not their dead letters.
+"""Finds buried and revived jobs by their uuids. They outlive their messages and records, but not their dead letters.
 
 The letters are read once, when a lookup first needs them, or beforehand if there are many. Nothing is stored.
 """
@@ -26,22 +26,25 @@ _UNREAD_COUNT_MAX = 5_000
 
 
 class _Index:
+    """The uuids of the jobs whose letters have been read, and which letters are still unread."""
+
     def __init__(self, version: int) -> None:
         self.version = version
         self.rows = KeyLines(_ROW_WIDTH)
         """The two halves of a uuid, a partition and an offset. The rows of finished jobs stay."""
         self.row_count = 0
         self.lost_count = 0
-        """How many of the queue's letters were lost when it was last used."""
+        """How many of the queue's letters were lost when the index was last used."""
         self.cursors = defaultdict[int, int](int)
         """By partition, the offset of the job from which on no letter has been read."""
         self.latecomers = defaultdict[int, JobList](JobList)
-        """By partition, the jobs that have died since the index was begun, until their letters are read."""
+        """By partition, the jobs that were buried since the index was begun, until their letters are read."""
         self.has_all_earlier = False
-        """Whether only those are unread."""
+        """Whether only the letters of the latecomers are unread."""
 
     @property
     def latecomer_count(self) -> int:
+        """How many jobs were buried since the index was begun, and are not in it yet."""
         return sum([jobs.count for jobs in self.latecomers.values()])
 
 
@@ -66,7 +69,12 @@ class BuriedUuids:
                 index = await self._complete_index()
         finally:
             self._lookup_count -= 1
-        return {uuid: id for uuid in uuids if (id := self._job_with(uuid, index)) is not None}
+
+        found = {}
+        for uuid in uuids:
+            if (id := self._job_with(uuid, index)) is not None:
+                found[uuid] = id
+        return found
 
     def tidy(self) -> None:
         """Index what would otherwise delay the next lookup. To be called every second or so."""
@@ -78,6 +86,7 @@ class BuriedUuids:
             self._indexing.start()
 
     async def _catch_up(self) -> None:
+        """Complete the index in the background."""
         with suppress(LogMQError):  # the next round tries again
             async with self._reading:
                 await self._complete_index()
@@ -95,25 +104,36 @@ class BuriedUuids:
     def _letter_counts(self) -> tuple[int, int]:
         """The number of all letters, and of those that are lost."""
         lists = all_letter_lists(self._state)
-        return sum([jobs.count for _, jobs in lists]), sum([jobs.count for place, jobs in lists if place.is_lost])
+        count = sum([jobs.count for _, jobs in lists])
+        lost_count = sum([jobs.count for destination, jobs in lists if destination.is_lost])
+        return count, lost_count
 
     def _note_buried(self, change: Buried) -> None:
+        """Note newly buried jobs, so that their letters are read later."""
         if self._index is not None and not change.is_revived:
             self._index.latecomers[change.partition].update(Columns.unpack(change.jobs))
 
     def _job_with(self, uuid: str, index: _Index) -> JobId | None:
-        halves = start = _halves(uuid)
-        while (row := index.rows.first_from(start)) is not None and row[:2] == halves:
-            id = JobId(*row[2:])
-            if any(jobs.get(id.offset) for _, jobs in letter_lists(self._state.partitions[id.partition])):
-                return id
-            start = (*halves, id.partition, id.offset + 1)
+        """The job with this uuid that still has a dead letter, if any. Finished jobs may have rows with it too."""
+        halves = _halves(uuid)
+        start = halves
+        while (row := index.rows.first_from(start)) is not None:
+            high, low, partition, offset = row
+            if (high, low) != halves:
+                break
+            lists = letter_lists(self._state.partitions[partition])
+            if any(jobs.get(offset) for _, jobs in lists):
+                return JobId(partition, offset)
+            start = (high, low, partition, offset + 1)
         return None
 
     async def _complete_index(self) -> _Index:
-        """If it fails or is cancelled, the next call continues."""
+        """Read all letters that the index lacks, and return it. After an error or a cancellation, the next call goes on."""
         self._drop_if_outdated()
-        index = self._index = self._index or _Index(self._state.version)
+        if self._index is None:
+            self._index = _Index(self._state.version)
+        index = self._index
+
         for partition in list(self._state.partitions):
             while offsets := self._next_jobs(partition, index.cursors[partition]):
                 await self._add(index, partition, offsets)
@@ -129,20 +149,24 @@ class BuriedUuids:
         return index
 
     def _next_jobs(self, partition: int, start: int) -> list[int]:
+        """The first jobs of a partition from the offset `start` on that have dead letters."""
         lists = letter_lists(self._state.partitions[partition])
         offsets = [offset for _, jobs in lists for offset in jobs.offsets_in(start, NEVER, _LETTERS_PER_TURN)]
         return sorted(offsets)[:_LETTERS_PER_TURN]
 
     async def _add(self, index: _Index, partition: int, offsets: list[int]) -> None:
+        """Read the letters of these jobs of a partition, and add their uuids to the index."""
         lists = letter_lists(self._state.partitions[partition])
         wanted = [(destination, jobs.get_many(offsets)) for destination, jobs in lists]  # a read may see them move
         for destination, jobs in wanted:
             places = dict(zip(jobs.offsets, jobs.values, strict=True))
-            for offset, letter in (await self._letters.read(partition, destination, places)).items():
+            letters = await self._letters.read(partition, destination, places)
+            for offset, letter in letters.items():
                 if (uuid := identity_of(letter).uuid) is not None:
                     index.row_count += index.rows.add((*_halves(uuid), partition, offset))
         await asyncio.sleep(0 if self._lookup_count else _PAUSE_S)
 
 
 def _halves(uuid: str) -> Row:
+    """The upper and the lower 64 bits of a uuid."""
     return divmod(int(uuid.replace("-", ""), 16), 1 << 64)

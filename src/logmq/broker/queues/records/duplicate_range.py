@@ -7,7 +7,7 @@ class DuplicateRange:
     """The offsets `[start, end)`. While it is empty, it follows the end of the topic."""
 
     def __init__(self, start: int) -> None:
-        """Only the start is stored, so any later record may be that of a duplicate until it has been searched."""
+        """Begin at the stored `start`. The end is not stored, so any later record may be that of a duplicate."""
         self.start = start
         self.end = NEVER
 
@@ -26,6 +26,7 @@ class DuplicateRange:
         """Note messages that were just appended."""
         is_new_topic = offset < self.start
         if self.is_empty or is_new_topic:
-            self.start = self.end = offset if has_duplicates else offset + count
+            self.start = offset if has_duplicates else offset + count
+            self.end = self.start
         if has_duplicates:
             self.end = offset + count

@@ -1,8 +1,8 @@
 """The cause, the release and the time of each job that is retrying or failed now, at 18 bytes a job.
 
 They are stored in the queue's state, which forgets them when the job moves on. They come from the job's record, or
-else from its dead letter. A job can also fail without becoming dead, as Celery's do. It then counts as long as its
-record.
+else from its dead letter. A job can also fail without staying in its queue, as Celery's do. It then counts as long as
+its record.
 """
 
 import asyncio
@@ -19,6 +19,7 @@ from logmq.broker.queues.core.steps import JOBS_PER_STEP
 from logmq.broker.queues.letters.dead_letters import DeadLetters, reason_in
 from logmq.broker.queues.state.fact_lists import LastFailure, LastFailures
 from logmq.broker.queues.state.job_list import NEVER, Columns
+from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.summary import Fate, Kind, SummaryUpdate
 from logmq.broker.queues.storing.stored_ends import StoredEnd
 from logmq.limits import FAILURE_KINDS_KEPT_MS, QUEUE_FAILURE_KINDS_MAX, TASK_FAILURE_KINDS_MAX
@@ -71,15 +72,23 @@ class FailedJobs:
         self._index_kinds()
 
     def _index_kinds(self) -> None:
+        """Build the tables by which the number of a kind is found, and the kinds of a task are counted."""
         self._numbers = {(kind.chain.id, kind.release): number for number, kind in self._kinds.items()}
         self._kind_counts = Counter((kind.cause.task, kind.release) for kind in self._kinds.values())
         self._free_numbers = filterfalse(self._kinds.__contains__, count())
 
     def get(self, id: JobId) -> tuple[Kind, int] | None:
-        """The kind and the time of the last failure of a dead or retrying job, if they are known yet."""
+        """The kind and the time of the last failure of a failed or retrying job, if they are known yet."""
         jobs = self._partitions[id.partition]
         last = jobs.dead_kinds.of(id.offset) or jobs.retrying_kinds.of(id.offset)
         return None if last is None else (self._kinds[last.kind_number], last.time_ms)
+
+    def _last_failure_ms(self, id: JobId) -> int | None:
+        """The time of the last failure of a failed or retrying job, if its kind is known yet."""
+        if (known := self.get(id)) is None:
+            return None
+        _, time_ms = known
+        return time_ms
 
     # -- records -------------------------------------------------------------------------------------------------------
 
@@ -91,9 +100,13 @@ class FailedJobs:
         failures = {}
         for position, end in enumerate(ends):
             record = end.record
-            if record is None or record.outcome not in {"failed", "retried"} or (end.is_reported and is_snooze(record)):
+            if record is None or record.outcome not in {"failed", "retried"}:
                 continue
-            is_replaced = are_earlier and (known := self.get(end.id)) is not None and known[1] > end.time_ms
+            if end.is_reported and is_snooze(record):
+                continue
+
+            known_ms = self._last_failure_ms(end.id) if are_earlier else None
+            is_replaced = known_ms is not None and known_ms > end.time_ms
             fate = None if is_replaced or end.is_lost_prefetch else self._fate_after(end)
             failures[position] = _Failure(end.id, fate, end.time_ms, record.task, record.error or "", record.release)
 
@@ -101,6 +114,7 @@ class FailedJobs:
         return list(map(chain_ids.get, range(len(ends))))
 
     def _fate_after(self, end: StoredEnd) -> Fate | None:
+        """What has become of the job whose failed attempt this is; None if the job has moved on since."""
         index, offset = end.id
         if end.outcome == "retried":
             return "retrying" if self._partitions[index].is_retrying(offset) else None
@@ -115,9 +129,11 @@ class FailedJobs:
         chain_ids = []
         for failure in failures:
             id, time_ms = failure.id, failure.time_ms
-            kind = Kind(*self._within_limits(failure), time_ms, time_ms, id)
+            cause, chain, release = self._within_limits(failure)
+            kind = Kind(cause, chain, release, first_ms=time_ms, last_ms=time_ms, last=id)
             number = self._number_of(kind)
-            kinds[number] = _seen_again(kinds.get(number) or self._kinds.get(number, kind), id, time_ms)
+            known = kinds.get(number) or self._kinds.get(number, kind)
+            kinds[number] = _seen_again(known, id, time_ms)
             chain_ids.append(kind.chain.id)
             if failure.fate is not None:
                 entries[id.partition, failure.fate][id.offset] = LastFailure(id.offset, time_ms, number)
@@ -128,6 +144,7 @@ class FailedJobs:
         return chain_ids
 
     def _number_of(self, kind: Kind) -> int:
+        """The number of a kind. A new kind gets a free number."""
         key = kind.chain.id, kind.release
         if key not in self._numbers:
             self._numbers[key] = next(self._free_numbers)
@@ -146,9 +163,11 @@ class FailedJobs:
             chain = chain_of(cause, "")
         if used_share < 1 or (chain.id, release) in self._numbers:
             return cause, chain, release
-        for share, name in enumerate((task, OTHER_TASKS), 2):
+
+        # The kinds that stand for many errors may exceed the limit, and those that stand for many tasks even further.
+        for name, factor in ((task, 2), (OTHER_TASKS, 3)):
             cause, chain = _parsed(name, _OTHER_ERRORS)
-            if (chain.id, release) in self._numbers or len(self._numbers) < share * QUEUE_FAILURE_KINDS_MAX:
+            if (chain.id, release) in self._numbers or len(self._numbers) < factor * QUEUE_FAILURE_KINDS_MAX:
                 return cause, chain, release
         return cause, chain, None
 
@@ -160,7 +179,7 @@ class FailedJobs:
     # -- the queue's state ---------------------------------------------------------------------------------------------
 
     async def match_queue(self) -> None:
-        """Look up the dead jobs that have had no record. Raises: Unavailable."""
+        """Look up the failed jobs that have had no record. Raises: Unavailable."""
         async for index, unknown in self._unexplained():
             for start in range(0, len(unknown), _DESCRIBED_PER_TURN):
                 await self._describe(index, unknown[start : start + _DESCRIBED_PER_TURN])
@@ -168,7 +187,10 @@ class FailedJobs:
         self.has_matched_queue = True
 
     async def _unexplained(self) -> AsyncIterator[tuple[int, list[int]]]:
-        """The dead jobs without a kind. One whose letter was unreadable has no time, so each load tries again."""
+        """Yield the failed jobs without a kind in steps, each with the index of their partition.
+
+        A job whose letter was unreadable has the time 0, and counts as such a job once after each load.
+        """
         time_min_ms = 0 if self.has_matched_queue else 1
         for index, state in list(self._partitions.items()):
             known = state.dead_kinds
@@ -176,18 +198,18 @@ class FailedJobs:
                 continue
             start = 0
             while start < NEVER:
-                offsets = [one.offsets_in(start, NEVER, JOBS_PER_STEP) for one in state.buried.values()]
-                end = min([some[-1] + 1 for some in offsets if len(some) == JOBS_PER_STEP], default=NEVER)
+                end = _end_of_step(state, start)
                 buried = [one.offsets_in(start, end) for one in state.buried.values()]
-                dead = {offset for offset in state.failed if start <= offset < end}.union(*buried)
-                have = {offset for offset, time_ms in known.values_in(start, end).items() if time_ms >= time_min_ms}
+                failed = {offset for offset in state.failed if start <= offset < end}.union(*buried)
+                times_ms = known.values_in(start, end)
+                explained = {offset for offset, time_ms in times_ms.items() if time_ms >= time_min_ms}
 
-                yield index, sorted(dead - have)
+                yield index, sorted(failed - explained)
                 start = end
                 await asyncio.sleep(0)
 
     async def _describe(self, index: int, offsets: list[int]) -> None:
-        """Note why these jobs are dead. Only a record has the release."""
+        """Note why these jobs have failed, from their letters or messages. Only a record would have the release."""
         state = self._queue.state.partitions[index]
         before = [self._failure_of(index, offset) for offset in offsets]
         letters = await self._dead_letters.lookup.letters_of_dead(index, offsets)
@@ -198,21 +220,28 @@ class FailedJobs:
         failures = []
         for offset, failure in zip(offsets, before, strict=True):
             id = JobId(index, offset)
-            is_explained = (known := self.get(id)) is not None and known[1] > 0
-            if not failure or failure != self._failure_of(index, offset) or is_explained:
-                continue  # it has moved on during the reads
+            known_ms = self._last_failure_ms(id)
+            is_explained = known_ms is not None and known_ms > 0
+            has_moved_on = not failure or failure != self._failure_of(index, offset)
+            if has_moved_on or is_explained:  # either can happen during the reads
+                continue
+
             error, time_ms = "", 0
             if offset in state.failed:
                 _, error, time_ms = state.failed[offset]
             elif offset in letters:
-                error, time_ms = reason_in(letters[offset]), letters[offset].timestamp_ms
+                error = reason_in(letters[offset])
+                time_ms = letters[offset].timestamp_ms
             failures.append(_Failure(id, "dead", time_ms, tasks.get(offset), error, None))
         self._put(failures)
 
     def _failure_of(self, index: int, offset: int) -> object:
-        """Something that changes when a job fails again, and is false if it is not dead."""
+        """A value that changes when a job fails again, and is false unless the job is failed now."""
         state = self._queue.state.partitions[index]
-        return state.failed.get(offset) or [one for letters in state.buried.values() if (one := letters.get(offset))]
+        if offset in state.failed:
+            return state.failed[offset]
+        entries = [letters.get(offset) for letters in state.buried.values()]
+        return [entry for entry in entries if entry is not None]
 
     async def tidy(self, expired_ms: int) -> None:
         """Forget the finished jobs that no longer count, and the old kinds that no job has."""
@@ -227,6 +256,7 @@ class FailedJobs:
         self._delete_old_kinds(self._kinds.keys() - used)
 
     def _delete_old_kinds(self, unused: set[int]) -> None:
+        """Delete those of these unused kinds that are old or take up too much of a limit, the oldest first."""
         old_ms = self._queue.context.clock.now_ms() - FAILURE_KINDS_KEPT_MS
         changed: dict[int, Kind | None] = {}
         first_ms: dict[str, int] = {}
@@ -238,6 +268,7 @@ class FailedJobs:
                 del self._numbers[kind.chain.id, kind.release]
                 self._kind_counts[kind.cause.task, kind.release] -= 1
 
+        # The same chain in another release must not look new once its older kind is gone.
         for number, kind in self._kinds.items():
             if number not in changed and kind.first_ms > first_ms.get(kind.chain.id, NEVER):
                 changed[number] = replace(kind, has_older=True)
@@ -254,12 +285,15 @@ class FailedJobs:
                 async for failures in _in_steps(jobs):
                     counted = failures
                     if fate == "finished":
-                        also_dead = set(state.dead_kinds.offsets_in(failures[0].offset, failures[-1].offset + 1))
-                        counted = [one for one in failures if one.offset not in also_dead and one.time_ms > expired_ms]
+                        still_failed = set(state.dead_kinds.offsets_in(failures[0].offset, failures[-1].offset + 1))
+                        counted = [
+                            one for one in failures if one.offset not in still_failed and one.time_ms > expired_ms
+                        ]
                     async for tally in in_turns(self._tallies(index, counted, since_ms, fate)):
                         yield tally
 
     def _tallies(self, index: int, failures: list[LastFailure], since_ms: int, fate: Fate) -> list[Tally]:
+        """One tally for each kind among those of these failures that are from `since_ms` on."""
         by_number: dict[int, list[tuple[int, int]]] = {}
         for offset, time_ms, number in failures:
             if time_ms >= since_ms:
@@ -275,14 +309,22 @@ class FailedJobs:
 
 @lru_cache(maxsize=100)  # during an outage, most attempts fail with the same text
 def _parsed(task: str | None, error: str) -> tuple[Cause, Chain]:
+    """The cause and the chain of exceptions in the text of an error."""
     cause = cause_of(task, error)
     return cause, chain_of(cause, error)
 
 
 def _seen_again(kind: Kind, id: JobId, time_ms: int) -> Kind:
+    """A kind after one more failure, which may be older than those that it has had."""
     if time_ms >= kind.last_ms:
         return replace(kind, last_ms=time_ms, last=id)
     return replace(kind, first_ms=min(kind.first_ms, time_ms))
+
+
+def _end_of_step(state: PartitionState, start: int) -> int:
+    """The offset up to which no list of buried jobs has more than one step's worth from `start` on; or NEVER."""
+    steps = [one.offsets_in(start, NEVER, JOBS_PER_STEP) for one in state.buried.values()]
+    return min([offsets[-1] + 1 for offsets in steps if len(offsets) == JOBS_PER_STEP], default=NEVER)
 
 
 async def _in_steps(jobs: LastFailures) -> AsyncIterator[list[LastFailure]]:

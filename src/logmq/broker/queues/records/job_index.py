@@ -45,7 +45,7 @@ class IndexedLog(NamedTuple):
     partition: int
     number: int
     generation: int
-    """The generation of its `Block`s, whose `number` it has too."""
+    """These two are the `log` and the `generation` of its `Block`s."""
     keys_of: Callable[[BatchRecord], JobKeys]
     store_table: Callable[[bytes, bytes], Awaitable[int]] | None = None
     """Appends a key and a table to the partition, and returns the offset."""
@@ -93,6 +93,7 @@ class _OpenBlock:
         self._ids += filter(None, ids)
 
     def table(self) -> bytes:
+        """The block's table, as the docstring of this module draws it."""
         return b"".join((self._uuid_hashes, self._id_hashes, self._offsets))
 
     def ranges(self) -> tuple[KeyRanges, KeyRanges]:
@@ -103,20 +104,29 @@ class _OpenBlock:
 def _offsets_in(table: bytes, key: str | JobId) -> Iterator[int]:
     """The offsets of the messages that may have this key, the newest first."""
     column_size = len(table) // _ROW_SIZE * _HASH.size
-    start = 0 if isinstance(key, str) else column_size
-    wanted = _uuid_hashes([key]) if isinstance(key, str) else _id_hashes([key])
-    position = start + column_size
-    while (position := table.rfind(wanted, start, min(position + _HASH.size - 1, start + column_size))) >= 0:
-        row, misalignment = divmod(position - start, _HASH.size)
-        if not misalignment:
-            yield _OFFSET.unpack_from(table, 2 * column_size + row * _OFFSET.size)[0]
+    if isinstance(key, str):
+        column_start = 0
+        wanted = _uuid_hashes([key])
+    else:
+        column_start = column_size
+        wanted = _id_hashes([key])
+
+    search_end = column_start + column_size
+    while (position := table.rfind(wanted, column_start, search_end)) >= 0:
+        row, misalignment = divmod(position - column_start, _HASH.size)
+        if not misalignment:  # otherwise the bytes belong to two hashes
+            (offset,) = _OFFSET.unpack_from(table, 2 * column_size + row * _OFFSET.size)
+            yield offset
+        search_end = position + _HASH.size - 1  # the next match may overlap this one
 
 
 def _offsets_of_uuids(table: bytes, hashes: set[int]) -> list[int]:
     """The offsets of the messages that may have uuids with these hashes, in ascending order."""
     count = len(table) // _ROW_SIZE
-    rows = compress(range(count), map(hashes.__contains__, struct.unpack_from(f"<{count}I", table)))
-    return [_OFFSET.unpack_from(table, 2 * count * _HASH.size + row * _OFFSET.size)[0] for row in rows]
+    uuid_hashes = struct.unpack_from(f"<{count}I", table)
+    rows = compress(range(count), map(hashes.__contains__, uuid_hashes))
+    offsets_start = 2 * count * _HASH.size
+    return [_OFFSET.unpack_from(table, offsets_start + row * _OFFSET.size)[0] for row in rows]
 
 
 class JobIndex:
@@ -136,6 +146,7 @@ class JobIndex:
         self._open = _OpenBlock(self._cursor)
 
     def _blocks(self) -> list[Block]:
+        """The closed blocks of the log, as the list that the queue's state has; none if they are outdated."""
         blocks = self._queue.state.blocks.get(self.log.number, [])
         return blocks if blocks and blocks[-1].generation == self.log.generation else []
 
@@ -158,7 +169,7 @@ class JobIndex:
         return self._logs.records.bounds(self._partition).last_stable_offset - max(start, self._open.start)
 
     async def catch_up(self, start: int = 0) -> None:
-        """Index the log up to its end. Nobody will look for messages before `start`.
+        """Index the log up to its end. Nobody will search for messages before `start`.
 
         With a sync interval, the index of a queue's own topic ends at the last visible message. Raises: LogMQError.
         """
@@ -169,7 +180,8 @@ class JobIndex:
             bounds = self._logs.records.bounds(self._partition)
             end = max(bounds.high_watermark, self._logs.acknowledged_end(self._partition))
             self._fit_to(bounds.log_start_offset, end)
-            if (start := max(start, bounds.log_start_offset)) > self._cursor:
+            start = max(start, bounds.log_start_offset)
+            if start > self._cursor:
                 self._cursor = start
                 self._open = _OpenBlock(start)
 
@@ -222,6 +234,7 @@ class JobIndex:
         return page.next_offset
 
     async def _close_block(self) -> None:
+        """Close the open block unless it is empty, and store its table if the log takes tables."""
         block = self._open
         if not block.count:
             return
@@ -229,27 +242,28 @@ class JobIndex:
         if self.log.store_table is not None:
             with suppress(LogMQError):  # it is made again when it is needed
                 table_offset = await self.log.store_table(_table_key(block.start, self._cursor), block.table())
-        self._store_block(*block.ranges(), table_offset)
-        if table_offset == self._cursor:
+
+        uuids, ids = block.ranges()
+        self._store_block(uuids, ids, table_offset)
+        if table_offset == self._cursor:  # the table need not be read
             self._cursor += 1
 
     def _store_block(self, uuids: KeyRanges, ids: KeyRanges, table_offset: int | None = None) -> None:
-        """Close the open block at the cursor."""
-        state = self._queue.state
-        self._queue.topic()
+        """Add the open block, which ends at the cursor, to the queue's state, and open the next block."""
+        self._queue.topic()  # raises an error if the queue is closed, or its topic is gone
         block = Block(
-            self.log.number,
-            self.log.generation,
-            self._open.start,
-            self._cursor,
-            uuids.outer,
-            ids.outer,
-            table_offset,
-            uuids.gaps,
-            ids.gaps,
+            log=self.log.number,
+            generation=self.log.generation,
+            start=self._open.start,
+            end=self._cursor,
+            uuids=uuids.outer,
+            ids=ids.outer,
+            table_offset=table_offset,
+            uuid_gaps=uuids.gaps,
+            id_gaps=ids.gaps,
         )
         if not self.is_replaced:
-            self._queue.apply(Indexed(state.number, [block]))
+            self._queue.apply(Indexed(self._queue.state.number, [block]))
         self._open = _OpenBlock(self._cursor)
 
     # -- looking up --------------------------------------------------------------------------------------------------
@@ -260,12 +274,7 @@ class JobIndex:
         Those of a block are the newest first. Raises: Unavailable; Damaged, after all that can be read.
         """
         await self.catch_up(start)
-        ranks = [rank_of(key)]
-        ranges_of = _uuid_ranges if isinstance(key, str) else _id_ranges
-        likely = sorted(
-            (one.end, block.start, block) for block in self._blocks() for one in ranges_of(block).ranges_with(ranks)
-        )
-        blocks = [None, *(block for _, _, block in likely if block.end > start)]
+        blocks = [None, *self._likely_blocks(key, start)]  # None stands for the open block
 
         damage = None
         for number, block in enumerate(blocks, 1):
@@ -275,12 +284,23 @@ class JobIndex:
             except Damaged as error:
                 damage = error
                 continue
-            if matching := [one for one in found if one is not None and key in self.log.keys_of(one)]:
+            matching = [one for one in found if one is not None and key in self.log.keys_of(one)]
+            if matching:
                 yield matching
             if not number % _BLOCKS_PER_TURN:
                 await asyncio.sleep(0)
         if damage is not None:
             raise damage
+
+    def _likely_blocks(self, key: str | JobId, start: int) -> list[Block]:
+        """The closed blocks that may have a key and end after `start`, those whose range ends soonest after it first."""
+        ranks = [rank_of(key)]
+        ranges_of = _uuid_ranges if isinstance(key, str) else _id_ranges
+        candidates = []
+        for block in self._blocks():
+            for around_key in ranges_of(block).ranges_with(ranks):
+                candidates.append((around_key.end, block.start, block))
+        return [block for _, _, block in sorted(candidates) if block.end > start]
 
     async def messages_of_uuids(
         self, uuids: Collection[str], damage: list[Damaged], start: int = 0
@@ -294,14 +314,16 @@ class JobIndex:
         ranks = sorted(map(rank_of, uuids))
         hashes = {crc32(uuid.encode()) for uuid in uuids}
         open_table = self._open.table()  # now, since the block may be closed during the reads
-        likely = [one for one in self._blocks() if any(_uuid_ranges(one).ranges_with(ranks))]
+        likely = [one for one in self._blocks() if one.end > start and any(_uuid_ranges(one).ranges_with(ranks))]
 
-        for block in [*(one for one in likely if one.end > start), None]:
+        for block in [*likely, None]:  # None stands for the open block
             try:
-                offsets = _offsets_of_uuids(open_table if block is None else await self._table_of(block), hashes)
+                table = open_table if block is None else await self._table_of(block)
             except Damaged as error:
                 damage.append(error)
                 continue
+
+            offsets = _offsets_of_uuids(table, hashes)
             while offsets:
                 some = offsets[:_MESSAGES_PER_TURN]
                 selection = await self._queue.context.reader.select(self.log.topic, self.log.partition, some, READ_SIZE)
@@ -313,6 +335,7 @@ class JobIndex:
                 await asyncio.sleep(0)
 
     async def _table_of(self, block: Block) -> bytes:
+        """A closed block's table: from the cache, from the log, or else made again. Raises: Damaged, Unavailable."""
         key = (self.log.topic.id, self.log.partition, block)
         if (table := self._cache.get(key)) is None:
             table = await self._stored_table(block) or await self._rebuilt_table(block)
@@ -320,21 +343,28 @@ class JobIndex:
         return table
 
     async def _stored_table(self, block: Block) -> bytes | None:
+        """A block's table as the log has it; None if it was not stored, or cannot be read."""
+        if block.table_offset is None:
+            return None
         with suppress(Damaged):
-            stored = None if block.table_offset is None else await self._message_at(block.table_offset)
+            stored = await self._message_at(block.table_offset)
             if stored is not None and stored.key == _table_key(block.start, block.end):
                 return stored.value
         return None
 
     async def _rebuilt_table(self, block: Block) -> bytes:
+        """Make a block's table from the block's messages."""
         rebuilt = _OpenBlock(block.start)
         offset = block.start
-        while offset < block.end and (following := await self._read_into(rebuilt, offset, block.end)) > offset:
+        while offset < block.end:
+            following = await self._read_into(rebuilt, offset, block.end)
+            if following <= offset:
+                break
             offset = following
         return rebuilt.table()
 
     async def _message_at(self, offset: int) -> BatchRecord | None:
-        """None if it has been deleted. Raises: Damaged, Unavailable."""
+        """The message at an offset; None if it has been deleted. Raises: Damaged, Unavailable."""
         await self._logs.make_visible(self._partition, offset)
         try:
             chunk = await read(self._logs, self._partition, offset, 1)
@@ -345,4 +375,5 @@ class JobIndex:
 
 
 def _table_key(start: int, end: int) -> bytes:
+    """The key of the message that stores the table of the block `[start, end)`."""
     return b"index %d %d" % (start, end)

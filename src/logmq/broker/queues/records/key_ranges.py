@@ -29,7 +29,9 @@ _PART_COUNT = 8
 
 def rank_of(key: str | JobId) -> int:
     """A number that grows with time: the milliseconds in a UUID of version 7, or a job's offset."""
-    return int(key[:8] + key[9:13], 16) if isinstance(key, str) else key.offset
+    if isinstance(key, str):
+        return int(key[:8] + key[9:13], 16)  # the first 48 bits, without the hyphen
+    return key.offset
 
 
 class KeyRanges(NamedTuple):
@@ -51,21 +53,24 @@ class KeyRanges(NamedTuple):
         """The ranges between the gaps that have any of these ascending ranks."""
         if bisect_left(ranks, self.outer.start) == bisect_left(ranks, self.outer.end):
             return
+
         start = self.outer.start
-        for end, next_start in chain(_GAP.iter_unpack(self.gaps), [(self.outer.end, 0)]):
-            if bisect_left(ranks, start) < bisect_left(ranks, end):
-                yield Range(start, end)
-            start = next_start
+        gap_after_all = (self.outer.end, self.outer.end)
+        for gap_start, gap_end in chain(_GAP.iter_unpack(self.gaps), [gap_after_all]):
+            if bisect_left(ranks, start) < bisect_left(ranks, gap_start):
+                yield Range(start, gap_start)
+            start = gap_end
 
 
 def _useful_gaps(ranks: list[int]) -> list[Range]:
     """The gaps between these ascending ranks that are the most likely to rule the block out."""
-    spans = [last - first for first, last in zip(ranks, ranks[len(ranks) // _PART_COUNT :], strict=False)]
+    part_length = len(ranks) // _PART_COUNT
+    spans = [last - first for first, last in zip(ranks, ranks[part_length:], strict=False)]
     densest = ranks[spans.index(min(spans))]
     usual_width = _PART_COUNT * (min(spans) + 1)  # that of a block without outliers
 
     def usefulness(gap: Range) -> float:
-        """Other blocks have their usual keys nearby, so a distant gap has to be wider to be as useful."""
+        """A gap's width in relation to its distance from the usual keys, near which other blocks have theirs."""
         distance = min(abs(gap.start - densest), abs(gap.end - densest))
         return (gap.end - gap.start) / (distance + usual_width)
 

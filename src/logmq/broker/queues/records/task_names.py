@@ -74,9 +74,11 @@ class TaskNames:
 
     def ready_tasks(self, is_wanted: Callable[[str], bool]) -> list[str]:
         """The wanted tasks that are known to have a ready job now."""
-        return [
-            task for task in filter(is_wanted, self._jobs) if JobState.READY in map(self._state_of, self._jobs[task])
-        ]
+        ready = []
+        for task, ids in self._jobs.items():
+            if is_wanted(task) and JobState.READY in map(self._state_of, ids):
+                ready.append(task)
+        return ready
 
     def read_in_background(self) -> None:
         """Start to examine further jobs for a moment, unless the queue has none that are new."""
@@ -186,7 +188,8 @@ class TaskNames:
         tasks = dict(zip(selection.found, map(task_in, selection.values()), strict=True))
 
         # Whole records take longer to decode. Celery has its task in a header, and a failed job may have only a letter.
-        others = sorted([*selection.missing, *[offset for offset, task in tasks.items() if task is None]])
+        without_task = [offset for offset, task in tasks.items() if task is None]
+        others = sorted([*selection.missing, *without_task])
         async for offset, message in self._dead_letters.each_message(index, others):
             tasks[offset] = identity_of(message).task
         return tasks
@@ -203,5 +206,6 @@ class TaskNames:
         bounds = queue.context.logs.records.bounds(TopicPartition(queue.topic().name, index))
         first_readable = max(start, bounds.log_start_offset)
         gaps = [*jobs.gaps, Range(jobs.cursor, end)]
-        unread = [range(max(gap.start, first_readable), min(gap.end, end))[:_JOBS_PER_TURN] for gap in gaps]
-        return nsmallest(_JOBS_PER_TURN, set(chain(*known, *unread)))
+        unread = [range(max(gap.start, first_readable), min(gap.end, end)) for gap in gaps]
+        first_unread = [offsets[:_JOBS_PER_TURN] for offsets in unread]
+        return nsmallest(_JOBS_PER_TURN, set(chain(*known, *first_unread)))

@@ -27,6 +27,7 @@ _BACKLOG_AGE_S = 20.0
 
 
 def _keys_of(message: BatchRecord) -> JobKeys:
+    """The keys by which a job's message is indexed: only its uuid, since its id is its place."""
     return identity_of(message).uuid, None
 
 
@@ -40,7 +41,7 @@ class Uuids:
         self._indexes: dict[int, JobIndex] = {}
         self._indexing = queue.background_work("indexing jobs", self._catch_up)
         self._behind: list[tuple[JobIndex, int]] = []
-        """The indexes that it works on, each with its start."""
+        """The indexes that the background work completes, each with the offset at which to start."""
         self._backlog_since_s: float | None = None
 
     async def find_unrecorded(
@@ -64,17 +65,22 @@ class Uuids:
 
     def _starts(self) -> dict[int, int]:
         """For each partition, the first job that has no record in the results topic yet."""
-        return dict.fromkeys(range(self._queue.topic().partition_count), 0) | self._queue.state.unrecorded_starts()
+        starts = dict.fromkeys(range(self._queue.topic().partition_count), 0)
+        return starts | self._queue.state.unrecorded_starts()
 
     def _index_of(self, partition: int) -> JobIndex:
-        """After a seek or a loss of data the queue has another version, and its offsets may stand for other jobs."""
+        """The index of one partition of the queue's topic.
+
+        After a seek or a loss of data, the queue has another version and its offsets may stand for other jobs. A new
+        index then replaces the old index.
+        """
         topic = self._queue.topic()
         version = self._queue.state.version
         index = self._indexes.get(partition)
         if index is None or (index.log.topic.format, index.log.generation) != (topic.format, version):
             if index is not None:
                 index.is_replaced = True
-            log = IndexedLog(topic, partition, partition, version, _keys_of)
+            log = IndexedLog(topic, partition, number=partition, generation=version, keys_of=_keys_of)
             index = self._indexes[partition] = JobIndex(self._queue, log)
         return index
 
@@ -87,7 +93,8 @@ class Uuids:
             return
         behind = self._lasting_backlog() if self._queue.settings.keeps_records else []
         with suppress(NotLeader):  # this broker has not learned yet where the results topic ends
-            if (of_results := self._results.index()) is not None and of_results.lag() > _LAG_MAX:
+            of_results = self._results.index()
+            if of_results is not None and of_results.lag() > _LAG_MAX:
                 behind.insert(0, (of_results, 0))
         if behind:
             self._behind = behind
@@ -113,6 +120,7 @@ class Uuids:
         return self._queue.context.logs.records.bounds(partition).last_stable_offset - start > _LAG_MAX
 
     async def _catch_up(self) -> None:
+        """Complete the indexes that `tidy` has found to be behind."""
         with suppress(LogMQError):  # the next round tries again
             for index, start in self._behind:
                 await index.catch_up(start)

@@ -1,7 +1,7 @@
 """Counts how the attempts of each task, release and cause have ended in the last 24 hours.
 
-Each attempt is counted in one cell of the queue's summary: that of its minute during the last hour, and later that of its half
-hour. Charts, rates, totals and metrics are all sums of such cells.
+Each attempt is counted in one cell of the queue's summary: that of its minute during the last hour, and later that of
+its half hour. Charts, rates, totals and metrics are all sums of such cells.
 """
 
 import asyncio

@@ -128,7 +128,7 @@ class BuriedUuids:
         return None
 
     async def _complete_index(self) -> _Index:
-        """Read all letters that the index lacks, and return it. After an error or a cancellation, the next call goes on."""
+        """Read all letters that the index lacks, and return it. If this is interrupted, the next call goes on."""
         self._drop_if_outdated()
         if self._index is None:
             self._index = _Index(self._state.version)

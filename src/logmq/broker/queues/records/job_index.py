@@ -293,7 +293,7 @@ class JobIndex:
             raise damage
 
     def _likely_blocks(self, key: str | JobId, start: int) -> list[Block]:
-        """The closed blocks that may have a key and end after `start`, those whose range ends soonest after it first."""
+        """The closed blocks that may have a key and end after `start`, by where their range around the key ends."""
         ranks = [rank_of(key)]
         ranges_of = _uuid_ranges if isinstance(key, str) else _id_ranges
         candidates = []

@@ -84,7 +84,8 @@ class JobMessages:
         """
         if id in messages:
             return
-        async for _, end in self._topic.stored_ends(id):
+        async for found in self._topic.stored_ends(id):
+            end = found.end
             if end.record is not None and end.is_provisional and end.version == self._state.version:
                 messages[id] = Enqueued(end.record.task, end.record.uuid, end.record.enqueued_ms, expects_report=True)
         await asyncio.sleep(0)

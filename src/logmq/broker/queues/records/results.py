@@ -201,7 +201,8 @@ class Results:
         """
         found = []
         async with aclosing(self._topic.stored_ends(uuid)) as stored:
-            async for _, end in stored:
+            async for one in stored:
+                end = one.end
                 if end.record is not None and await self._is_current(end):
                     found.append((end.record.enqueued_ms or 0, end.id))
                     if not end.may_have_next_job:
@@ -294,8 +295,8 @@ class Results:
             found = await self._topic.last_stored(uuids, damage, with_results=False)
             if damage:
                 raise damage[0]
-            offsets = sorted([offset for offset, end in found.values() if (end.copied_ms or end.time_ms) < before_ms])
-            await self._copy_all(offsets)
+            offsets = [one.offset for one in found.values() if (one.end.copied_ms or one.end.time_ms) < before_ms]
+            await self._copy_all(sorted(offsets))
         return {uuid: one.end for uuid, one in found.items()}
 
     async def copy_duplicates(self, ends: dict[int, StoredEnd]) -> None:
@@ -308,7 +309,7 @@ class Results:
             found = await self._topic.last_stored(
                 uuids, [], with_results=False
             )  # damage can only cause a needless copy
-            last_offsets = {end.keys(): offset for offset, end in found.values()}
+            last_offsets = {one.end.keys(): one.offset for one in found.values()}
             offsets = [offset for offset, end in ends.items() if last_offsets.get(end.keys(), offset) <= offset]
             await self._copy_all(offsets)
 

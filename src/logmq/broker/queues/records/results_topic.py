@@ -5,8 +5,8 @@ storing/stored_ends.py draws the messages of this topic.
 
 from collections.abc import AsyncGenerator, Collection
 from contextlib import aclosing, suppress
-from typing import NamedTuple
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from logmq.broker.queue_topics import results_topic
@@ -34,7 +34,7 @@ BATCH_COUNT = 100
 """The limits of one batch. They are small, because a lookup reads a whole batch."""
 
 
-class FoundEnd(NamedTuple):
+class FoundEnd(Struct, frozen=True, gc=False):
     """A message of the results topic, with its offset there."""
 
     offset: int

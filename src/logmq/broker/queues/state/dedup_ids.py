@@ -24,14 +24,20 @@ _PARTITION_COUNT = 1 << 20
 
 
 def _packed(time_ms: int, job: JobId | None) -> int:
-    """One number, since a tuple would take three times the memory, and be seen by the garbage collector."""
+    """Pack a time and a job into one number, with the job in the bits above the time, where 0 means none.
+
+    A tuple would take three times the memory, and be seen by the garbage collector.
+    """
     if job is None:
         return time_ms
-    return (job.offset * _PARTITION_COUNT + job.partition + 1) << _TIME_BITS | time_ms
+    number = job.offset * _PARTITION_COUNT + job.partition + 1
+    return number << _TIME_BITS | time_ms
 
 
 def _job_in(entry: int) -> JobId | None:
-    if not (number := entry >> _TIME_BITS):
+    """The job in a number from `_packed`, if it has one."""
+    number = entry >> _TIME_BITS
+    if not number:
         return None
     offset, partition = divmod(number - 1, _PARTITION_COUNT)
     return JobId(partition, offset)
@@ -79,7 +85,8 @@ class DedupIds:
     def update(self, ids: Mapping[bytes, int], jobs: Sequence[JobId | None] = ()) -> None:
         """Add ids, or give them a new time. `jobs` is empty, or has the job of each."""
         if jobs:
-            ids = dict(zip(ids, map(_packed, ids.values(), jobs, strict=False), strict=True))
+            entries = map(_packed, ids.values(), jobs, strict=False)
+            ids = dict(zip(ids, entries, strict=True))
         for dedup_id, time_ms in ids.items():
             shard = self.shards[crc32(dedup_id) % _SHARD_COUNT]
             if (old_ms := shard.times_ms.pop(dedup_id, None)) is not None:
@@ -97,6 +104,7 @@ class DedupIds:
         return self._copies(before)
 
     def _copies(self, before: dict[bytes, int | None]) -> Iterator[dict[bytes, int]]:
+        """Yield a copy of each shard, in which the changes that `before` has noted are undone."""
         try:
             for number in list(self.shards):
                 copy = self.shards.get(number, _Shard()).times_ms.copy()

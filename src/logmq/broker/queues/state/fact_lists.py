@@ -71,7 +71,8 @@ class ExclusiveKeys(KeyHashes):
 
     def exclusive_keys(self, offsets: Iterable[int]) -> list[tuple[int, int]]:
         """The offset and the exclusive key of those of these jobs that have one."""
-        return [(offset, key) for offset, key, places in filter(None, map(self.get, offsets)) if key and places == 1]
+        entries = filter(None, map(self.get, offsets))
+        return [(offset, key) for offset, key, places in entries if key and places == 1]
 
     def exclusive_keys_or_none(self, offsets: list[int]) -> dict[int, int | None]:
         """By offset, the exclusive key or None for each job at these ascending offsets that is in the list."""
@@ -109,7 +110,9 @@ class KeptKeys(JobList):
 
     def holding(self, offsets: list[int]) -> list[int]:
         """The jobs at these ascending offsets that keep their keys at the gate."""
-        return [offset for offset, has_key, _ in self.get_many(offsets).entries() if has_key] if self.count else []
+        if not self.count:
+            return []
+        return [offset for offset, has_key, _ in self.get_many(offsets).entries() if has_key]
 
 
 class StartIntervals(JobList):
@@ -148,7 +151,7 @@ class TreeNumbers(JobList):
         return None if entry is None else entry[1]
 
     def steps_with(self, numbers: Container[int], count: int) -> Iterator[list[int]]:
-        """Look at `count` jobs in each step, and yield those with these numbers. The list may change between steps."""
+        """Examine `count` jobs in each step, and yield those with these numbers. The list may change between steps."""
         start = 0
         while offsets := self.offsets_in(start, NEVER, count):
             start = offsets[-1] + 1
@@ -194,7 +197,7 @@ class BatchLimits(JobList):
 
 
 class ReturnCounts(JobList):
-    """`Returns` draws the entry."""
+    """The runs of jobs that have used no attempt. `Returns` draws an entry."""
 
     __slots__ = ()
 
@@ -208,7 +211,7 @@ class ReturnCounts(JobList):
 
 
 class SetbackCounts(JobList):
-    """`Setbacks` draws the entry."""
+    """The failed attempts of jobs, in relation to their progress. `Setbacks` draws an entry."""
 
     __slots__ = ()
 

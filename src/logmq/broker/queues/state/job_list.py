@@ -36,16 +36,16 @@ _HEAP_NUMBERS = count()
 class Columns:
     """Some jobs with ascending offsets."""
 
-    __slots__ = ("attempts", "offsets", "top", "values", "wake")
+    __slots__ = ("attempts", "ceiling", "floor", "offsets", "values")
 
     def __init__(self, offsets: Iterable[int] = (), values: Iterable[int] = (), attempts: Iterable[int] = ()) -> None:
         """Hold jobs as three parallel arrays: their offsets, their values and their attempts."""
         self.offsets = array("q", offsets)
         self.values = array("q", values)
         self.attempts = array("H", attempts)
-        self.wake = NEVER
-        self.top = -1
-        """In a list, these two are a lower and an upper bound on the values."""
+        self.floor = NEVER
+        self.ceiling = -1
+        """In a block of a list, no value is below `floor` or above `ceiling`. They need not be exact."""
 
     @classmethod
     def of(cls, entries: Iterable[Entry]) -> Columns:
@@ -112,12 +112,14 @@ class Columns:
         return columns if sys.byteorder == "little" else columns._swapped()
 
     def _swapped(self) -> Columns:
+        """Swap the byte order of the three arrays in place, and return these jobs."""
         for column in (self.offsets, self.values, self.attempts):
             column.byteswap()
         return self
 
 
 def _picked(column: array[int], indexes: Sequence[int]) -> Iterable[int]:
+    """The items of a column at these indexes."""
     if column == column[:1] * len(column):  # as are the times and attempts of jobs that have just been read
         return column[:1] * len(indexes)
     return [column[index] for index in indexes]
@@ -169,31 +171,33 @@ class JobList:
         """The lowest value among the jobs from the offset `start` on; NEVER if there is none."""
         number = bisect_left(self._firsts, start)
         lowest = NEVER
-        if number:
+        if number:  # the block before may have jobs on both sides of `start`
             block = self._blocks[number - 1]
             lowest = min(block.values[bisect_left(block.offsets, start) :], default=NEVER)
-        for block in sorted(self._blocks[number:], key=attrgetter("wake")):
-            if block.wake >= lowest:
+
+        for block in sorted(self._blocks[number:], key=attrgetter("floor")):
+            if block.floor >= lowest:
                 break
-            block.wake = min(block.values)
-            lowest = min(lowest, block.wake)
+            block.floor = min(block.values)
+            lowest = min(lowest, block.floor)
         return lowest
 
     def highest_value(self) -> int:
         """The highest value; -1 if there is none."""
         highest = -1
-        for block in sorted(self._blocks, key=attrgetter("top"), reverse=True):
-            if block.top <= highest:
+        for block in sorted(self._blocks, key=attrgetter("ceiling"), reverse=True):
+            if block.ceiling <= highest:
                 break
-            block.top = max(block.values)
-            highest = max(highest, block.top)
+            block.ceiling = max(block.values)
+            highest = max(highest, block.ceiling)
         return highest
 
     def offsets_in(self, start: int, end: int, count_max: int = NEVER) -> list[int]:
         """The first offsets in `[start, end)`."""
         offsets: list[int] = []
         for number, first, stop in self._slices(start, end):
-            offsets += self._blocks[number].offsets[first : min(stop, first + count_max - len(offsets))]
+            missing_count = count_max - len(offsets)
+            offsets += self._blocks[number].offsets[first : min(stop, first + missing_count)]
             if len(offsets) >= count_max:
                 break
         return offsets
@@ -206,7 +210,8 @@ class JobList:
             number -= 1
             block = self._blocks[number].offsets
             stop = bisect_left(block, end)
-            offsets += reversed(block[max(0, stop - count_max + len(offsets)) : stop])
+            missing_count = count_max - len(offsets)
+            offsets += reversed(block[max(0, stop - missing_count) : stop])
         return offsets
 
     def values_in(self, start: int, end: int) -> dict[int, int]:
@@ -223,7 +228,8 @@ class JobList:
 
     def _slices(self, start: int, end: int) -> Iterator[tuple[int, int, int]]:
         """The number of each block that may have offsets in `[start, end)`, and the indexes between which they lie."""
-        for number in range(max(0, bisect_right(self._firsts, start) - 1), bisect_left(self._firsts, end)):
+        first_number = max(0, bisect_right(self._firsts, start) - 1)
+        for number in range(first_number, bisect_left(self._firsts, end)):
             offsets = self._blocks[number].offsets
             first = bisect_left(offsets, start)
             yield number, first, bisect_left(offsets, end, first)
@@ -242,7 +248,8 @@ class JobList:
 
     def entries(self, start: int = 0) -> Iterator[Entry]:
         """The jobs from the offset `start` on. The list must not change meanwhile."""
-        for number in range(max(0, bisect_right(self._firsts, start) - 1), len(self._blocks)):
+        first_number = max(0, bisect_right(self._firsts, start) - 1)
+        for number in range(first_number, len(self._blocks)):
             yield from (entry for entry in self._blocks[number].entries() if entry[0] >= start)
 
     def get(self, offset: int) -> Entry | None:
@@ -283,7 +290,9 @@ class JobList:
             return 0, -1
         offsets = self._blocks[number].offsets
         index = bisect_left(offsets, offset)
-        return number, index if index < len(offsets) and offsets[index] == offset else -1
+        if index < len(offsets) and offsets[index] == offset:
+            return number, index
+        return number, -1
 
     def packed(self) -> Iterator[bytes]:
         """The jobs that it has now, in pieces. The list may change meanwhile, but only one such iterator is valid."""
@@ -311,10 +320,14 @@ class JobList:
         while start < end:
             number, index = self._place(offsets[start])
             block = self._changing(number)
+
+            # All new jobs before the list's following job, or before its next block, are inserted as one slice.
             if index < len(block.offsets):
                 following = block.offsets[index]
+            elif number + 1 < len(self._firsts):
+                following = self._firsts[number + 1]
             else:
-                following = self._firsts[number + 1] if number + 1 < len(self._firsts) else NEVER
+                following = NEVER
             stop = bisect_left(offsets, following, start, min(end, start + _BLOCK_COUNT))
             block.insert(index, jobs, start, stop)
             self._added(number, jobs.values[start:stop].tolist())
@@ -370,19 +383,19 @@ class JobList:
         """Update the count and the bounds after a block has received these values, and split it if it is too big."""
         block = self._blocks[number]
         self.count += len(values)
-        block.top = max(block.top, max(values))  # noqa: PLW3301 - unpacking them takes longer
+        block.ceiling = max(block.ceiling, max(values))  # noqa: PLW3301 - unpacking them takes longer
         self._lower(block, min(values))
         if len(block.offsets) >= 2 * _BLOCK_COUNT:
             second = Columns().extend(block, _BLOCK_COUNT)
-            second.top = block.top
+            second.ceiling = block.ceiling
             block.delete(_BLOCK_COUNT, len(block.offsets))
             self._blocks.insert(number + 1, second)
             self._firsts.insert(number + 1, second.offsets[0])
             self._lower(second, min(second.values))
 
     def _lower(self, block: Columns, value: int) -> None:
-        """Lower a block's `wake` to this value, unless it is lower already."""
-        block.wake = min(block.wake, value)
+        """Lower a block's `floor` to this value, unless it is lower already."""
+        block.floor = min(block.floor, value)
 
     # -- removing ------------------------------------------------------------------------------------------------------
 
@@ -390,11 +403,12 @@ class JobList:
         """Remove jobs, and return the offsets of those that the list does not have."""
         total = len(offsets)
         if 0 < total == self.count and self._blocks[0].offsets.tolist() == offsets:  # its only block goes whole
-            self._blocks.pop().wake = NEVER
+            self._blocks.pop().floor = NEVER
             self._firsts.pop()
             self.count = 0
             return []
 
+        # Neighbors in a block go as one slice. After the first run that does not match, jobs go one by one.
         missing: list[int] = []
         position = 0
         tries_runs = total > 1
@@ -443,7 +457,7 @@ class JobList:
         if high - low > 2:  # the blocks between the first and the last go whole
             for block in self._blocks[low + 1 : high - 1]:
                 self.count -= len(block.offsets)
-                block.wake = NEVER
+                block.floor = NEVER
             del self._blocks[low + 1 : high - 1], self._firsts[low + 1 : high - 1]
         for number, first, stop in reversed(list(self._slices(start, end))):
             self._delete(number, first, stop)
@@ -458,6 +472,7 @@ class JobList:
 
 
 def _pieces(frozen: dict[Columns, Columns]) -> Iterator[bytes]:
+    """Pack the blocks of a snapshot in pieces. Each leaves `frozen` then, so that a change no longer copies it."""
     blocks = list(frozen)
     for start in range(0, len(blocks), _PACKED_BLOCKS):
         piece = Columns()
@@ -475,11 +490,11 @@ class DueList(JobList):
     def __init__(self) -> None:
         super().__init__()
         self._heap: list[tuple[int, int, Columns]] = []
-        """Blocks by their `wake`. An item whose time is not its block's `wake` any more is ignored."""
+        """Blocks by their `floor`. An item whose time is not its block's `floor` any more is ignored."""
 
     def _lower(self, block: Columns, value: int) -> None:
-        if value < block.wake:
-            block.wake = value
+        if value < block.floor:
+            block.floor = value
             heappush(self._heap, (value, next(_HEAP_NUMBERS), block))
 
     def wake_ms(self) -> int:
@@ -492,7 +507,7 @@ class DueList(JobList):
         """The earliest due time; NEVER if the list is empty."""
         while self.wake_ms() != NEVER:
             time_ms, _, block = self._heap[0]
-            if time_ms == block.wake and block.offsets and time_ms == min(block.values):
+            if time_ms == block.floor and block.offsets and time_ms == min(block.values):
                 return time_ms
             self._pop_block()
         return NEVER
@@ -501,7 +516,7 @@ class DueList(JobList):
         """Remove and return due jobs, those of one block. Call it again while `wake_ms` has passed."""
         due = Columns()
         time_ms, _, block = self._heap[0]
-        if time_ms == block.wake and block.offsets:
+        if time_ms == block.floor and block.offsets:
             indexes = [index for index, due_ms in enumerate(block.values) if due_ms <= now_ms]
             if len(indexes) == len(block.offsets):
                 due.extend(block)
@@ -515,6 +530,6 @@ class DueList(JobList):
     def _pop_block(self) -> None:
         """Take the first item from the heap, and put its block back at its exact time."""
         time_ms, _, block = heappop(self._heap)
-        if time_ms == block.wake and block.offsets:
-            block.wake = NEVER
+        if time_ms == block.floor and block.offsets:
+            block.floor = NEVER
             self._lower(block, min(block.values))

@@ -15,7 +15,7 @@ _BLOCK_COUNT = 512
 
 
 class Level:
-    """The value of each job is the time since which it has been ready."""
+    """The ready jobs of one priority. The value of each job is the time since which it has been ready."""
 
     __slots__ = ("_turns", "by_offset", "in_turn", "unsent_count")
 
@@ -44,31 +44,44 @@ class Level:
         """The offsets and attempts of the next jobs, in the order in which they start."""
         if not self.in_turn.count:
             return self.by_offset.front(count_max)
+
         count_max = min(count_max, self.unsent_count)
-        turns = self._turns.entries()
-        jobs = list(islice(self._merged(turns, count_max) if self.by_offset.count else turns, count_max))
+        in_order = self._turns.entries()
+        if self.by_offset.count:
+            in_order = self._merged(in_order, count_max)
+        jobs = list(islice(in_order, count_max))
         return [offset for offset, _, _ in jobs], [attempts for _, _, attempts in jobs]
 
     def _merged(self, turns: Iterator[Entry], count_max: int) -> Iterator[Entry]:
-        """Yield each job that takes turns as soon as all other jobs that were ready before it have been yielded.
+        """Merge the jobs that take turns with the other jobs, in the order in which they all start.
+
+        The others keep the order of their offsets, although a retried job among them may have become ready after the
+        jobs behind it. A job that takes turns comes right after the last of the others that has been ready for at least
+        as long:
+
+            ready since    others 10, 50, 20, 60    turns 30, 70    result 10, 50, 20, *30*, 60, *70*
 
         Only the first `count_max` jobs of the result are in the right order.
         """
-        offsets, _ = self.by_offset.front(count_max)
-        end = offsets[-1] + 1
+        first_offsets, _ = self.by_offset.front(count_max)
+        end = first_offsets[-1] + 1
         others = self.by_offset.between(0, end)
-        # For each of the others, the earliest time among that job and all that are behind it. These times ascend.
-        behind_ms = self.by_offset.lowest_value_from(end)
-        earliest_ms = list(accumulate(reversed(others.values), min, initial=behind_ms))[:0:-1]
 
-        entries = others.entries()
+        # For each of the others, the earliest time among that job and all behind it: 10, 20, 20, 60 in the example.
+        # Unlike the jobs' own times, these ascend, so a binary search finds the place of a turn.
+        behind_ms = self.by_offset.lowest_value_from(end)
+        _, *earliest_ms = accumulate(reversed(others.values), min, initial=behind_ms)
+        earliest_ms.reverse()
+
+        remaining = others.entries()
         yielded_count = 0
         for job in turns:
-            earlier_count = bisect_right(earliest_ms, job[1])
-            yield from islice(entries, earlier_count - yielded_count)
+            _, ready_ms, _ = job
+            earlier_count = bisect_right(earliest_ms, ready_ms)
+            yield from islice(remaining, earlier_count - yielded_count)
             yielded_count = earlier_count
             yield job
-        yield from entries
+        yield from remaining
 
     def first_turn_ms(self) -> int:
         """Since when the job has been ready whose turn is next. Some job must take turns."""
@@ -115,9 +128,11 @@ class _Turns:
         """None of them is empty. Unlike those of a `JobList`, their values ascend, and not their offsets."""
 
     def entries(self) -> Iterator[Entry]:
+        """The jobs in the order of their turns."""
         return chain.from_iterable(map(Columns.entries, self.blocks))
 
     def add(self, job: Entry) -> None:
+        """Insert a job behind all jobs with the same or an earlier time, and split its block if that is too big."""
         offset, time_ms, attempts = job
         blocks = self.blocks
         if not blocks:
@@ -135,6 +150,7 @@ class _Turns:
             block.delete(_BLOCK_COUNT, len(block.offsets))
 
     def remove(self, job: Entry) -> None:
+        """Remove a job that has a turn."""
         offset, time_ms, _ = job
         blocks = self.blocks
         number = bisect_left(blocks, time_ms, key=_last_time)
@@ -148,7 +164,9 @@ class _Turns:
             del blocks[number]
 
     def remove_range(self, start: int, end: int) -> None:
-        self.blocks = [kept for block in self.blocks if (kept := _without(block, start, end)).offsets]
+        """Remove the jobs with offsets in `[start, end)`."""
+        kept = [_without(block, start, end) for block in self.blocks]
+        self.blocks = [block for block in kept if block.offsets]
 
 
 def _last_time(block: Columns) -> int:

@@ -5,7 +5,7 @@ finished, which takes no memory, or in a gap that is still unread, or in exactly
 """
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from operator import attrgetter
 
 from logmq.broker.queues.state.facts import JobFacts, Lifetime
@@ -18,7 +18,7 @@ from logmq.wire.jobs import JobState
 
 type Jobs = JobList | RankedList
 
-_LIVING = (Lifetime.UNTIL_FAILED, Lifetime.UNTIL_BURIED)
+_UNTIL_FAILED_OR_BURIED = (Lifetime.UNTIL_FAILED, Lifetime.UNTIL_BURIED)
 _has_values = attrgetter("count")
 
 
@@ -26,7 +26,7 @@ class PartitionState(JobFacts):
     """The unfinished jobs of a queue in one partition."""
 
     __slots__ = (
-        "_dead_facts",
+        "_failure_facts",
         "_other_facts",
         "anchors",
         "blocked",
@@ -54,7 +54,7 @@ class PartitionState(JobFacts):
         self.zones: list[Zone] = []
         """The unread messages that have been searched for priorities, in ascending order."""
         self.anchors: list[Anchor] = []
-        """An early one, and the latest."""
+        """An early anchor, and the latest."""
         self.ready: Jobs = JobList()
         """The ready jobs, with the time since which each has been ready."""
         self.blocked = JobList()
@@ -78,8 +78,8 @@ class PartitionState(JobFacts):
         messages that the topic no longer has."""
 
         # Every job passes these, so they are looked up only once.
-        self._dead_facts = self.facts_lasting(Lifetime.WHILE_FAILED)
-        self._other_facts = self.facts_lasting(*_LIVING, Lifetime.UNTIL_FINISHED, Lifetime.BURIED)
+        self._failure_facts = self.facts_lasting(Lifetime.WHILE_FAILED)
+        self._other_facts = self.facts_lasting(*_UNTIL_FAILED_OR_BURIED, Lifetime.UNTIL_FINISHED, Lifetime.BURIED)
 
     @property
     def due(self) -> tuple[Jobs, ...]:
@@ -108,7 +108,7 @@ class PartitionState(JobFacts):
 
     @property
     def failed_count(self) -> int:
-        """How many jobs are dead, whether or not they have reached the dead-letter topic."""
+        """How many jobs have failed, whether or not they have reached the dead-letter topic."""
         return len(self.failed) + sum([jobs.count for jobs in self.buried.values()])
 
     @property
@@ -141,12 +141,16 @@ class PartitionState(JobFacts):
 
     def has_ready_before(self, priority: int, offset: int, count: int) -> bool:
         """Whether at least `count` ready jobs would start before a job with this priority and offset."""
-        levels = {0: Level(self.ready)} if isinstance(self.ready, JobList) else self.ready.levels()
-        count -= sum([jobs.count for level, jobs in levels.items() if level > priority])
-        if count > 0 and priority in levels:
-            count -= len(levels[priority].by_offset.offsets_in(0, offset, count))
-            count -= levels[priority].in_turn.count_in(0, offset)
-        return count <= 0
+        if isinstance(self.ready, JobList):
+            levels: Mapping[int, Level] = {0: Level(self.ready)}
+        else:
+            levels = self.ready.levels()
+
+        missing = count - sum([level.count for other, level in levels.items() if other > priority])
+        if missing > 0 and priority in levels:
+            missing -= len(levels[priority].by_offset.offsets_in(0, offset, missing))
+            missing -= levels[priority].in_turn.count_in(0, offset)
+        return missing <= 0
 
     def state_of(self, offset: int) -> JobState | None:
         """The state of a job; None if it is finished or has not been read."""
@@ -162,17 +166,24 @@ class PartitionState(JobFacts):
 
     def is_unstarted(self, offset: int) -> bool:
         """Whether a job waits for its first attempt, has no bookmark, and was never interrupted."""
-        if offset in self.bookmarks.by_offset or (self.returns.count and self.returns.of(offset).interruptions):
+        if offset in self.bookmarks.by_offset:
+            return False
+        if self.returns.count and self.returns.of(offset).interruptions:
             return False
         return self.waiting_attempts(offset) == 0
 
     def waiting_attempts(self, offset: int) -> int | None:
         """How many attempts a waiting job has used; None if the job does not wait."""
-        return next((count for jobs in self.waiting if (count := jobs.attempts_of(offset)) is not None), None)
+        for jobs in self.waiting:
+            if (count := jobs.attempts_of(offset)) is not None:
+                return count
+        return None
 
     def may_resume(self, offset: int) -> bool:
         """Whether a job may skip work that it has done before, so that it cannot stand for a later call."""
-        return offset in self.bookmarks.by_offset or bool(self.returns.count and self.returns.of(offset).was_stopped)
+        if offset in self.bookmarks.by_offset:
+            return True
+        return self.returns.count > 0 and self.returns.of(offset).was_stopped
 
     def forgiven_attempts(self, offsets: list[int]) -> dict[int, int]:
         """By offset, how many attempts of each resumable job do not count, since the job has advanced after them.
@@ -203,8 +214,12 @@ class PartitionState(JobFacts):
 
     def gaps_without(self, start: int, end: int) -> list[Range]:
         """What would be left of the gaps without `[start, end)`."""
-        parts = [(Range(one.start, min(one.end, start)), Range(max(one.start, end), one.end)) for one in self.gaps]
-        return [part for pair in parts for part in pair if part.start < part.end]
+        parts = []
+        for gap in self.gaps:
+            before = Range(gap.start, min(gap.end, start))
+            after = Range(max(gap.start, end), gap.end)
+            parts += [before, after]
+        return [part for part in parts if part.start < part.end]
 
     def update_zones(self, new: Iterable[Zone] = ()) -> None:
         """Add zones, and cut all of them down to the messages that are still unread."""
@@ -217,8 +232,10 @@ class PartitionState(JobFacts):
 
         The message of a job in the dead-letter topic is needed only if the job's letter is lost.
         """
-        lists = [*self.waiting, *[jobs for destination, jobs in self.buried.items() if destination.is_lost]]
-        firsts = [jobs.first_offset() for jobs in lists] + [gap.start for gap in self.gaps[:1]]
+        without_letters = [jobs for destination, jobs in self.buried.items() if destination.is_lost]
+        firsts = [jobs.first_offset() for jobs in (*self.waiting, *without_letters)]
+        if self.gaps:
+            firsts.append(self.gaps[0].start)
         return min(self.cursor, *firsts, min(self.running, default=NEVER), min(self.failed, default=NEVER))
 
     def take_out(self, offsets: list[int]) -> None:
@@ -232,13 +249,17 @@ class PartitionState(JobFacts):
                 else:
                     del lock.attempts[offset]
             offsets = others
-        if offsets and (offsets := self.ready.remove(offsets)):
-            for values in self._dead_facts:
-                if values.count:
-                    values.remove(offsets)
-            offsets = [offset for offset in offsets if self.failed.pop(offset, None) is None]
-            for jobs in (*self.waiting[1:], *self.buried.values()):  # the first is `ready`
-                offsets = jobs.remove(offsets)
+        if offsets:
+            offsets = self.ready.remove(offsets)
+        if not offsets:
+            return
+
+        for values in self._failure_facts:
+            if values.count:
+                values.remove(offsets)
+        offsets = [offset for offset in offsets if self.failed.pop(offset, None) is None]
+        for jobs in (*self.waiting[1:], *self.buried.values()):  # the first is `ready`
+            offsets = jobs.remove(offsets)
 
     def forget(self, offsets: list[int]) -> None:
         """Remove finished jobs from all collections, together with the facts about them that end with a job."""
@@ -257,13 +278,13 @@ class PartitionState(JobFacts):
         self.failed.update(failures)
 
     def bury(self, letters: Columns, destination: Destination) -> None:
-        """Move failed jobs to the dead jobs of `destination`, where `letters` has the offset of each dead letter."""
+        """Move failed jobs to the buried jobs of `destination`, where `letters` has the offset of each dead letter."""
         offsets = letters.offsets.tolist()
-        kept = [(values, values.get_many(offsets)) for values in self._dead_facts]
+        kept = [(values, values.get_many(offsets)) for values in self._failure_facts]
         kept += [(buried, values.get_many(offsets)) for values, buried in self.buried_counterparts]
 
         self.take_out(offsets)
-        for values in (*self.revived.values(), *self.facts_lasting(*_LIVING, Lifetime.BURIED)):
+        for values in (*self.revived.values(), *self.facts_lasting(*_UNTIL_FAILED_OR_BURIED, Lifetime.BURIED)):
             values.remove(offsets)
 
         for values, entries in kept:
@@ -274,19 +295,20 @@ class PartitionState(JobFacts):
         """Make jobs from the dead-letter topic ready again. Those with conditions go to the gate instead."""
         for values, buried in self.buried_counterparts:
             values.add(buried.pop(offsets))
-        for dead in (*self.buried.values(), *self._dead_facts):
-            dead.remove(offsets)
+        for values in (*self.buried.values(), *self._failure_facts):
+            values.remove(offsets)
 
         ready = Columns()
         ready.append_run(offsets, time_ms)
         self.ready.add(ready)
         if self.conditional.count:
-            self.gated.add(self.ready.pop(self.conditional.get_many(offsets).offsets))
+            with_conditions = self.conditional.get_many(offsets).offsets
+            self.gated.add(self.ready.pop(with_conditions))
 
     def forget_buried(self, start: int) -> None:
         """Remove the buried jobs from an offset on. Ordering: before `forget_waiting`, which has their other facts."""
-        for dead in (*self.buried.values(), *self.facts_lasting(Lifetime.WHILE_FAILED, Lifetime.BURIED)):
-            dead.remove_range(start)
+        for values in (*self.buried.values(), *self.facts_lasting(Lifetime.WHILE_FAILED, Lifetime.BURIED)):
+            values.remove_range(start)
 
     def forget_waiting(self, start: int, end: int) -> None:
         """Remove the waiting jobs in `[start, end)`, and the facts of all jobs there that are gone."""
@@ -294,7 +316,7 @@ class PartitionState(JobFacts):
             waiting.remove_range(start, end)
 
         staying = sorted([*self.running, *self.failed])
-        for values in (*self.revived.values(), *self.facts_lasting(*_LIVING)):
+        for values in (*self.revived.values(), *self.facts_lasting(*_UNTIL_FAILED_OR_BURIED)):
             kept = values.pop(staying if values.count else ())
             values.remove_range(start, end)
             values.add(kept)
@@ -316,7 +338,8 @@ class PartitionState(JobFacts):
     def note_unsent(self, count: int) -> None:
         """Note that the last so many jobs of a new lock are ready again, since a response had no room for them."""
         if count and isinstance(self.ready, RankedList) and self.ready.count:
-            self.ready.top()[1].unsent_count = count
+            _, level = self.ready.top()
+            level.unsent_count = count
 
     def block(self, offsets: Iterable[int]) -> bool:
         """Move the ready jobs among `offsets` to `blocked`, to wait for their keys. Returns whether there were any."""
@@ -345,13 +368,15 @@ class PartitionState(JobFacts):
         """Park the ready jobs among `offsets`, or the gated jobs if the key says so, and return their offsets."""
         if key not in self.parked:
             self.parked[key] = RankedList(JobList(), self)
-        jobs = (self.gated if key.is_gated else self.ready).pop(offsets)
+        source = self.gated if key.is_gated else self.ready
+        jobs = source.pop(offsets)
         self.parked[key].add(jobs)
         return jobs.offsets.tolist()
 
     def unpark(self, key: ParkingKey, offsets: list[int]) -> None:
         """Return jobs that are parked with this key to where `park` has taken them from."""
-        (self.gated if key.is_gated else self.ready).add(self.parked[key].pop(offsets))
+        target = self.gated if key.is_gated else self.ready
+        target.add(self.parked[key].pop(offsets))
 
     def set_aside(self, offsets: list[int]) -> None:
         """Move these ready or blocked jobs to `unreadable`, since their messages cannot be read."""
@@ -367,5 +392,8 @@ class PartitionState(JobFacts):
     def relocate_letters(self, offsets: list[int], old: Destination, new: Destination) -> None:
         """Note that the dead letters of these jobs are lost, or are back."""
         for lists in (self.buried, self.revived):
-            if old in lists and (moved := lists[old].pop(offsets)).offsets:
+            if old not in lists:
+                continue
+            moved = lists[old].pop(offsets)
+            if moved.offsets:
                 lists[new].add(moved)

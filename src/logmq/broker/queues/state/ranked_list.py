@@ -43,7 +43,9 @@ class RankedList:
     def turn_times_ms(self) -> tuple[int, int]:
         """The earliest and the latest time of the jobs that take turns; NEVER and 0 if there are none."""
         levels = [level for level in self._levels.values() if level.in_turn.count]
-        return min(map(Level.first_turn_ms, levels), default=NEVER), max(map(Level.last_turn_ms, levels), default=0)
+        earliest_ms = min(map(Level.first_turn_ms, levels), default=NEVER)
+        latest_ms = max(map(Level.last_turn_ms, levels), default=0)
+        return earliest_ms, latest_ms
 
     def _lists(self) -> list[JobList]:
         """All jobs, in lists that are not empty."""
@@ -108,13 +110,19 @@ class RankedList:
         offsets = jobs.offsets
         if not offsets:
             return []
-        ranked_count = self._priorities.count and self._priorities.count_in(offsets[0], offsets[-1] + 1)
+        start = offsets[0]
+        end = offsets[-1] + 1
+        ranked_count = self._priorities.count_in(start, end) if self._priorities.count else 0
         if not ranked_count:
             return [(0, jobs)]
 
-        priorities: Iterable[int] = map(self._priorities.priority_of, offsets)
+        priorities: Iterable[int]
         if ranked_count <= len(offsets):  # they are neighbors, as when they have just been read
-            priorities = map(self._priorities.values_in(offsets[0], offsets[-1] + 1).get, offsets, repeat(0))
+            by_offset = self._priorities.values_in(start, end)
+            priorities = map(by_offset.get, offsets, repeat(0))
+        else:
+            priorities = map(self._priorities.priority_of, offsets)
+
         indexes: defaultdict[int, list[int]] = defaultdict(list)
         for index, priority in enumerate(priorities):
             indexes[priority].append(index)
@@ -144,7 +152,10 @@ class RankedList:
 
         missing = []
         for priority, part in parts.items():
-            missing += self._levels[priority].remove(part) if priority in self._levels else part
+            if priority in self._levels:
+                missing += self._levels[priority].remove(part)
+            else:
+                missing += part
         self.count -= len(offsets) - len(missing)
         self._drop_empty(parts)
         return sorted(missing)
@@ -163,6 +174,7 @@ class RankedList:
         self._drop_empty(list(self._levels))
 
     def _drop_empty(self, priorities: Iterable[int]) -> None:
+        """Drop the levels of these priorities that have no jobs left."""
         for priority in priorities:
             if priority in self._levels and not self._levels[priority].count:
                 del self._levels[priority]

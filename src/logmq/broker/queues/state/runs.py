@@ -36,7 +36,10 @@ class Returns(NamedTuple):
         if entry is None:
             return cls()
         _, value, no_progress = entry
-        return cls(value & _COUNT_MAX, value >> _COUNT_BITS & _COUNT_MAX, bool(value >> 2 * _COUNT_BITS), no_progress)
+        snoozes = value & _COUNT_MAX
+        interruptions = (value >> _COUNT_BITS) & _COUNT_MAX
+        was_stopped = bool(value >> (2 * _COUNT_BITS))
+        return cls(snoozes, interruptions, was_stopped, no_progress)
 
     def entry(self, offset: int) -> Entry:
         """Pack the fields into an entry of a `JobList`, for the job at this offset."""
@@ -67,11 +70,15 @@ class Setbacks(NamedTuple):
         if entry is None:
             return cls()
         _, value, overcome = entry
-        return cls(value & 0xFFFF, overcome, value >> 16 & 0xFFFF, value >> 32)
+        crashes = value & 0xFFFF
+        harmless = (value >> 16) & 0xFFFF
+        forgiven = value >> 32
+        return cls(crashes, overcome, harmless, forgiven)
 
     def entry(self, offset: int) -> Entry:
         """Pack the fields into an entry of a `JobList`, for the job at this offset."""
-        return offset, self.forgiven << 32 | self.harmless << 16 | min(self.crashes, 0xFFFF), self.overcome
+        value = (self.forgiven << 32) | (self.harmless << 16) | min(self.crashes, 0xFFFF)
+        return offset, value, self.overcome
 
 
 class Bookmark(Struct, frozen=True, array_like=True, gc=False):
@@ -93,7 +100,7 @@ class Bookmark(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Bookmarks:
-    """The bookmarks of one partition's jobs, including the dead ones."""
+    """The bookmarks of one partition's jobs, including the failed jobs."""
 
     __slots__ = ("by_offset", "count", "size")
 

@@ -132,9 +132,11 @@ class QueueState:
         """For each partition, the first job that has no record in the results topic yet."""
         starts = {index: jobs.start_offset() for index, jobs in self.partitions.items()}
         for unmoved in self.unmoved_results.values():
-            if (end := unmoved.end) is None or end.reported_finish_ms is not None:
+            end = unmoved.end
+            if end is None or end.reported_finish_ms is not None:
                 continue
-            index, offset = end.partition, end.offsets[0]
+            index = end.partition
+            offset = end.offsets[0]
             if offset < starts.get(index, 0) and (index, offset) not in except_for:
                 starts[index] = offset
         return starts
@@ -163,9 +165,9 @@ class QueueState:
 
     def uses(self, topic: str) -> bool:
         """Whether the queue's jobs or any of its dead letters are in this topic."""
-        return topic == self.topic or any(
-            one.topic == topic for jobs in self.partitions.values() for one in jobs.buried
-        )
+        if topic == self.topic:
+            return True
+        return any(destination.topic == topic for jobs in self.partitions.values() for destination in jobs.buried)
 
     def is_moving(self, index: int, offset: int) -> bool:
         """Whether a job is in the batch that is on its way to the dead-letter topic."""
@@ -219,7 +221,7 @@ class QueueState:
                 self._refer_to_copies(jobs, *change.letters)
 
     def _refer_to_copies(self, jobs: PartitionState, destination: Destination, copies: dict[int, int]) -> None:
-        """Give the letters of dead and of revived jobs their new offsets."""
+        """Give the letters of buried and of revived jobs their new offsets."""
         for lists in (jobs.buried, jobs.revived):
             if (letters := lists.get(destination)) is not None:
                 known = letters.get_many(sorted(copies)).entries()
@@ -235,7 +237,8 @@ class QueueState:
             case SettingsCopied():
                 self.settings = change.settings
             case RequestsAnswered():
-                self.results = dict(list((self.results | change.counts).items())[-_RESULTS_MAX:])
+                answers = list((self.results | change.counts).items())
+                self.results = dict(answers[-_RESULTS_MAX:])
             case ResultsMoved():
                 self._note_moved(change)
             case Indexed():
@@ -265,9 +268,10 @@ class QueueState:
 
         If the range of a running job were dropped, loading the job's lock would push a newer range out.
         """
-        old = self.tokens[: 1 - _TOKEN_RANGES_MAX]
+        newest_count = _TOKEN_RANGES_MAX - 1
+        old = self.tokens[:-newest_count]
         in_use = [one for one in old if any(one.start <= lock.token < one.end for lock in self.locks())]
-        return [*in_use, *self.tokens[1 - _TOKEN_RANGES_MAX :]]
+        return [*in_use, *self.tokens[-newest_count:]]
 
     def _requeue(self, jobs: PartitionState, change: Requeued) -> None:
         """Make jobs wait again as ready, delayed or gated, and note the error or the reason for their snooze."""
@@ -277,8 +281,10 @@ class QueueState:
         jobs.take_out(columns.offsets.tolist())
         if change.is_gated:
             jobs.gated.add(columns)
+        elif change.is_delayed:
+            jobs.delayed.add(columns)
         else:
-            (jobs.delayed if change.is_delayed else jobs.ready).add(columns)
+            jobs.ready.add(columns)
 
         if change.error is not None:
             for offset in columns.offsets[-JOB_ERRORS_KEPT_MAX:]:
@@ -295,6 +301,7 @@ class QueueState:
         jobs.anchors = change.anchors or jobs.anchors
         if jobs.zones:
             jobs.update_zones()
+
         if change.priorities:
             self._rank(jobs)
             jobs.priorities.add(Columns.unpack(change.priorities))
@@ -310,6 +317,7 @@ class QueueState:
             self.trees.add_members(jobs, change)
         if jobs.cancelled.count:
             self._drop_cancelled(jobs, change)
+
         if change.dedup_ids:
             self.dedup_ids.update(change.dedup_ids, change.dedup_jobs)
         if change.tree_ids:
@@ -331,18 +339,22 @@ class QueueState:
 
     def _set_facts(self, jobs: PartitionState, change: FactsSet) -> None:
         """Set facts about jobs, such as their deadlines, from the packed lists in a change."""
-        if isinstance(computed := change.facts.get("computed_headers"), dict):
+        computed = change.facts.get("computed_headers")
+        if isinstance(computed, dict):
             jobs.cleared.remove(sorted(computed))  # the gate has cleared jobs with parents as if they had no keys
         for name, packed in change.facts.items():
             jobs.fact(name).update_packed(packed)
+
+        # Earlier releases have stored keys and limits in other forms.
         if jobs.lines.count:
             adopt_usual_keys(jobs)
-        if jobs.dead_priorities.count:  # they may be sent back
-            self._rank(jobs)
         if "limit_names" not in change.facts:
             for packed in filter(None, map(change.facts.get, SHORT_FORM_FACTS)):
                 assert isinstance(packed, bytes)
                 add_stored_limits(jobs, packed_offsets(packed))
+
+        if jobs.dead_priorities.count:  # they may be sent back
+            self._rank(jobs)
         if jobs.limit_keys.count:
             self.has_turns = True
             jobs.rank()
@@ -452,6 +464,7 @@ class QueueState:
             jobs.bury(letters, change.destination)
             self.move = None
             return
+
         jobs.revived[change.destination].add(letters)
         if change.time_ms is not None:
             self.trees.count_retried(Tally.of(jobs, letters.offsets.tolist()))
@@ -461,7 +474,9 @@ class QueueState:
         """Drop all waiting jobs and unread gaps of a partition before the offset in the change."""
         members = Tally.of_range(jobs)
         jobs.forget_waiting(0, change.end)
-        self.trees.count_finished(members.without(Tally.of_range(jobs)), "cancelled")
+        dropped = members.without(Tally.of_range(jobs))
+        self.trees.count_finished(dropped, "cancelled")
+
         self._forget_snoozes(change.partition, [id.offset for id in self.snooze_reasons if id.offset < change.end])
         jobs.gaps = jobs.gaps_without(0, change.end)
         jobs.update_zones()
@@ -472,32 +487,46 @@ class QueueState:
         Unless the change `keeps_earlier`, the waiting and running jobs before the cursor are dropped too. With
         `keeps_earlier`, the later jobs are lost, so the members of trees among them count as cancelled.
         """
-        members = Tally.of_range(jobs, NEVER if change.keeps_earlier else change.offset)
-        self.trees.uncount(Tally.of_range(jobs).without(members))
+        start = change.offset if change.keeps_earlier else 0  # the first job that may be dropped
+        self._drop_jobs(jobs, change, start)
+        self._forget_reasons(change.partition, start)
 
-        start = change.offset if change.keeps_earlier else 0
-        jobs.take_out([offset for offset in jobs.running if offset >= start])
-        jobs.take_out([offset for offset in jobs.failed if offset >= change.offset])
-        for others in (jobs.cancelled, jobs.cancellations, *jobs.revived.values()):
-            others.remove_range(start)
-        jobs.forget_buried(change.offset)
-        jobs.forget_waiting(start, NEVER)
-        self.trees.count_finished(members.without(Tally.of_range(jobs)), "cancelled")
-        jobs.gaps = jobs.gaps_without(start, NEVER)
-        jobs.anchors = [anchor for anchor in jobs.anchors if anchor.offset < change.offset]
-        if self.move is not None and self.move.partition == change.partition and self.move.offsets[-1] >= change.offset:
+        move = self.move
+        if move is not None and move.partition == change.partition and move.offsets[-1] >= change.offset:
             self.move = None
         if change.offset < jobs.cursor:
             self.dedup_ids = DedupIds()  # otherwise messages that are read again would be duplicates of themselves
             self.trees.dedup_ids.clear()
             self.tokens = []
             self.endings.clear()
-        self.errors = {id: one for id, one in self.errors.items() if id[0] != change.partition or id[1] < start}
-        self.crashes.intersection_update(self.errors)
-        self._forget_snoozes(change.partition, [id.offset for id in self.snooze_reasons if id.offset >= start])
+
+        jobs.gaps = jobs.gaps_without(start, NEVER)
+        jobs.anchors = [anchor for anchor in jobs.anchors if anchor.offset < change.offset]
         jobs.cursor = change.offset
         jobs.zones = []
         self.version = change.version
+
+    def _drop_jobs(self, jobs: PartitionState, change: Sought, start: int) -> None:
+        """For a seek, drop the unfinished jobs from `start` on, and the failed jobs from the new cursor on."""
+        members = Tally.of_range(jobs, NEVER if change.keeps_earlier else change.offset)
+        read_again = Tally.of_range(jobs).without(members)
+        self.trees.uncount(read_again)
+
+        jobs.take_out([offset for offset in jobs.running if offset >= start])
+        jobs.take_out([offset for offset in jobs.failed if offset >= change.offset])
+        for others in (jobs.cancelled, jobs.cancellations, *jobs.revived.values()):
+            others.remove_range(start)
+        jobs.forget_buried(change.offset)
+        jobs.forget_waiting(start, NEVER)
+
+        dropped = members.without(Tally.of_range(jobs))
+        self.trees.count_finished(dropped, "cancelled")
+
+    def _forget_reasons(self, index: int, start: int) -> None:
+        """Forget why the jobs of a partition from the offset `start` on have failed, or were snoozed."""
+        self.errors = {id: error for id, error in self.errors.items() if id.partition != index or id.offset < start}
+        self.crashes.intersection_update(self.errors)
+        self._forget_snoozes(index, [id.offset for id in self.snooze_reasons if id.offset >= start])
 
 
 def _add_conditions(jobs: PartitionState, change: MessagesRead) -> None:

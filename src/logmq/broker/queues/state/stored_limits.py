@@ -11,11 +11,14 @@ SHORT_FORM_FACTS = ("cleared", "lines", "start_intervals")
 def add_stored_limits(jobs: JobFacts, offsets: list[int]) -> None:
     """Derive the limits of those of these jobs that have none by name. The gate reads the names from their messages."""
     named = set(jobs.limit_names.get_many(offsets).offsets)
+    unnamed = [offset for offset in offsets if offset not in named]
+
     limits = Columns()
-    for offset, key, max_per_key in jobs.cleared.get_many([one for one in offsets if one not in named]).entries():
+    for offset, key, max_per_key in jobs.cleared.get_many(unnamed).entries():
         if max_per_key > 1 or jobs.start_intervals.count:
             interval_s = jobs.start_intervals.interval_s(offset)
-            keys = translate_short_form("", key, max_per_key, 1 / interval_s if interval_s else None)
+            rate = 1 / interval_s if interval_s else None
+            keys = translate_short_form("", key, max_per_key, rate)
             if keys.limit is not None:
                 limits.append(offset, keys.limit.key, keys.limit.places)
     jobs.limit_keys.update(limits)

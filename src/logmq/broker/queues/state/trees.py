@@ -5,7 +5,7 @@ A count changes with the row that moves the member, so the counts fit the jobs a
     read --> unfinished --> done, cancelled, expired, or discarded
                ^    |
                |    v
-                dead --> cancelled
+               failed --> cancelled
 """
 
 from collections import Counter
@@ -36,16 +36,20 @@ class Tally(NamedTuple):
         tally = cls(Counter(jobs.members.get_many(offsets).values), Counter())
         if jobs.dead_members.count:
             tally.failed.update(jobs.dead_members.get_many(offsets).values)
-        return tally._with_failed(jobs, filter(jobs.failed.__contains__, offsets)) if jobs.failed else tally
+        if not jobs.failed:
+            return tally
+        return tally._with_failed(jobs, [offset for offset in offsets if offset in jobs.failed])
 
     @classmethod
     def of_range(cls, jobs: PartitionState, end: int = NEVER) -> Tally:
         """Count the members before an offset."""
-        tally = cls(Counter(jobs.members.between(0, end).values), Counter(jobs.dead_members.between(0, end).values))
+        not_buried = Counter(jobs.members.between(0, end).values)
+        buried = Counter(jobs.dead_members.between(0, end).values)
+        tally = cls(not_buried, buried)
         return tally._with_failed(jobs, [offset for offset in jobs.failed if offset < end])
 
     def _with_failed(self, jobs: PartitionState, offsets: Iterable[int]) -> Tally:
-        """Count these jobs as dead, which are still in `members` since their letters have yet to be stored."""
+        """Count these jobs as failed, which are still in `members` since their letters have yet to be stored."""
         failed = Counter(jobs.members.get_many(sorted(offsets)).values)
         return Tally(self.unfinished - failed, self.failed + failed)
 
@@ -66,8 +70,8 @@ class QueueTrees:
         self.dedup_ids: dict[str, DedupIds] = {}
         """By root."""
         self.news: dict[str, bool] = {}
-        """The roots of the trees whose members have changed, until trees/trees.py has looked at them. The value says
-        whether dead members were retried. This is not stored."""
+        """The roots of the trees whose members have changed, until trees/trees.py has seen them. The value says
+        whether failed members were retried. This is not stored."""
 
     def root_of(self, jobs: PartitionState, offset: int) -> str | None:
         """The root of the tree of which an unfinished job is a member, if any."""
@@ -88,7 +92,9 @@ class QueueTrees:
     def _set_parts(self, parts: list[TreePart]) -> None:
         """Add or replace parts. A new part without a number gets the next one."""
         for part in map(copy, parts):
-            part.number = part.number or next(reversed(self.by_number), 0) + 1
+            if not part.number:
+                highest = next(reversed(self.by_number), 0)
+                part.number = highest + 1
             self.by_root[part.root] = self.by_number[part.number] = part
 
     def _expire(self, change: TreesExpired) -> None:
@@ -101,7 +107,8 @@ class QueueTrees:
     def add_ids(self, ids: Mapping[str, Mapping[bytes, JobId | None]]) -> None:
         """Remember deduplication ids with their first jobs, by root."""
         for root, jobs in ids.items():
-            self.dedup_ids.setdefault(root, DedupIds()).update(dict.fromkeys(jobs, 0), list(jobs.values()))
+            times_ms = dict.fromkeys(jobs, 0)  # they expire with their tree, and not by their age
+            self.dedup_ids.setdefault(root, DedupIds()).update(times_ms, list(jobs.values()))
 
     def add_members(self, jobs: PartitionState, change: MessagesRead) -> None:
         """Count the members that a queue has just read."""
@@ -121,7 +128,7 @@ class QueueTrees:
             self.by_root[root].has_root = True
 
     def count_finished(self, tally: Tally, outcome: str) -> None:
-        """Count members that leave their queue with this outcome. A dead member can only be cancelled."""
+        """Count members that leave their queue with this outcome. A failed member can only be cancelled."""
         for number, count in tally.unfinished.items():
             part = self._changing(number)
             part.unfinished -= count
@@ -149,14 +156,14 @@ class QueueTrees:
             self._changing(number).failed -= count
 
     def count_failed(self, tally: Tally) -> None:
-        """Count unfinished members as dead."""
+        """Count unfinished members as failed."""
         for number, count in tally.unfinished.items():
             part = self._changing(number)
             part.unfinished -= count
             part.failed += count
 
     def count_retried(self, tally: Tally) -> None:
-        """Count dead members as unfinished again."""
+        """Count failed members as unfinished again."""
         for number, count in tally.failed.items():
             part = self._changing(number)
             part.failed -= count

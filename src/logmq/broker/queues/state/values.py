@@ -88,9 +88,9 @@ class JobEnd(Struct, frozen=True, array_like=True, gc=False):
     original: JobId | None = None
     """For a duplicate."""
     letters: list[tuple[Destination, dict[int, int]]] = []
-    """For jobs that have been dead, the offsets of their dead letters, which may outlive their messages."""
+    """For jobs that have been buried, the offsets of their dead letters, which may outlive their messages."""
     is_restart: bool = False
-    """Whether the job had started before its first attempt: it was snoozed, or has been dead."""
+    """Whether the job had started before its first attempt: it was snoozed, or has failed for good and was retried."""
     original_uuid: str | None = None
     """Takes the place of `original` for the duplicate of a unique job, which may be in another queue."""
     reported_finish_ms: int | None = None

@@ -51,6 +51,7 @@ def append_zone(zones: list[Zone], new: Zone) -> None:
 
 
 def _merge_shortest_pair(zones: list[Zone]) -> None:
+    """Merge the two adjoining zones that are the shortest together, if any zones adjoin."""
     pairs = enumerate(pairwise(zones))
     lengths = [(second.end - first.start, number) for number, (first, second) in pairs if first.end == second.start]
     if lengths:

@@ -25,11 +25,12 @@ async def merge_states(restored: dict[int, QueueState], current: dict[int, Queue
 
 
 def _identity(state: QueueState) -> tuple[str, str, int, int]:
-    """It differs if the queue was created again in the meantime, or if its offsets were moved."""
+    """What is equal for two states of one queue, unless it was created again or its offsets were moved."""
     return state.group, state.topic, state.topic_id, state.version
 
 
 async def _merge(restored: QueueState, current: QueueState) -> QueueState:
+    """Return the state that has read further, without the jobs that the other state has finished."""
     cursors = {index: jobs.cursor for index, jobs in restored.partitions.items()}
     if any(jobs.cursor > cursors.get(index, -1) for index, jobs in current.partitions.items()):
         await _drop_finished(current, restored)
@@ -45,7 +46,8 @@ async def _merge(restored: QueueState, current: QueueState) -> QueueState:
 async def _drop_finished(state: QueueState, other: QueueState) -> None:
     """Remove the jobs from `state` that `other` has finished."""
     for index in state.partitions.keys() & other.partitions.keys():
-        jobs, others = state.partitions[index], other.partitions[index]
+        jobs = state.partitions[index]
+        others = other.partitions[index]
         waiting = (offset for one in jobs.waiting for offset, _, _ in one.entries())
         finished = [
             offset

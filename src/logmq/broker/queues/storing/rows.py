@@ -152,7 +152,8 @@ def row_of(change: Untagged, cursor_of: Callable[[int], int]) -> Scanned:
         fields = change.facts
     else:
         names = _NOTE_FIELDS[type(change)]
-        fields = dict(zip(names, astuple(change)[-len(names) :], strict=True))
+        own_values = astuple(change)[-len(names) :]  # without the queue and the partition
+        fields = dict(zip(names, own_values, strict=True))
     index = change.partition if isinstance(change, PartitionNote) else 0
     return Scanned(change.queue, index, cursor_of(index), **fields)
 
@@ -179,7 +180,9 @@ def changes_in(row: Scanned) -> Iterator[Untagged]:
         roots=row.roots,
         tree_ids=row.tree_ids,
     )
-    if any(facts := _facts_in(row)):
+
+    facts = _facts_in(row)
+    if any(facts):
         named = zip(_SEPARATE_FACTS, facts, strict=True)
         yield FactsSet(queue, row.partition, {name: packed for name, packed in named if packed})
     if _notes_in(row) == _NO_NOTES:
@@ -187,5 +190,10 @@ def changes_in(row: Scanned) -> Iterator[Untagged]:
 
     for kind, names in _NOTE_FIELDS.items():
         values = [getattr(row, name) for name in names]
-        if values != [getattr(_EMPTY, name) for name in names]:
-            yield kind(queue, row.partition, *values) if issubclass(kind, PartitionNote) else kind(queue, *values)
+        defaults = [getattr(_EMPTY, name) for name in names]
+        if values == defaults:
+            continue
+        if issubclass(kind, PartitionNote):
+            yield kind(queue, row.partition, *values)
+        else:
+            yield kind(queue, *values)

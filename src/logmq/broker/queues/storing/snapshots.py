@@ -1,9 +1,13 @@
-"""The rows that rebuild the state of a queue."""
+"""The rows that rebuild the state of a queue.
+
+The queue keeps changing while its snapshot is written. So the functions that are given the state are no generators:
+each captures its part when it is called, and returns an iterator that makes the rows later from what was captured.
+"""
 
 from collections.abc import Iterable, Iterator
 from copy import copy
 from functools import partial
-from itertools import chain, islice
+from itertools import batched, chain
 
 from msgspec.structs import replace
 
@@ -45,9 +49,15 @@ _SUMMARY_ENTRIES_PER_ROW = 200
 def snapshot_of(state: QueueState) -> Iterator[Created | Tagged | Scanned]:
     """The rows that rebuild the state as it is now. It may change while they are being iterated."""
     number = state.number
-    tokens = list(state.tokens)
     first = Created(
-        number, state.group, state.topic, state.topic_id, state.version, tokens, state.last_start_ms, state.upgraded_ms
+        queue=number,
+        group=state.group,
+        topic=state.topic,
+        topic_id=state.topic_id,
+        version=state.version,
+        tokens=list(state.tokens),
+        last_start_ms=state.last_start_ms,
+        upgraded_ms=state.upgraded_ms,
     )
     partitions = [_rows_of_partition(number, index, jobs) for index, jobs in state.partitions.items()]
     rest = _rows_of_queue(state)
@@ -66,9 +76,18 @@ def _rows_of_trees(state: QueueState) -> Iterator[Scanned]:
     counts = (TreesSet(number, parts[at : at + _TREES_PER_ROW]) for at in range(0, len(parts), _TREES_PER_ROW))
 
     copies = [(root, ids.copies()) for root, ids in state.trees.dedup_ids.items()]
-    pieces = ((root, *unpacked(piece)) for root, shards in copies for shard in shards for piece in in_pieces(shard))
-    ids = ({root: dict(zip(names, jobs, strict=True))} for root, names, jobs in pieces)
-    return _rows(cursor, counts, (MessagesRead(number, 0, cursor, tree_ids=some) for some in ids))
+    ids = (
+        MessagesRead(number, 0, cursor, tree_ids={root: some}) for root, shards in copies for some in _ids_in(shards)
+    )
+    return _rows(cursor, counts, ids)
+
+
+def _ids_in(shards: Iterable[dict[bytes, int]]) -> Iterator[dict[bytes, JobId | None]]:
+    """The deduplication ids of one tree with their jobs, one row's worth at a time."""
+    for shard in shards:
+        for piece in in_pieces(shard):
+            ids, jobs = unpacked(piece)
+            yield dict(zip(ids, jobs, strict=True))
 
 
 def _rows_of_summary(state: QueueState) -> Iterator[Scanned]:
@@ -87,25 +106,45 @@ def _rows_of_summary(state: QueueState) -> Iterator[Scanned]:
 
 
 def _updates_for(summary: Summary) -> Iterator[SummaryUpdate]:
+    """The updates that rebuild a summary, which must not change meanwhile."""
     yield SummaryUpdate(coverage=summary.coverage, handler=summary.handler)
-    cells = ((start_ms, *pair) for start_ms, interval in summary.intervals.items() for pair in interval.items())
-    while some_cells := list(islice(cells, _SUMMARY_ENTRIES_PER_ROW)):
-        yield SummaryUpdate(cells=some_cells)
-    kinds = iter(summary.kinds.items())
-    while some_kinds := list(islice(kinds, _SUMMARY_ENTRIES_PER_ROW)):
-        yield SummaryUpdate(kinds=some_kinds)
+
+    intervals = summary.intervals.items()
+    cells = ((start_ms, slot, cell) for start_ms, interval in intervals for slot, cell in interval.items())
+    for some_cells in batched(cells, _SUMMARY_ENTRIES_PER_ROW, strict=False):
+        yield SummaryUpdate(cells=list(some_cells))
+    for some_kinds in batched(summary.kinds.items(), _SUMMARY_ENTRIES_PER_ROW, strict=False):
+        yield SummaryUpdate(kinds=list(some_kinds))
 
 
 def _rows_of_queue(state: QueueState) -> Iterator[Scanned]:
     """The part of a snapshot that belongs to no partition."""
     number = state.number
-    errors = [one for one in state.errors.items() if _is_unfinished(state, one[0])]
-    snoozed = list(state.snooze_reasons.items())
-    blocks = list(chain.from_iterable(state.blocks.values()))
-
-    settings: list[Untagged] = [] if state.settings is None else [SettingsCopied(number, state.settings)]
+    settings: list[Untagged] = []
+    if state.settings is not None:
+        settings.append(SettingsCopied(number, state.settings))
     if state.is_paused:
         settings.append(Paused(number, is_paused=True))
+    details = _details_of(state)
+    has_outcomes = state.endings or state.results
+    if not (state.dedup_ids or settings or has_outcomes or details):
+        return iter(())
+
+    cursor = state.cursor_of(0)
+    pieces = chain.from_iterable(map(in_pieces, state.dedup_ids.copies()))
+    ids = (MessagesRead(number, 0, cursor, dedup_ids=times, dedup_jobs=jobs) for times, jobs in map(unpacked, pieces))
+    outcomes = []
+    if has_outcomes:  # one row stands for both `AttemptsEnded` and `RequestsAnswered`
+        outcomes.append(Scanned(number, 0, cursor, endings=list(state.endings.values()), results=state.results))
+    return chain(_rows(cursor, ids, settings), outcomes, _rows(cursor, details))
+
+
+def _details_of(state: QueueState) -> list[Untagged]:
+    """The changes that rebuild the errors and snooze reasons of jobs, the indexes, and where duplicates start."""
+    number = state.number
+    errors = [(id, error) for id, error in state.errors.items() if _is_unfinished(state, id)]
+    snoozed = list(state.snooze_reasons.items())
+    blocks = list(chain.from_iterable(state.blocks.values()))
 
     details: list[Untagged] = []
     for start in range(0, len(errors), _ERRORS_PER_ROW):
@@ -117,52 +156,52 @@ def _rows_of_queue(state: QueueState) -> Iterator[Scanned]:
         details.append(Indexed(number, blocks[start : start + _BLOCKS_PER_ROW]))
     if state.duplicates_start:
         details.append(ResultsMoved(number, [], state.duplicates_start))
-
-    has_outcomes = state.endings or state.results
-    if not (state.dedup_ids or settings or has_outcomes or details):
-        return iter(())
-    cursor = state.cursor_of(0)
-    pieces = chain.from_iterable(map(in_pieces, state.dedup_ids.copies()))
-    ids = (MessagesRead(number, 0, cursor, dedup_ids=times, dedup_jobs=jobs) for times, jobs in map(unpacked, pieces))
-    outcomes = Scanned(number, 0, cursor, endings=list(state.endings.values()), results=state.results)  # two in one
-    return chain(_rows(cursor, ids, settings), [outcomes] if has_outcomes else [], _rows(cursor, details))
+    return details
 
 
 def _is_unfinished(state: QueueState, id: JobId) -> bool:
+    """Whether a job waits, runs or has failed."""
     return id.partition in state.partitions and state.partitions[id.partition].state_of(id.offset) is not None
 
 
 def _rows(cursor: int, *changes: Iterable[Untagged]) -> Iterator[Scanned]:
-    """The rows have this cursor, wherever the queue is by the time they are made."""
+    """The rows that store these changes. They have this cursor, wherever the queue is by the time they are made."""
     return (row_of(change, lambda _: cursor) for change in chain(*changes))
 
 
 def _rows_of_partition(number: int, index: int, jobs: PartitionState) -> Iterator[Tagged | Scanned]:
     """The part of a snapshot for one partition. It copies now only what is quick to copy."""
-    cursor = jobs.cursor
+    letters = [(one, listed.packed(), False) for one, listed in jobs.buried.items()]
+    letters += [(one, listed.packed(), True) for one, listed in jobs.revived.items()]
+    buried = (Buried(number, index, one, piece, is_revived) for one, pieces, is_revived in letters for piece in pieces)
+
     locks = jobs.locks()
-    failed = in_pieces(jobs.failed)
     attempts = [lock.attempts.copy() for lock in locks]
-    position = Scanned(number, index, cursor, gaps=jobs.gaps, anchors=jobs.anchors, zones=list(jobs.zones))
-    buried = [(one, letters.packed(), False) for one, letters in jobs.buried.items()]
-    buried += [(one, letters.packed(), True) for one, letters in jobs.revived.items()]
+    locked = (Locked(number, replace(lock, attempts=held)) for lock, held in zip(locks, attempts, strict=True))
+
+    position = Scanned(number, index, jobs.cursor, gaps=jobs.gaps, anchors=jobs.anchors, zones=list(jobs.zones))
+    lists = _rows_of_lists(number, index, jobs)
+    cancelled_pieces = jobs.cancelled.packed()
+    cancelled = (Finished(number, index, packed_offsets(piece)) for piece in cancelled_pieces)
+    return chain(buried, locked, [position], lists, cancelled)
+
+
+def _rows_of_lists(number: int, index: int, jobs: PartitionState) -> Iterator[Scanned]:
+    """The part of a snapshot for a partition's facts, and for its jobs that are neither running nor buried."""
+    facts = [(name, jobs.fact(name).packed()) for name in ROW_FACTS]
+    failed = in_pieces(jobs.failed)
     parked_at_gate = jobs.parked_at_gate
     ready = chain(*[one.packed() for one in reversed(jobs.due) if one not in parked_at_gate])
+    delayed = jobs.delayed.packed()
     gated = chain(jobs.gated.packed(), *[one.packed() for one in parked_at_gate])
-    facts = [(name, jobs.fact(name).packed()) for name in ROW_FACTS]  # first, since ready jobs are kept by priority
-    read = partial(MessagesRead, number, index, cursor)
-    lists = _rows(
-        cursor,
+
+    read = partial(MessagesRead, number, index, jobs.cursor)
+    return _rows(
+        jobs.cursor,
+        # The facts come first, since ready jobs are kept by priority.
         (FactsSet(number, index, {name: piece}) for name, pieces in facts for piece in pieces),
         (read(failed=piece) for piece in failed),
         (read(ready=piece) for piece in ready),
-        (read(delayed=piece) for piece in jobs.delayed.packed()),
+        (read(delayed=piece) for piece in delayed),
         (read(delayed=piece, gated=packed_offsets(piece)) for piece in gated),
-    )
-    return chain(
-        (Buried(number, index, one, piece, is_revived) for one, pieces, is_revived in buried for piece in pieces),
-        (Locked(number, replace(lock, attempts=held)) for lock, held in zip(locks, attempts, strict=True)),
-        [position],
-        lists,
-        (Finished(number, index, packed_offsets(piece)) for piece in jobs.cancelled.packed()),
     )

@@ -124,6 +124,7 @@ class StateLog:
 
     async def load(self) -> None:
         """Rebuild the queues from the log. Raises: Unavailable."""
+        # Rows are applied to `target`: the queues, or those of a snapshot until it is complete. None after damage.
         target: dict[int, QueueState] | None = self.queues
         restored: dict[int, QueueState] | None = None  # the state from before a provisional snapshot
         is_provisional = False
@@ -133,25 +134,35 @@ class StateLog:
                 self.damage = self.gap = data
                 target = None
                 continue
-            self._weight += len(data) + _ROW_WEIGHT
-            if (turn_weight := turn_weight + len(data) + _ROW_WEIGHT) >= _TURN_WEIGHT:
+
+            weight = len(data) + _ROW_WEIGHT
+            self._weight += weight
+            turn_weight += weight
+            if turn_weight >= _TURN_WEIGHT:
                 turn_weight = 0
                 await asyncio.sleep(0)
+
             row = decode_row(data)
             if isinstance(row, SnapshotStart):
-                target, is_provisional = {}, row.is_provisional
+                target = {}
+                is_provisional = row.is_provisional
                 self._weight = 0
             elif target is None:
                 continue
             elif isinstance(row, SnapshotEnd):
                 if not is_provisional:
-                    self.gap = restored = None
-                elif self.gap is None and restored is None:
+                    self.gap = None
+                    restored = None
+                elif self.gap is None and restored is None:  # the rows that were unreadable then are back
                     restored = self.queues
-                self.queues, self.damage, self._snapshot_size, self._weight = target, None, self._weight, 0
+                self.queues = target
+                self.damage = None
+                self._snapshot_size = self._weight
+                self._weight = 0
             else:
                 _replay(target, row)
-        self._needs_snapshot = target is not self.queues
+
+        self._needs_snapshot = target is not self.queues  # the log ends with damage, or within a snapshot
         self._has_old_rows = self._snapshot_size > 0  # a crash may have come between that snapshot and its trim
 
         if restored is not None:
@@ -179,7 +190,9 @@ class StateLog:
 
     def next_number(self) -> int:
         """Return the number for a new queue. No number is used twice, as a deleted queue may still make a change."""
-        self._last_number = (self._last_number or max(self.queues, default=0)) + 1
+        if not self._last_number:
+            self._last_number = max(self.queues, default=0)
+        self._last_number += 1
         return self._last_number
 
     def change(self, change: Created | Deleted | Change) -> None:
@@ -193,15 +206,24 @@ class StateLog:
             _apply(self.queues, change)
         else:
             state = self.queues.get(change.queue)
-            row = row_of(change, state.cursor_of if state else _no_cursor) if isinstance(change, Untagged) else change
-            rows = list(map(_encode, row.rows())) if isinstance(row, Finished) else [_encode(row)]
+            row: Tagged | Scanned
+            if isinstance(change, Untagged):
+                row = row_of(change, state.cursor_of if state else _no_cursor)
+            else:
+                row = change
+            if isinstance(row, Finished):
+                rows = list(map(_encode, row.rows()))
+            else:
+                rows = [_encode(row)]
+
             if state is not None:
                 if not isinstance(row, Locked):
                     self._pending_ends.note(state, row)
                 state.apply(change)
 
         self._weight += sum(map(len, rows)) + len(rows) * _ROW_WEIGHT
-        if not self._needs_snapshot and change.queue not in self._unsaved:
+        will_be_in_snapshot = self._needs_snapshot or change.queue in self._unsaved
+        if not will_be_in_snapshot:
             self._pending += rows
         if self._timer is None:
             self._write_soon()
@@ -315,6 +337,7 @@ class StateLog:
         if self._writing is not None:
             self._is_write_due = True
             return
+
         rows = self._pending
         self._writing = self._waiting
         self._pending = []
@@ -347,7 +370,10 @@ class StateLog:
     async def _write_slowly(self, rows: list[bytes] | None) -> None:
         """Write rows once the store has capacity, or with None a snapshot. Then tell the callers that wait."""
         try:
-            await (self._write_snapshot() if rows is None else self._write_in_pieces(rows))
+            if rows is None:
+                await self._write_snapshot()
+            else:
+                await self._write_in_pieces(rows)
         except LogMQError as error:
             self._end_write(error)
         else:
@@ -412,26 +438,30 @@ class StateLog:
         self._has_old_rows = True
         self._saved_id_count = self._dedup_id_count()
         self._unsaved = set(self.queues)
-        starts = []
+
+        first_offsets = []
         piece = []
         size = 0
         turn_weight = 0
         for row in self._snapshot():
-            piece.append(row if isinstance(row, bytes) else _encode(row))
-            weight = len(piece[-1]) + _ROW_WEIGHT
-            size = size + weight
-            turn_weight = turn_weight + weight
-            self._snapshot_size = self._snapshot_size + weight
+            data = row if isinstance(row, bytes) else _encode(row)
+            piece.append(data)
+            weight = len(data) + _ROW_WEIGHT
+            size += weight
+            turn_weight += weight
+            self._snapshot_size += weight
+
             if size >= _APPEND_SIZE or isinstance(row, SnapshotEnd):
-                starts.append(await self._append(piece))
+                first_offsets.append(await self._append(piece))
                 piece = []
                 size = 0
             elif turn_weight >= _TURN_WEIGHT:
                 turn_weight = 0
                 await asyncio.sleep(0)
+
         if self.gap is None:
             with suppress(LogMQError):  # the log keeps its length until the next snapshot
-                await self._store.trim(self._partition, starts[0])
+                await self._store.trim(self._partition, first_offsets[0])
                 self._has_old_rows = False
 
     def _snapshot(self) -> Iterator[Row | bytes]:
@@ -443,7 +473,8 @@ class StateLog:
                 yield from snapshot_of(self.queues[number])
 
         # A later queue may have a job that the end of a job in an earlier queue has released. Both must be stored.
-        changes, self._pending = self._pending, []
+        changes = self._pending
+        self._pending = []
         yield from changes
         yield SnapshotEnd()
 
@@ -451,7 +482,8 @@ class StateLog:
         """Store rows, and return the offset of the first."""
         if self._store.backpressure() is not None:
             await wait_for_capacity(self._store)
-        return all_stored(await self._start_append(rows, at_once=True))[0].first_offset
+        (place,) = all_stored(await self._start_append(rows, at_once=True))
+        return place.first_offset
 
     def _start_append(self, rows: list[bytes], *, at_once: bool) -> Appending:
         """Encode rows as frames, and start to append them to the state log's partition."""

@@ -40,7 +40,7 @@ DUPLICATE_MARKER = b'"duplicate_of":'
 """A batch without these bytes has no record that names an original."""
 _COPIED = "logmq-copied"
 _COPIES_KEY = b"copies"
-_KEY = re.compile(rb"([0-9]{1,9})-([0-9]{1,18})@([0-9]{1,18})([!#].*)?")
+_KEY = re.compile(rb"(?P<partition>[0-9]{1,9})-(?P<offset>[0-9]{1,18})@(?P<version>[0-9]{1,18})(?P<mark>[!#].*)?")
 _TIME = re.compile(rb"[0-9]{1,18}")
 _FINAL = frozenset({"done", "cancelled", "expired", "duplicate"})
 
@@ -80,9 +80,18 @@ class Enqueued(msgspec.Struct, frozen=True, gc=False):
         with suppress(InvalidJobHeader):
             due_ms, _, _ = read_job_headers(message.headers, message.timestamp_ms)
         due_ms = max(message.timestamp_ms, due_ms or 0)
-        is_repeat = expects_report and is_retry(message.headers)
-        member = member_in(message.headers) or ()
-        return cls(task, uuid, message.timestamp_ms, due_ms, expects_report, is_unique, is_repeat, *member)
+        tree, enqueued_by = member_in(message.headers) or (None, None)
+        return cls(
+            task,
+            uuid,
+            time_ms=message.timestamp_ms,
+            due_ms=due_ms,
+            expects_report=expects_report,
+            is_unique=is_unique,
+            is_retry=expects_report and is_retry(message.headers),
+            tree=tree,
+            enqueued_by=enqueued_by,
+        )
 
 
 _UNKNOWN = Enqueued()
@@ -110,7 +119,7 @@ class StoredEnd(msgspec.Struct, gc=False):
         """The version that the queue had when the job ended."""
         match = _KEY.fullmatch(self.key)
         assert match is not None
-        return int(match[3])
+        return int(match["version"])
 
     @property
     def outcome(self) -> RecordOutcome | None:
@@ -168,12 +177,14 @@ class StoredEnd(msgspec.Struct, gc=False):
         It may be the older of the two, if a broker that has been replaced was still storing it.
         """
         if self.copied_ms is not None:
-            return self.time_ms > earlier.time_ms or (self.key, self.time_ms) == (earlier.key, earlier.time_ms)
+            is_same_record = self.key == earlier.key and self.time_ms == earlier.time_ms
+            return is_same_record or self.time_ms > earlier.time_ms
         return self.id != earlier.id or not earlier.is_final(version)
 
     def keys(self) -> JobKeys:
         """The uuid and the id by which the index finds this record."""
-        return None if self.record is None else self.record.uuid, self.id
+        uuid = None if self.record is None else self.record.uuid
+        return uuid, self.id
 
 
 def headers_of(ends: Iterable[StoredEnd]) -> list[tuple[tuple[str, bytes], ...]]:
@@ -185,7 +196,9 @@ def stored_end_of(message: BatchRecord, *, accepts_copy: bool = False) -> Stored
     """What a message of a results topic says; None if it is about no job, or is a copy that is not wanted."""
     if (match := _KEY.fullmatch(message.key or b"")) is None:
         return None
-    record = copied_ms = None
+
+    record = None
+    copied_ms = None
     for name, value in message.headers:
         if name == HEADER:
             with suppress(msgspec.DecodeError):  # a later release may have more outcomes
@@ -195,13 +208,13 @@ def stored_end_of(message: BatchRecord, *, accepts_copy: bool = False) -> Stored
     if copied_ms is not None and not accepts_copy:
         return None
 
-    id = JobId(int(match[1]), int(match[2]))
-    result = None if match[4] else message.value
+    id = JobId(int(match["partition"]), int(match["offset"]))
+    result = None if match["mark"] else message.value
     return StoredEnd(match[0], id, message.timestamp_ms, result, record, copied_ms=copied_ms)
 
 
 def keys_of(message: BatchRecord) -> JobKeys:
-    """By which a message of a results topic is found."""
+    """The uuid and the id by which a message of a results topic is found."""
     end = stored_end_of(message, accepts_copy=True)
     return (None, None) if end is None else end.keys()
 
@@ -223,7 +236,10 @@ def jobs_of(*unmoved: JobResult) -> set[Place]:
 
 
 def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
-    """What to store for something in a queue's state, completed with what the messages of its jobs say."""
+    """Make what the results topic stores for an unmoved result or record: one `StoredEnd` for each of its jobs.
+
+    The records are completed with what the messages of their jobs say.
+    """
     if (end := unmoved.end) is None:
         stored = stored_end_of(BatchRecord(0, unmoved.time_ms, unmoved.key, unmoved.value))
         return [] if stored is None else [stored]
@@ -239,9 +255,10 @@ def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
         if uuid == duplicate_of:  # an outbox has sent one job twice, and its uuid belongs to the first copy
             uuid = None
 
-        text = f"{end.partition}-{offset}"
-        record = JobRecord(
-            text,
+        id_text = f"{end.partition}-{offset}"
+        has_unique_key = message.is_unique or end.is_merged or end.original_uuid is not None
+        record = JobRecord(  # every job passes here, and with keywords for all fields the call is much slower
+            id_text,
             end.outcome,
             unmoved.time_ms,
             uuid,
@@ -253,12 +270,13 @@ def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
             end.error or None,
             duplicate_of,
             end.release or None,
-            unique=duplicate_of is not None and (message.is_unique or end.is_merged or end.original_uuid is not None),
+            unique=duplicate_of is not None and has_unique_key,
             snoozes=end.snoozes,
             interruptions=end.interruptions,
             tree=message.tree,
             enqueued_by=message.enqueued_by,
         )
+
         waited_ms = None if end.is_restart else _waited_ms(record, message)
         if end.reported_finish_ms is not None:
             if not message.expects_report:  # nobody may rewrite the outcome of another kind of job
@@ -268,7 +286,11 @@ def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
         elif message.expects_report:
             record = _provisional(record)
 
-        key = unmoved.key if len(end.offsets) == 1 else b"%s@%s" % (text.encode(), unmoved.key.partition(b"@")[2])
+        key = unmoved.key
+        if len(end.offsets) > 1:  # jobs that were cancelled together share a key, and each gets its own here
+            _, _, after_id = key.partition(b"@")
+            key = b"%s@%s" % (id_text.encode(), after_id)
+
         is_repeat = end.attempts != 1 or message.is_retry or bool(end.letters)
         is_first = not is_repeat and record.outcome in {"done", "retried", "failed"}
         ends.append(StoredEnd(key, id, unmoved.time_ms, unmoved.value, record, waited_ms, is_first=is_first))
@@ -276,8 +298,9 @@ def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
 
 
 def _provisional(record: JobRecord) -> JobRecord:
-    """Without what an acknowledgement does not tell: when the task started, and whether it succeeded."""
-    return replace(record, outcome="acknowledged" if record.outcome == "done" else record.outcome, started_ms=None)
+    """A record without what an acknowledgement does not tell: when the task started, and whether it succeeded."""
+    outcome: RecordOutcome = "acknowledged" if record.outcome == "done" else record.outcome
+    return replace(record, outcome=outcome, started_ms=None)
 
 
 def _waited_ms(record: JobRecord, message: Enqueued) -> int | None:

@@ -10,7 +10,7 @@ from logmq.wire.jobs import JobId
 
 
 class UnstoredEnds:
-    """It errs on the safe side: it may include jobs that ended earlier, or have not ended at all."""
+    """The jobs that some changes may have ended. To be safe, it may include jobs that they have not ended."""
 
     __slots__ = ("_named", "_starts")
 
@@ -20,13 +20,14 @@ class UnstoredEnds:
         """Both are by queue and partition. From these offsets on, jobs may have ended without being named."""
 
     def note(self, state: QueueState, change: Tagged | Scanned) -> None:
-        """Call this with the row of a change, before that is applied."""
+        """Note which jobs the row of a change may end. Ordering: before the change is applied."""
         match change:
             case Finished():
                 self._named[change.queue, change.partition].update(change.offsets)
             case Scanned() if not change.cancellations:  # a message that it has read may be a duplicate, or malformed
                 jobs = state.partitions[change.partition]
-                self._include_from(change, jobs.gaps[0].start if jobs.gaps else jobs.cursor)
+                first_unread = jobs.gaps[0].start if jobs.gaps else jobs.cursor
+                self._include_from(change, first_unread)
             case Failed():
                 self._named[change.queue, change.partition].update(change.failures)
             case Scanned() | Purged() | Sought():

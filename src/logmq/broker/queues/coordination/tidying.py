@@ -64,8 +64,7 @@ class Tidying:
 
         gate = directory.group(group).gate
         await self._tidy_jobs(served)
-        gate.unblocking.look_for_deadlocks()
-        await gate.reclaim(served.queue)
+        await gate.tidy(served.queue)
 
         if is_thorough or self._clock.monotonic() >= served.tidied_s + _LETTERS_INTERVAL_S:
             await self._tidy_topics(served, keeper)

@@ -77,8 +77,6 @@ class GateSteps:
         self._numbers = numbers
         self.keys_and_places = KeysAndPlaces(numbers, clock)
         self.deadlocks = Deadlocks(self.dependencies, clock)
-        self.is_in_use = False
-        """Whether any job has had conditions. Until then, all steps are empty, and have no work."""
         self._is_loaded = False
         self._unknown_holders = deque[tuple[Source, list[int]]]()
         """Jobs that an earlier release has let through the gate without storing their keys."""
@@ -90,10 +88,6 @@ class GateSteps:
         """The unexamined jobs that have only exclusive keys and limits, by offset. They need no `Job`."""
         self._unreadable: list[tuple[Source, list[int]]] = []
         self._recheck_ms = NEVER
-
-    def begin(self) -> None:
-        """Have the first round collect the jobs with conditions from the states of the group's queues."""
-        self.is_in_use = True
 
     def close(self) -> None:
         """Drop all references to jobs, so that their memory is freed.
@@ -114,7 +108,6 @@ class GateSteps:
 
         Jobs that are already cleared go straight to the last step. `advance` checks the conditions of the others.
         """
-        self.is_in_use = True
         cleared = source.jobs.cleared.get_many(offsets).offsets.tolist()
         if cleared:
             self.keys_and_places.withdraw(source, cleared)
@@ -130,7 +123,6 @@ class GateSteps:
 
         About `_DESCRIBED_COUNT_MAX` jobs of runs are kept at most, and as many of single messages.
         """
-        self.is_in_use = True
         if runs and sum(map(len, self._described_keys.values())) < _DESCRIBED_COUNT_MAX:
             shared_keys_of = cache(keys_of)
             for run in runs:

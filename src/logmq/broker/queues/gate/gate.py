@@ -6,7 +6,7 @@ module listens to the queues, and passes their news on to the steps of condition
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from functools import partial
+from functools import cached_property, partial
 
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.group import QueueGate
@@ -39,18 +39,21 @@ class Gate(QueueGate):
         self._all_queues = queues
         self._trees = trees
         self._clock = context.clock
+        self._is_in_use = False
+        """Whether any job has had conditions since the last restart. Until then, changes of the queues are ignored."""
         self._gathered: dict[Queue, list[tuple[Source, list[int]]]] = {}
         """For each queue within `gathering`, the gated jobs that it has read or retried since then."""
         self._read_count = 0
         """How far the queues had read when missing parents were last looked up for a tool."""
 
-        self.unblocking = Unblocking(group, lambda: self._steps, self._partitions, context)
+        self._unblocking = Unblocking(group, lambda: self._steps, self._partitions, context)
         self._rounds = Rounds(
-            group, lambda: self._steps, queues, trees=trees, context=context, on_round=self.unblocking.start_lending
+            group, lambda: self._steps, queues, trees=trees, context=context, on_round=self._unblocking.start_lending
         )
-        self._steps = self._new_steps()
 
-    def _new_steps(self) -> GateSteps:
+    @cached_property
+    def _steps(self) -> GateSteps:
+        """The steps of the gate. They take 11 kB even while empty, so a group gets them only when they are needed."""
         return GateSteps(
             self.queues,
             trees=self._trees,
@@ -72,7 +75,7 @@ class Gate(QueueGate):
         """Start again from the states of the group's queues, after one was closed or all have been loaded."""
         self._forget_steps()
         if any(jobs.conditional.count for jobs in self._partitions()):
-            self._steps.begin()
+            self._is_in_use = True
             self._rounds.start()
 
     def stop(self) -> None:
@@ -83,9 +86,11 @@ class Gate(QueueGate):
     def _forget_steps(self) -> None:
         """Drop all that the steps of the gate have in memory, and stop their work."""
         self._rounds.stop()
-        self.unblocking.stop()
-        self._steps.close()
-        self._steps = self._new_steps()
+        self._unblocking.stop()
+        self._is_in_use = False
+        if "_steps" in vars(self):
+            self._steps.close()
+            del self._steps
 
     # -- jobs arrive at the gate ---------------------------------------------------------------------------------------
 
@@ -109,12 +114,12 @@ class Gate(QueueGate):
 
         If messages have failed or were skipped as they were read, also tell the jobs that may wait for them as parents.
         """
-        if not (change.gated or self._steps.is_in_use):
-            return
-        source = Source(queue, change.partition)
         if change.gated:
-            self._examine_or_gather(source, change.gated)
+            self._examine_or_gather(Source(queue, change.partition), change.gated)
+        if not self._is_in_use:
+            return
 
+        source = Source(queue, change.partition)
         if change.failed:
             self._steps.remove(source, list(change.failed), "failed")
         elif not (change.ready or change.delayed):
@@ -137,6 +142,7 @@ class Gate(QueueGate):
 
     def describe(self, queue: Queue, index: int, messages: list[Message], runs: list[KeyedRun]) -> None:
         """Keep the conditions of newly entered jobs, which the intake has decoded, so that they are not read again."""
+        self._is_in_use = True
         self._steps.describe(Source(queue, index), messages, runs)
 
     def _note_requeued(self, queue: Queue, change: Requeued) -> None:
@@ -173,6 +179,7 @@ class Gate(QueueGate):
 
     def _examine(self, source: Source, offsets: list[int]) -> None:
         """Have the conditions of these gated jobs checked in the background. Their places are freed at once."""
+        self._is_in_use = True
         self._steps.examine(source, offsets)
         self._rounds.start()
 
@@ -180,7 +187,7 @@ class Gate(QueueGate):
 
     def _note_end(self, queue: Queue, change: Finished | Failed) -> None:
         """Tell the jobs that wait for other jobs, as their parents or for their keys, that these jobs have ended."""
-        if not self._steps.is_in_use:
+        if not self._is_in_use:
             return
         source = Source(queue, change.partition)
         if isinstance(change, Failed):
@@ -190,14 +197,14 @@ class Gate(QueueGate):
 
     def _pass_keys_on(self, _change: Finished | Failed) -> None:
         """Give the keys and places that ended jobs have released to the next jobs in line."""
-        if self._steps.is_in_use:
+        if self._is_in_use:
             self._steps.keys_and_places.pass_on()
             self._start_if_due()
-            self.unblocking.start_lending()
+            self._unblocking.start_lending()
 
     def _note_recorded(self, uuids: Iterable[str]) -> None:
         """Tell the jobs that wait for parents that the jobs with these uuids now have records."""
-        if self._steps.is_in_use:
+        if self._is_in_use:
             self._steps.dependencies.watch.note_recorded(uuids)
             self._start_if_due()
 
@@ -224,7 +231,9 @@ class Gate(QueueGate):
 
     def note_blocked(self) -> None:
         """Pass on the places of the jobs that key order has just blocked, if other jobs can use those places."""
-        self.unblocking.note_blocked()
+        self._unblocking.note_blocked()
+        if self._is_in_use:
+            self._unblocking.start_lending()
 
     def adopt_overrides(self, overrides: Mapping[str, LimitOverride]) -> None:
         """Let the group's overrides of limits apply to all its jobs, if the overrides have changed."""
@@ -234,18 +243,20 @@ class Gate(QueueGate):
 
     def review_limits(self) -> None:
         """Look at all lines for places again, since numbers have changed, or a queue is served again or no longer."""
-        self._steps.keys_and_places.review_limits()
-        self._rounds.start()
+        if self._is_in_use:
+            self._steps.keys_and_places.review_limits()
+            self._rounds.start()
 
-    async def reclaim(self, queue: Queue) -> None:
-        """Pass on the keys and places of a queue's jobs that cannot start. Call it every second or so."""
-        if not self._steps.is_in_use:
+    async def tidy(self, queue: Queue) -> None:
+        """Keep a queue's jobs that cannot start from holding up other jobs. Call it every second or so."""
+        if not self._is_in_use:
             return
+        self._unblocking.look_for_deadlocks()
         partitions = queue.state.partitions.values()
         if not queue.is_served and any(jobs.limit_keys.count and jobs.ready.count for jobs in partitions):
             self._steps.keys_and_places.review_served_queues()  # a job that has snoozed with its place may be ready
             self._rounds.start()
-        await self.unblocking.reclaim(queue)
+        await self._unblocking.reclaim(queue)
 
     # -- what workers and tools ask ------------------------------------------------------------------------------------
 
@@ -257,18 +268,20 @@ class Gate(QueueGate):
     @property
     def has_unexamined_jobs(self) -> bool:
         """Whether the gate has yet to read the conditions of some jobs."""
-        return self._steps.is_in_use and self._steps.has_unexamined_jobs
+        return self._is_in_use and self._steps.has_unexamined_jobs
 
     async def settle(self, queue: Queue, until: Callable[[], object] = bool) -> None:
         """Wait until the gate has acted on all that has happened, or `until()` is true.
 
         The wait lasts `QUEUE_CATCH_UP_S` at most.
         """
-        if self._steps.is_in_use and any(jobs.gated.count for jobs in queue.state.partitions.values()):
+        if self._is_in_use and any(jobs.gated.count for jobs in queue.state.partitions.values()):
             await self._rounds.settle(until)
 
     async def catch_up(self, queue: Queue) -> None:
         """Bring a queue's gated jobs up to date for a tool, and check whether missing parents have arrived."""
+        if not self._is_in_use:
+            return
         watch = self._steps.dependencies.watch
         if watch.missing:
             read_count = sum([jobs.cursor for jobs in self._partitions()])

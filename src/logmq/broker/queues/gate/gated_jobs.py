@@ -44,8 +44,6 @@ class GatedJobs(GatedJobsView):
         """In words, the parents, the holder of an exclusive key or the place for which a gated job waits, if any."""
         steps = self._steps()
         source = Source(queue, id.partition)
-        if not steps.is_in_use:
-            return _UNEXAMINED
         if steps.roots.is_in_line(source, id.offset):
             return f"the end of another tree, since its group may have only {OPEN_TREES_MAX} unfinished ones"
         if not source.jobs.cleared.get(id.offset):
@@ -93,6 +91,8 @@ class GatedJobs(GatedJobsView):
 
     def delayed_lists(self, queue: Queue) -> list[DueList]:
         """The delayed jobs of a queue at the gate, with a list for each partition that has any."""
+        if not _has_cleared_jobs(queue):
+            return []
         return [jobs for source, jobs in self._steps().keys_and_places.delayed.items() if source.queue is queue]
 
     def waiting_count(self, queue: Queue) -> int:
@@ -129,6 +129,8 @@ class GatedJobs(GatedJobsView):
 
     def oldest_key_wait_ms(self, queue: Queue) -> int | None:
         """Since when the oldest job of a queue has waited for a place or for the rate of its key, if any job does."""
+        if not _has_cleared_jobs(queue):
+            return None
         keys_and_places = self._steps().keys_and_places
         times_ms = [jobs.paced.lowest_value() for jobs in queue.state.partitions.values()]
         for source in keys_and_places.sources.of_queue(queue):
@@ -139,6 +141,11 @@ class GatedJobs(GatedJobsView):
     async def busiest_keys(self, queue: Queue, count_max: int) -> list[BusyKey]:
         """The keys for which the most jobs of a queue wait, with the longest backlog first."""
         return await busiest_keys(self._steps().keys_and_places, self._rates, queue, count_max)
+
+
+def _has_cleared_jobs(queue: Queue) -> bool:
+    """Whether any job of a queue has reached the last step. If not, the queue's reports need not create the steps."""
+    return any(jobs.cleared.count for jobs in queue.state.partitions.values())
 
 
 def _same_key(holder: str | JobId) -> str:

@@ -50,9 +50,8 @@ class Rounds:
         """The queues on which `_pause` has reported a problem."""
 
     def start(self) -> None:
-        """Do the work that is due, unless no job has conditions."""
-        if not self._work.is_running and self._steps().is_in_use:
-            self._work.start()
+        """Do the work that is due."""
+        self._work.start()
 
     def stop(self) -> None:
         """Stop the work. It can be started again."""

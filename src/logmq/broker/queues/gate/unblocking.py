@@ -56,13 +56,12 @@ class Unblocking:
             steps.keys_and_places.note_reordered()
 
     def note_blocked(self) -> None:
-        """Pass on the places of the jobs that key order has just blocked, if other jobs can use those places."""
+        """Note that key order has blocked jobs, which may hold places."""
         self._may_have_lenders = True
-        self.start_lending()
 
     def start_lending(self) -> None:
         """If blocked jobs may hold places, look for borrowers. Call this when jobs have ended or have got in line."""
-        if self._may_have_lenders and self._steps().is_in_use:
+        if self._may_have_lenders:
             self._is_lending_due = True
             self._lending.start()
 

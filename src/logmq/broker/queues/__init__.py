@@ -34,7 +34,7 @@ An acknowledgement goes straight down:
     core/owner.py                 has storing/state_log.py apply and store the change, and tells the listeners
 
 A worker that is connected to the coordinator enters by `acknowledge_here`, which gets a callback from the commit
-instead of waiting for it. That callback returns the worker's credit, which serving/served.py may use at once.
+instead of waiting for it. That callback returns the worker's credit, which serving/from_memory.py may use.
 
 The listeners are the counts, the queue itself (key order, timers, those who wait for the job), the gate, the dead
 letters and the results. Search for `owner.after` and `owner.before` to find them.

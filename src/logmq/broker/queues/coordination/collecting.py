@@ -5,7 +5,10 @@ from functools import partial
 from operator import attrgetter
 
 from logmq.broker.queues.core.taken import has_conditions
-from logmq.broker.queues.serving.served import Handout, ServedQueue
+from logmq.broker.queues.serving.handout import Handout
+from logmq.broker.queues.serving.prefetching import prefetch_jobs
+from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.serving.taking import take_jobs
 from logmq.broker.queues.storing.state_log import StateLog
 from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import (
@@ -30,10 +33,10 @@ async def take_ready(
     try:
         if len(queues) > 1 and not logs.alone and (request.count_max or request.prefetch):
             await _refresh_empty(queues, handout, logs)
-        needs_commit |= await _collect(queues, handout, ServedQueue.take)
+        needs_commit |= await _collect(queues, handout, take_jobs)
         if request.prefetch is not None:
             handout.turn_to_prefetch(request.prefetch)
-            needs_commit |= await _collect(queues, handout, partial(ServedQueue.prefetch, prefetch=request.prefetch))
+            needs_commit |= await _collect(queues, handout, partial(prefetch_jobs, prefetch=request.prefetch))
         if handout.failure is not None and not handout.taken:
             raise handout.failure
 

@@ -71,7 +71,7 @@ class QueueGate(Protocol):
         """Note that gated jobs have been parked or have got keys, or that parked jobs are back at the gate."""
         ...
 
-    async def settle(self, queue: Queue, until: Callable[[], object] = bool) -> None:
+    async def settle(self, queue: Queue, until: Callable[[], object] = lambda: False) -> None:
         """Wait, for a limited time, until the gate has acted on all changes so far or `until()` is true."""
         ...
 

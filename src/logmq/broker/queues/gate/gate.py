@@ -270,7 +270,7 @@ class Gate(QueueGate):
         """Whether the gate has yet to read the conditions of some jobs."""
         return self._is_in_use and self._steps.has_unexamined_jobs
 
-    async def settle(self, queue: Queue, until: Callable[[], object] = bool) -> None:
+    async def settle(self, queue: Queue, until: Callable[[], object] = lambda: False) -> None:
         """Wait until the gate has acted on all that has happened, or `until()` is true.
 
         The wait lasts `QUEUE_CATCH_UP_S` at most.

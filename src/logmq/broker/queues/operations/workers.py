@@ -14,6 +14,7 @@ from logmq.broker.queues.core.demand import Demand
 from logmq.broker.queues.core.locks import TOKEN_MIN
 from logmq.broker.queues.operations.ack_checks import check_acks, with_invalid
 from logmq.broker.queues.operations.preconditions import Preconditions
+from logmq.broker.queues.serving.from_memory import reserve_jobs
 from logmq.broker.queues.serving.reservation import Reservation
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.tables.coordinators import Coordinators
@@ -244,7 +245,7 @@ class WorkerOperations:
         if len(demand.request.topics) == 1:
             (topic,) = demand.request.topics
             with suppress(LogMQError):  # a take gets the error
-                return self.coordinators.of(group).find(group, topic).reserve(demand, count)
+                return reserve_jobs(self.coordinators.of(group).find(group, topic), demand, count)
         return None
 
     async def _acknowledge_again(self, group: str, worker: str, acks: list[Ack]) -> list[LogMQError | None]:

@@ -16,26 +16,17 @@ from logmq.broker.queues.records.results import Results
 from logmq.broker.queues.records.task_names import TaskNames
 from logmq.broker.queues.records.uuids import Uuids
 from logmq.broker.queues.serving.attendance import Attendance
-from logmq.broker.queues.serving.from_memory import hand_out, reserve_jobs
-from logmq.broker.queues.serving.handout import Handout
+from logmq.broker.queues.serving.from_memory import hand_out
 from logmq.broker.queues.serving.history import History
-from logmq.broker.queues.serving.prefetching import prefetch_jobs
 from logmq.broker.queues.serving.release_points import ReleasePoints
 from logmq.broker.queues.serving.senders import Senders
-from logmq.broker.queues.serving.taking import take_jobs
 from logmq.broker.queues.serving.unknown_tasks import UnknownTasks
 from logmq.errors import LogMQError
 from logmq.wire.masking import SecretParameters
 
-__all__ = ["Handout", "ServedQueue"]
-
 
 class ServedQueue:
     """A queue together with its intake and its dead letters. Not thread-safe."""
-
-    take = take_jobs
-    prefetch = prefetch_jobs
-    reserve = reserve_jobs
 
     def __init__(self, queue: Queue) -> None:
         self.queue = queue

@@ -201,8 +201,8 @@ JOB_PARENT_WAIT_MS = 10 * 60_000
 OPEN_TREES_MAX = 100_000
 """Trees of a group that have unfinished members, at about 500 bytes each. Further roots wait at the gate."""
 
-DEAD_JOB_PARENTS_KEPT_MS = 14 * 24 * 3_600_000
-"""How long a dead job keeps all results of its group from expiring, once those of its parents cannot be copied."""
+FAILED_JOB_PARENTS_KEPT_MS = 14 * 24 * 3_600_000
+"""How long a failed job keeps all results of its group from expiring, if those of its parents cannot be copied."""
 
 OUTBOX_WAIT_MAX_MS = 24 * 3_600_000
 """For how much running time a group keeps its expired results for jobs that may be stuck in an outbox."""

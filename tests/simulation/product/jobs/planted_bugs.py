@@ -460,7 +460,7 @@ def a_failed_batch_is_retried_like_a_job(patch: Patch) -> None:
 
 @planted("events_take_few_calls", *8 * [enqueue(1, calls())], features=["handlers", "batches"])
 def a_batch_has_one_event_of_each_key(patch: Patch) -> None:
-    patch.setattr(Chains, "next_in_line", lambda *_: iter(()))
+    patch.setattr(Chains, "next_in_chain", lambda *_: iter(()))
 
 
 @planted(

@@ -33,7 +33,7 @@ from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.trees.trees import Trees
 from logmq.errors import Damaged, LogMQError
-from logmq.limits import DEAD_JOB_PARENTS_KEPT_MS, QUEUE_RETRY_S
+from logmq.limits import FAILED_JOB_PARENTS_KEPT_MS, QUEUE_RETRY_S
 from logmq.model import TopicPartition
 from logmq.records.job_headers import read_conditions
 from logmq.wire.job_records import as_uuid
@@ -184,7 +184,7 @@ class ParentKeeper:
             unfinished_ms = NEVER if unfinished_ms == NEVER else 0
             failed_ms = NEVER if failed_ms == NEVER else 0
         if self._has_failed_for_long:
-            failed_ms = max(failed_ms, now_ms - DEAD_JOB_PARENTS_KEPT_MS)
+            failed_ms = max(failed_ms, now_ms - FAILED_JOB_PARENTS_KEPT_MS)
 
         self._oldest_child_ms = min(unfinished_ms, failed_ms, unread_ms)
         self._is_childless = unfinished_ms == failed_ms == NEVER and now_ms - unread_ms < _BACKLOG_AGE_MS
@@ -225,7 +225,7 @@ class ParentKeeper:
     def _note_failure(self, error: LogMQError) -> None:
         now_ms = self._clock.now_ms()
         self._failing_since_ms = min(self._failing_since_ms, now_ms)
-        self._has_failed_for_long = now_ms - self._failing_since_ms >= DEAD_JOB_PARENTS_KEPT_MS
+        self._has_failed_for_long = now_ms - self._failing_since_ms >= FAILED_JOB_PARENTS_KEPT_MS
         problem = f"the group keeps its expired results, since those of parents cannot be copied: {error}"
         self._queues[0].queue.report_problem(_PROBLEM, problem)
 

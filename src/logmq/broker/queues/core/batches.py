@@ -115,7 +115,7 @@ class Batches:
 
         # Each candidate has its offset, its used attempts, and the chosen job that it follows, if any.
         heap: list[tuple[int, int, int | None]] = [(offset, tried, None) for offset, tried in ready.items()]
-        lines: dict[int, Iterator[int]] = {}  # the followers of the last chosen job of each key
+        chains: dict[int, Iterator[int]] = {}  # the followers of the last chosen job of each key
         while heap and len(batch.attempts) < count:
             offset, tried, previous = heappop(heap)
             if tried or has_limits:
@@ -133,9 +133,9 @@ class Batches:
             batch.attempts[offset] = 1
 
             if has_followers:
-                line = self._chains.next_in_line(index, offset, count) if previous is None else lines.pop(previous)
-                lines[offset] = line
-                follower = next(line, None)
+                chain = self._chains.next_in_chain(index, offset, count) if previous is None else chains.pop(previous)
+                chains[offset] = chain
+                follower = next(chain, None)
                 used = None if follower is None else jobs.blocked.attempts_of(follower)
                 if follower is not None and used is not None:
                     heappush(heap, (follower, used, offset))

@@ -119,7 +119,7 @@ class Chains:
             return followers
         return sorted({*followers, *self._behind_others(index, offsets)})
 
-    def next_in_line(self, index: int, offset: int, count: int) -> Iterator[int]:
+    def next_in_chain(self, index: int, offset: int, count: int) -> Iterator[int]:
         """Up to `count` jobs that come next for the key of a job, for as long as their offsets ascend."""
         assert self.orders is not None
         known_end = self.known_end(index)

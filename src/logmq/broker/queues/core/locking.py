@@ -7,7 +7,7 @@ from logmq.broker.queues.core.choosing import is_suspect, next_jobs
 from logmq.broker.queues.core.demand import Demand
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.core.taken import build_taken
-from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.messages.selection import Selection
 from logmq.broker.queues.state.changes import Locked
 from logmq.broker.queues.state.values import Lock
 from logmq.wire.jobs import Batching, TakeRequest

@@ -19,7 +19,7 @@ from logmq.broker.queues.core.chains import Chains
 from logmq.broker.queues.core.outcomes import Outcomes
 from logmq.broker.queues.core.owner import StateOwner
 from logmq.broker.queues.core.refusals import Refusals
-from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.messages.selection import Selection
 from logmq.broker.queues.state.changes import Requeued
 from logmq.broker.queues.state.job_list import Columns
 from logmq.broker.queues.state.ranked_list import RankedList

@@ -14,7 +14,7 @@ from msgspec import Struct
 from logmq.broker.queues.core.choosing import is_suspect, next_jobs
 from logmq.broker.queues.core.locking import lock_chosen
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.messages.selection import Selection
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.values import Lock
 from logmq.config.groups import is_task_queue
@@ -182,7 +182,7 @@ class PrefetchRules:
         blocked = self._queue.state.partitions[index].blocked
         lines = []  # a heap with each key's next job, the job before it, and the jobs after it
         for last, held_count in self._held_keys(index, choice, prefetch)[:key_count]:
-            followers = chains.next_in_line(index, last, prefetch.depth - held_count)
+            followers = chains.next_in_chain(index, last, prefetch.depth - held_count)
             first = next(followers, None)
             if first is not None:
                 lines.append((first, last, followers))

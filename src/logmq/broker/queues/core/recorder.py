@@ -1,4 +1,4 @@
-"""Makes the records of a queue's jobs when their attempts end. results.py moves them to their topic."""
+"""Makes the records of a queue's jobs when their attempts end. result_mover.py moves them to their topic."""
 
 from collections.abc import Callable, Iterable, Mapping
 from itertools import groupby, repeat

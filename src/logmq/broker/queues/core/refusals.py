@@ -13,7 +13,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from logmq.broker.queues.core.outcomes import shortened
-from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.messages.selection import Selection
 from logmq.broker.queues.state.job_list import JobList
 from logmq.broker.queues.state.values import ParkingKey
 from logmq.limits import JOB_REFUSERS_MAX, REFUSALS_MAX, REFUSED_JOBS_MAX

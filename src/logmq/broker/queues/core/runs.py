@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.owner import StateOwner
-from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.messages.selection import Selection
 from logmq.broker.queues.state.changes import FactsSet
 from logmq.broker.queues.state.job_list import Columns
 from logmq.broker.queues.state.runs import Bookmark, Returns

@@ -2,7 +2,7 @@
 
 from logmq.broker.queues.core.batches import ceiling_of
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.messages.selection import Selection
 from logmq.broker.queues.state.values import Lock
 from logmq.limits import JOB_ATTEMPTS_MAX
 from logmq.records.records import encode

@@ -200,7 +200,7 @@ def _members_behind(source: Source, offset: int) -> list[_Job]:
     queue, index = source
     if index not in (queue.chains.orders or ()) or queue.chains.first_before(index, offset) is not None:
         return []
-    behind = list(queue.chains.next_in_line(index, offset, _FOLLOWERS_MAX))
+    behind = list(queue.chains.next_in_chain(index, offset, _FOLLOWERS_MAX))
     return [(source, member) for member in source.jobs.members.get_many(behind).offsets]
 
 

@@ -14,7 +14,7 @@ from msgspec import Struct
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.intake.admission import Admission
 from logmq.broker.queues.intake.backlog import Backlog
-from logmq.broker.queues.intake.chunks import READ_FAILURES, ChunkReader
+from logmq.broker.queues.intake.chunks import ChunkReader
 from logmq.broker.queues.intake.damage import Damage
 from logmq.broker.queues.intake.isolation import Isolation
 from logmq.broker.queues.intake.priority_search import PrioritySearch
@@ -24,8 +24,6 @@ from logmq.broker.queues.state.changes import MessagesRead, Purged
 from logmq.errors import LogMQError, PartitionUnreadable
 from logmq.limits import QUEUE_RETRY_S
 from logmq.model import Format, TopicMetadata
-
-__all__ = ["BATCH_READS", "READ_FAILURES", "Intake"]
 
 BATCH_READS = 32
 """The most chunks to read for a batch, which is about as much as one delivery carries."""

@@ -28,7 +28,7 @@ from logmq.broker.queues.intake.damage import Damage
 from logmq.broker.queues.letters.letter_lookup import HEADER_PREFIX, LetterLookup, header, job_headers
 from logmq.broker.queues.letters.letter_topics import is_name_taken, settings_for
 from logmq.broker.queues.letters.ownership import store_ownership
-from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.messages.selection import Selection
 from logmq.broker.queues.state.changes import Buried, Failed, MessagesRead, Moving
 from logmq.broker.queues.state.job_list import NEVER, Columns
 from logmq.broker.queues.state.values import Destination, Failure, Move

@@ -97,7 +97,7 @@ class LetterLookup:
         letters = await self.read(id.partition, place.destination, {id.offset: place.offset})
         return letters.get(id.offset)
 
-    async def letters_of_dead(self, index: int, offsets: list[int]) -> dict[int, BatchRecord]:
+    async def letters_of_buried(self, index: int, offsets: list[int]) -> dict[int, BatchRecord]:
         """The letters of those of these jobs that are buried, as far as they can be read. The offsets must ascend."""
         found: dict[int, BatchRecord] = {}
         for destination, letters in list(self._state.partitions[index].buried.items()):

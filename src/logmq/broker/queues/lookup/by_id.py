@@ -99,7 +99,7 @@ async def _message_and_letter(served: ServedQueue, id: JobId) -> tuple[BatchReco
 
 
 def _with_letter(job: JobReport, letter: BatchRecord | None) -> JobReport:
-    """Add the time and the reason of the failure from a dead job's letter to the job's report."""
+    """Add the time and the reason of the failure from a failed job's letter to the job's report."""
     if letter is None or job.state is not JobState.FAILED:
         return job
     return replace(job, time_ms=letter.timestamp_ms, error=reason_in(letter))

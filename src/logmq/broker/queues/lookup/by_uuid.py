@@ -154,8 +154,8 @@ class UuidLookup:
 
     async def _by_letter(self, served: ServedQueue, uuids: set[str]) -> dict[str, Trace]:
         """Find jobs that have failed, now or earlier. Such a job may have outlived both its message and its record."""
-        dead = await served.uuids.dead.find(uuids)
-        found = {uuid: Trace(served, id, uuid) for uuid, id in dead.items()}
+        buried = await served.uuids.buried.find(uuids)
+        found = {uuid: Trace(served, id, uuid) for uuid, id in buried.items()}
 
         unmoved = [one.end for one in served.queue.state.unmoved_results.values() if one.end and one.end.letters]
         formerly_dead = [JobId(end.partition, offset) for end in unmoved for offset in end.offsets]

@@ -31,7 +31,7 @@ class Parent(NamedTuple):
 
     @property
     def has_ended(self) -> bool:
-        """Whether it is finished or dead."""
+        """Whether it has finished or failed."""
         return self.job.has_ended
 
     @property

@@ -21,7 +21,7 @@ def state_of(served: ServedQueue, id: JobId) -> JobState | None:
 
 
 def has_ended(served: ServedQueue, id: JobId) -> bool:
-    """Whether a job is finished or dead."""
+    """Whether a job has finished or failed."""
     return state_of(served, id) in ENDED_STATES
 
 
@@ -46,7 +46,7 @@ def has_unmoved_result(served: ServedQueue, id: JobId) -> bool:
 def report_of(
     served: ServedQueue, id: JobId, message: BatchRecord | None = None, end: StoredEnd | None = None
 ) -> JobReport:
-    """A job as it is now. Its last record `end` counts only if it has ended, since a dead job can be retried.
+    """A job as it is now. Its last record `end` counts only if it has ended, since a failed job can be retried.
 
     Without its message, a job that the queue has not read is taken to be ready.
     """

@@ -20,8 +20,6 @@ from logmq.limits import KIB, QUEUE_CACHE_SIZE, READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.storage.engine import Chunk
 
-__all__ = ["JobReader", "Selection", "Window", "damaged_range"]
-
 _READS_PER_TURN = 20
 _IDLE_QUEUES_PER_TURN = 20
 _READ_SIZE_MIN = 16 * KIB

@@ -302,7 +302,7 @@ def _failed_unstarted(jobs: list[FoundJob]) -> set[str]:
 
 
 def _fingerprint_of(served: ServedQueue) -> str | None:
-    """A text that changes when a job that the queue has read becomes ready, delayed or dead.
+    """A text that changes when a job that the queue has read becomes ready, delayed or failed.
 
     None if the queue has gated jobs, which move between states without a change.
     """

@@ -89,9 +89,9 @@ class JobLookups:
     async def job(
         self, group: str, topic: str, id: JobId, wait_ms: int = 0, *, with_history: bool = False
     ) -> JobReport:
-        """Return a job's report with its message and result. Wait up to `wait_ms` for the job to be finished or dead.
+        """Return a job's report with its message and result. Wait up to `wait_ms` for the job to finish or fail.
 
-        Durability: if the job is reported as finished or dead, that is stored.
+        Durability: if the job is reported as finished or failed, that is stored.
 
         Raises: UnknownGroup, UnknownQueue, UnknownTopic, UnknownJob, InvalidJobRequest.
         """
@@ -123,7 +123,7 @@ class JobLookups:
         return job
 
     async def ended_jobs(self, group: str, topic: str, ids: list[JobId], wait_ms: int) -> list[JobId]:
-        """Wait until any of these distinct jobs is finished or dead, and return the ids of all such jobs.
+        """Wait until any of these distinct jobs has finished or failed, and return the ids of all such jobs.
 
         The wait ends after `wait_ms` or `WAIT_SLICE_MS`, whichever is shorter. Only `job` tells whether a job exists,
         and whether its end is durable.

@@ -1,6 +1,6 @@
 """The jobs that one client waits for, and the reports that it has not been sent yet.
 
-    opened ----> looked up ----> reported, if it is finished or dead
+    opened ----> looked up ----> reported, if it has finished or failed
                   ^  |  |
                   |  |  +------> polled, together with other jobs of its queue, until it has ended
                   |  +---------> deferred, while its queue does not exist or has no coordinator

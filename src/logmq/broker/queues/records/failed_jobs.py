@@ -212,7 +212,7 @@ class FailedJobs:
         """Note why these jobs have failed, from their letters or messages. Only a record would have the release."""
         state = self._queue.state.partitions[index]
         before = [self._failure_of(index, offset) for offset in offsets]
-        letters = await self._dead_letters.lookup.letters_of_dead(index, offsets)
+        letters = await self._dead_letters.lookup.letters_of_buried(index, offsets)
         tasks = {offset: identity_of(letter).task for offset, letter in letters.items() if letter.value}
         async for offset, message in self._dead_letters.each_message(index, sorted({*offsets} - tasks.keys())):
             tasks[offset] = identity_of(message).task

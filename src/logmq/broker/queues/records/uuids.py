@@ -35,7 +35,7 @@ class Uuids:
     """The uuids of one queue. Not thread-safe."""
 
     def __init__(self, queue: Queue, results: Results, dead_letters: DeadLetters) -> None:
-        self.dead = BuriedUuids(queue, dead_letters.lookup)
+        self.buried = BuriedUuids(queue, dead_letters.lookup)
         self._queue = queue
         self._results = results
         self._indexes: dict[int, JobIndex] = {}
@@ -88,7 +88,7 @@ class Uuids:
 
     def tidy(self) -> None:
         """Index what would otherwise delay the next lookup. To be called every second or so. Raises: UnknownTopic."""
-        self.dead.tidy()
+        self.buried.tidy()
         if self._indexing.is_running:
             return
         behind = self._lasting_backlog() if self._queue.settings.keeps_records else []

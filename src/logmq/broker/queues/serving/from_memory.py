@@ -12,7 +12,7 @@ from logmq.broker.queues.core.choosing import next_ordinary_jobs
 from logmq.broker.queues.core.demand import Demand
 from logmq.broker.queues.core.locking import lock_reserved, start_ordinary
 from logmq.broker.queues.core.taken import build_taken
-from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.messages.selection import Selection
 from logmq.broker.queues.serving.reservation import Reservation
 from logmq.limits import TRANSIT_SMALL_SIZE
 from logmq.model import Format, TopicMetadata

@@ -9,8 +9,8 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.intake.intake import READ_FAILURES
-from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.intake.chunks import READ_FAILURES
+from logmq.broker.queues.messages.selection import Selection
 from logmq.broker.queues.state.values import Lock
 from logmq.errors import LogMQError
 from logmq.limits import TRANSIT_SMALL_SIZE

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from logmq.broker.queues.core.acknowledgements import acknowledge
 from logmq.broker.queues.core.locking import note_batch_read
 from logmq.broker.queues.core.unreadable_jobs import set_aside
-from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.messages.selection import Selection
 from logmq.broker.queues.messages.split import reason_for
 from logmq.broker.queues.serving.handout import Handout
 from logmq.broker.queues.state.values import Lock, Range

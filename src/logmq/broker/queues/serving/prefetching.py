@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from logmq.broker.queues.core.taken import build_taken
-from logmq.broker.queues.intake.intake import READ_FAILURES
-from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.intake.chunks import READ_FAILURES
+from logmq.broker.queues.messages.selection import Selection
 from logmq.broker.queues.serving.handout import Handout
 from logmq.broker.queues.serving.lock_messages import read_lock
 from logmq.broker.queues.serving.read_ahead import read_ahead

@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from logmq.broker.queues.core.unfit_jobs import unpark_for
-from logmq.broker.queues.intake.intake import READ_FAILURES
+from logmq.broker.queues.intake.chunks import READ_FAILURES
 from logmq.broker.queues.serving.handout import Handout
 from logmq.model import Format, TopicMetadata
 

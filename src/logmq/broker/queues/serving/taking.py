@@ -18,8 +18,8 @@ from logmq.broker.queues.core.parking import JobsByKey
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.core.taken import build_taken
 from logmq.broker.queues.core.unfit_jobs import park_locked, unpark_for
-from logmq.broker.queues.intake.intake import READ_FAILURES
-from logmq.broker.queues.messages.reading import Selection
+from logmq.broker.queues.intake.chunks import READ_FAILURES
+from logmq.broker.queues.messages.selection import Selection
 from logmq.broker.queues.serving.handout import Handout
 from logmq.broker.queues.serving.lock_messages import read_batch, read_lock
 from logmq.broker.queues.serving.read_ahead import read_ahead

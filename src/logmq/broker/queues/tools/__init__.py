@@ -4,7 +4,7 @@ admin.py              what every tool needs: a state that is up to date, and the
 reports.py            the counts, partitions, workers and problems of a queue
 listing.py            the jobs in one state
 keys.py               the exclusive keys for which the most jobs wait
-waiting.py            waits until jobs are finished or dead
+waiting.py            waits until jobs have finished or failed
 changing.py           retries and cancels jobs
 tree_retries.py       retries the failed members of a tree
 duplicates.py         what those two mean for a duplicate

@@ -25,10 +25,10 @@ async def busiest_keys(served: ServedQueue, count_max: int) -> KeyList:
     """The keys with the longest backlogs, each with its first job. Raises: UnknownTopic, Unavailable."""
     await bring_up_to_date(served)
     queue = served.queue
-    lines = []
+    rows = []
     async for key in in_turns(await queue.gate.jobs.busiest_keys(queue, count_max), _DESCRIBED_PER_TURN):
         message = await message_of(served, key.first)
-        line = KeyLine(
+        row = KeyLine(
             hash=shown_key(key.hash),
             backlog=key.backlog,
             oldest_due_ms=key.oldest_due_ms,
@@ -40,32 +40,32 @@ async def busiest_keys(served: ServedQueue, count_max: int) -> KeyList:
         )
         limit = keys_of_job(queue, key.first, message).limit
         if limit is not None and limit.key == key.hash:
-            line = _with_limit(line, limit, queue.settings.limit_overrides.get(limit.name))
-            if line.waits_for == "rate":
-                line = _with_interval(line, queue.gate.rates.last_interval_s(key.hash))
-        lines.append(line)
+            row = _with_limit(row, limit, queue.settings.limit_overrides.get(limit.name))
+            if row.waits_for == "rate":
+                row = _with_interval(row, queue.gate.rates.last_interval_s(key.hash))
+        rows.append(row)
 
     queue.topic()  # a queue that was closed meanwhile has forgotten its jobs
-    return KeyList(lines)
+    return KeyList(rows)
 
 
-def _with_limit(line: KeyLine, limit: JobLimit, override: LimitOverride | None) -> KeyLine:
-    """Add the name of a key's limit to its line, and the numbers that apply to the key's first job."""
+def _with_limit(row: KeyLine, limit: JobLimit, override: LimitOverride | None) -> KeyLine:
+    """Add the name of a key's limit to its row, and the numbers that apply to the key's first job."""
     numbers = override or LimitOverride()
     places = numbers.max_in_progress or limit.places or None
     return replace(
-        line,
+        row,
         limit=limit.name,
         max_in_progress=places,
         rate=numbers.rate or limit.rate,
         overridden=override is not None,
-        waits_for="rate" if line.waits_for == "place" and places is None else line.waits_for,
+        waits_for="rate" if row.waits_for == "place" and places is None else row.waits_for,
     )
 
 
-def _with_interval(line: KeyLine, interval_s: float | None) -> KeyLine:
+def _with_interval(row: KeyLine, interval_s: float | None) -> KeyLine:
     """Show the rate of the key's last start, if the key's first job has another rate."""
     if not interval_s:
-        return line
-    is_own = line.rate is not None and isclose(line.rate, 1 / interval_s, rel_tol=_RATE_TOLERANCE)
-    return line if is_own else replace(line, rate=1 / interval_s)
+        return row
+    is_own = row.rate is not None and isclose(row.rate, 1 / interval_s, rel_tol=_RATE_TOLERANCE)
+    return row if is_own else replace(row, rate=1 / interval_s)

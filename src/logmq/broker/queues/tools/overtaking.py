@@ -43,9 +43,9 @@ async def check_not_overtaken(served: ServedQueue, ids: Collection[JobId] | None
 def _failed(jobs: PartitionState) -> Iterator[list[int]]:
     """The offsets of all failed jobs, in ascending lists."""
     yield sorted(jobs.failed)
-    for dead in list(jobs.buried.values()):
+    for buried in list(jobs.buried.values()):
         start = 0
-        while offsets := dead.offsets_in(start, NEVER, JOBS_PER_STEP):
+        while offsets := buried.offsets_in(start, NEVER, JOBS_PER_STEP):
             yield offsets
             start = offsets[-1] + 1
 

@@ -13,7 +13,8 @@ from itertools import groupby
 from operator import itemgetter
 
 from logmq.broker.consuming.records import size_of
-from logmq.broker.queues.messages.reading import Selection, Window
+from logmq.broker.queues.messages.selection import Selection
+from logmq.broker.queues.messages.window import Window
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.tools.prefilter import Prefilter

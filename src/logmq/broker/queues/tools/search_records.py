@@ -292,7 +292,7 @@ class Ended(SearchedLog):
         )
 
     def _is_old_dead_job(self, outcome: str, held_as: JobState, message: BatchRecord | None) -> bool:
-        """Whether a dead job was enqueued before the range of time. `Unfinished` finds all others in the queue."""
+        """Whether a failed job was enqueued before the range of time. `Unfinished` finds all others in the queue."""
         enqueued_ms = 0 if message is None else max(0, message.timestamp_ms)
         return held_as is JobState.FAILED and outcome == "failed" and enqueued_ms < (self._wanted.since_ms or 0)
 

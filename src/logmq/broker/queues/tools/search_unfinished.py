@@ -26,7 +26,7 @@ _PLAIN_OFFSETS_PER_JOB = 50
 
 
 class Unfinished(SearchedLog):
-    """The ready, delayed, running and dead jobs of one partition, including those that the queue has not read."""
+    """The ready, delayed, running and failed jobs of one partition, including those that the queue has not read."""
 
     async def open(self, place: Place | None) -> None:
         """Find the range of the partition to search, backwards from `place` or from its end."""
@@ -36,7 +36,7 @@ class Unfinished(SearchedLog):
         self._end = bounds.high_watermark if place is None else min(place[-1], bounds.high_watermark)
         if self._wanted.since_ms:
             start = await self._logs.records.find_timestamp(partition, self._wanted.since_ms)
-            self._start = start if start > bounds.log_start_offset else 0  # dead jobs outlive their messages
+            self._start = start if start > bounds.log_start_offset else 0  # failed jobs outlive their messages
 
     async def _search(self, count: int) -> None:
         """Search the next block, which has either only unread messages or only jobs that the queue has read."""
@@ -116,8 +116,8 @@ class Unfinished(SearchedLog):
                 if error and prefilter.needle.is_in(error.encode()):
                     kept.add(offset)
 
-        for destination, dead in list(jobs.buried.items()):
-            by_letter = {letter: offset for offset, letter, _ in dead.get_many(offsets).entries()}
+        for destination, buried in list(jobs.buried.items()):
+            by_letter = {letter: offset for offset, letter, _ in buried.get_many(offsets).entries()}
             topic = await self.served.dead_letters.lookup.topic_of(destination)
             if topic is None or destination.is_lost:
                 kept.update(by_letter.values())
@@ -147,7 +147,7 @@ class Unfinished(SearchedLog):
         offsets = sorted(offsets)
         for start in range(0, len(offsets), _LETTERS_AT_ONCE):
             some = offsets[start : start + _LETTERS_AT_ONCE]
-            letters = await self.served.dead_letters.lookup.letters_of_dead(self.number, some)
+            letters = await self.served.dead_letters.lookup.letters_of_buried(self.number, some)
             errors |= {offset: reason_in(letter) for offset, letter in letters.items()}
             if letters:
                 await asyncio.sleep(0)

@@ -38,7 +38,7 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
 
     @property
     def needs_failures(self) -> bool:
-        """Whether it depends on why or when dead or retrying jobs have failed."""
+        """Whether it depends on why or when failed or retrying jobs have failed."""
         if self.retrying:
             return self._needs_end
         return JobState.FAILED in self.job_states() and (self._needs_end or self.failed_by_ms is not None)
@@ -60,7 +60,7 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
     def outcomes(self) -> set[str]:
         """The outcomes of the records that this selection finds.
 
-        A dead job that was enqueued before `since_ms` is found by its record.
+        A failed job that was enqueued before `since_ms` is found by its record.
         """
         if self.retrying:
             return set()

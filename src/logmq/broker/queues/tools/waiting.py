@@ -1,4 +1,4 @@
-"""Waits until jobs are finished or dead."""
+"""Waits until jobs have finished or failed."""
 
 import asyncio
 
@@ -17,7 +17,7 @@ _REPORT_BYTES = 2 * JOB_RESULT_SIZE_MAX
 
 
 async def wait_for_job(served: ServedQueue, id: JobId, wait_ms: int, share: Share, *, with_history: bool) -> JobReport:
-    """One job with its result, once it is finished or dead, or `wait_ms` have passed. Raises: as `find_job`.
+    """One job with its result, once it has finished or failed, or `wait_ms` have passed. Raises: as `find_job`.
 
     `share` takes the memory for the report, and the caller has to release it.
     """
@@ -74,7 +74,7 @@ def _size_of(job: JobReport) -> int:
 
 
 async def ended_jobs(served: ServedQueue, ids: list[JobId], wait_ms: int) -> list[JobId]:
-    """The given distinct jobs that are finished or dead, once there are any or `wait_ms` have passed.
+    """The given distinct jobs that have finished or failed, once there are any or `wait_ms` have passed.
 
     It reads no messages, and so does not check that the jobs exist. Raises: UnknownTopic, Unavailable.
     """

@@ -9,6 +9,27 @@ All queues of a group belong to one broker, the leader of the group's partition 
 only offsets; the messages stay in their topic, and are read when a worker takes them. `wire/jobs.py` has what
 workers and tools send and receive.
 
+Besides the manual's states, the code needs these words:
+
+    change, fact   A *change* is one stored step of a queue's state. A *fact* is a list of something that is known about
+                   some jobs, such as their priorities. Every list of jobs has entries of (offset, value, attempts).
+    cursor, gap    The queue has read its topic up to the *cursor*, except for *gaps* that it skipped for an urgent job.
+    zone           A range of unread messages that has been searched for its highest priority.
+    unstable       A job behind an open transaction, which the queue cannot enter yet.
+    gated, cleared A job with conditions is *gated* until it may run. It is *cleared* once its parents have ended and it
+                   is no duplicate; then it needs only its exclusive key and a place in its limit.
+    line, holder   Cleared jobs wait in *line* for a key or a place. The jobs that have them are its *holders*.
+    chain, blocked With key order, the jobs of one message key form a *chain*. All but the first are *blocked*, or, if
+                   they were prefetched with it, its *followers*.
+    paced          A job that has its place, but has to wait for the rate of its key.
+    parked         A job that some worker's code could not run, and that is kept for a worker with other code.
+    set aside      A job whose message cannot be read at the moment.
+    buried         A failed job whose dead letter is stored. If it is retried, it is *revived*, and its letter can
+                   *stand in* for a message that retention has deleted.
+    part           What one queue stores about a tree: its counts of that tree's members.
+    demand, take   A *demand* is a worker that waits for jobs. A *take* is a request that may read or commit for them.
+    turn, step     Long work is done in *steps*, and other clients get their *turn* of the event loop in between.
+
 Each package imports only from those below it, and lists its modules in its own docstring:
 
     operations/     what protocols call, on any broker of a cluster

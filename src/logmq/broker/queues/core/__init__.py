@@ -1,5 +1,7 @@
 """One queue at work. Every decision is made and applied without an `await` in between.
 
+Throughout, `index` is the index of a partition, and `jobs` is usually that partition's `PartitionState`.
+
 queue.py holds the state and the parts together. These hand jobs out:
 
     workers.py            the workers that wait, and which of them to wake

@@ -1,4 +1,8 @@
-"""Applies a worker's acknowledgement to a queue, or says why the worker no longer holds the job."""
+"""Applies a worker's acknowledgement to a queue, or says why the worker no longer holds the job.
+
+Each lock has a *token*, which the worker sends back. The queue remembers recent *endings*: how the attempts with a
+token have ended without success. A *follower* is a job that its worker holds behind another job with the same key.
+"""
 
 from collections.abc import Collection, Mapping
 
@@ -45,21 +49,24 @@ def acknowledge(
         return
 
     held = _held(queue, worker, ack)
+    # A run that has saved a bookmark, or may have added members to a tree, relies on data that may have been lost.
     if ack.builds_on or (queue.runs.tokens_before_loss and _finishes_members(queue, ack)):
         _check_nothing_lost(queue, ack, held)
     if ack.outcome is Outcome.EXTEND and not queue.settings.may_renew:
         raise InvalidJobRequest("this group does not let workers extend locks (share.renew.acknowledge.enable)")
     if ack.json is not None and ack.outcome is Outcome.DONE:
-        results = {ack.offsets[0]: ack.json}
+        results = {ack.offsets[0]: ack.json}  # an acknowledgement with `json` names only one job
     if results:
         queue.capacity.check_room_for(results.values())
 
     if ack.outboxes or has_left:
+        # A worker that has left cannot say to which outboxes its jobs have written.
         queue.outcomes.note_outboxes(ack.partition, ack.offsets, ack.outboxes or [ALL_OUTBOXES])
     if queue.followers.is_in_use:
         queue.followers.check_turn(ack)
         if ack.outcome not in {Outcome.DONE, Outcome.EXTEND}:
-            queue.followers.recall(ack.partition, ack.offsets)  # also those of jobs that will not wait again
+            # A listener recalls the followers of jobs that wait again, but not of jobs that fail or were cancelled.
+            queue.followers.recall(ack.partition, ack.offsets)
     _apply(queue, ack, held, results, has_left=has_left)
 
 
@@ -83,23 +90,28 @@ def _apply(
             now_ms = queue.context.clock.now_ms()
             reason = ack.reason or "released by the worker"
             outcomes.retry(lock, offsets, reason, delay_ms=ack.duration_ms, failed_ms=now_ms, has_stopped=not has_left)
-            outcomes.note_ending(lock, offsets, ack.outcome if ack.token else None)  # see `release_worker`
+            # Without a token, the broker may be speaking for a worker that has left. The lock then counts as lost.
+            outcomes.note_ending(lock, offsets, ack.outcome if ack.token else None)
         elif ack.outcome is Outcome.REJECT:
             reject = outcomes.reject_unstarted if ack.is_unstarted else outcomes.reject
             reject(lock, offsets, ack.reason or "rejected by the worker")
             outcomes.note_ending(lock, offsets, ack.outcome)
         elif ack.outcome is Outcome.EXTEND:
             queue.locks.extend(lock, offsets, ack.duration_ms or lock.duration_ms)
-            if ack.reason:
+            if ack.reason:  # the attempt has failed, but its thread still runs
                 queue.runs.note_stuck(JobId(lock.partition, offsets[0]), lock.token)
-        else:
+        else:  # RETURN
             _return(queue, lock, offsets, ack)
             outcomes.note_ending(lock, offsets, ack.outcome if ack.token else None)
     queue.wake()
 
 
 def _return(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
-    """Take jobs back from their worker without using their attempts. Raises: InvalidJobRequest."""
+    """Take jobs back from their worker without using their attempts. Raises: InvalidJobRequest.
+
+    A worker returns a job to send it to the gate with computed keys, to refuse it, to split its failed batch, to snooze
+    it, or because the worker is stopping.
+    """
     if ack.keys is not None:
         send_to_gate(queue, lock, offsets, ack.keys)
         return
@@ -113,14 +125,14 @@ def _return(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
 
 
 def _note_call(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
-    """Note whether a call of a handler that takes batches has worked, since the queue pauses after failed calls."""
-    if ack.is_rejected_batch:
+    """Note whether a call of a handler that takes batches has worked. The queue pauses if many fail in a row."""
+    if ack.is_rejected_batch:  # the handler has rejected a job, which is no sign of an outage
         return
     failures = queue.batches.failures
     if ack.outcome is Outcome.DONE:
         failures.note_succeeded(lock.partition, offsets)
     elif ack.outcome is Outcome.REJECT and not ack.is_out_of_attempts:
-        failures.resume()  # the job is to blame, and a long run of such jobs must not take days
+        failures.resume()  # the job is to blame, not an outage; with pauses, many bad jobs would take days
     elif lock.is_batch and (ack.splits_batch or ack.outcome in {Outcome.RETRY, Outcome.REJECT}):
         failures.note_failed(lock)
 
@@ -129,6 +141,7 @@ def _split(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
     """Halve a failed batch for its next delivery, and count and record the failure."""
     queue.batches.failures.halve(lock.partition, offsets)
     queue.counters.failed_batches += 1
+    # One record, that of the batch's first job, stands for the whole batch.
     queue.records.note_failed_batch(lock, offsets[0], shortened(ack.reason, 1))
 
 
@@ -138,12 +151,13 @@ def _note_refusal(queue: Queue, ack: Ack) -> bool:
     If the job has failed or has snoozed itself instead, some worker has its code, and earlier refusals are forgotten.
     Returns whether the acknowledgement is a refusal.
     """
-    if ack.json and ack.duration_ms:
+    if ack.json and ack.duration_ms:  # a refusal is the `json` of a snooze, and names only one job
         refusal = refusal_in(ack.json)
         if refusal:
             queue.parking.refusals.add(JobId(ack.partition, ack.offsets[0]), refusal, ack.duration_ms, ack.reason)
             return True
 
+    # A delay without a reason is a snooze that the job itself has asked for.
     has_run = ack.outcome is Outcome.RETRY or (ack.duration_ms and not ack.reason)
     if has_run and queue.parking.refusals.is_in_use:
         queue.parking.refusals.forget(ack.partition, ack.offsets)
@@ -162,7 +176,10 @@ def _note_starts(lock: Lock, ack: Ack, now_ms: int) -> None:
 def release_worker(
     queue: Queue, worker: str, outcome: Outcome, partitions: Collection[TopicPartition] | None, token_max: int = NEVER
 ) -> None:
-    """End the locks of a worker with RETRY or RETURN, in these partitions or in all."""
+    """End the locks of a worker that has left, with RETRY or RETURN.
+
+    With None for `partitions`, all partitions are meant. Locks with tokens above `token_max` are newer, and stay.
+    """
     topic = queue.state.topic
     reason = f"worker {worker} left without finishing it"
     for lock in queue.state.locks():
@@ -173,7 +190,10 @@ def release_worker(
 
 
 def note_runs(queue: Queue, report: RunReport) -> None:
-    """Store the records of those runs in a report that belong to acknowledged jobs of this queue."""
+    """Store the records of the runs that a worker reports after it has acknowledged their jobs.
+
+    Runs that do not belong to finished jobs of this queue are ignored.
+    """
     shift_ms = queue.context.clock.now_ms() - report.now_ms  # from the worker's clock to the broker's
     ends = []
     for run in report.runs:
@@ -217,13 +237,13 @@ def _check_not_cancelled(queue: Queue, ack: Ack) -> None:
 
 
 def _finishes_members(queue: Queue, ack: Ack) -> bool:
-    """Whether members of trees are done. Such an acknowledgement builds on the members that their runs have added."""
+    """Whether an acknowledgement finishes a member of a tree. It then relies on the members that this job added."""
     members = queue.state.partitions[ack.partition].members
     return ack.outcome is Outcome.DONE and any(map(members.get, ack.offsets))
 
 
 def _check_nothing_lost(queue: Queue, ack: Ack, held: dict[Lock, list[int]]) -> None:
-    """Check that the broker has not lost data on which an acknowledgement builds. Raises: LockLost.
+    """Check that the broker still has the bookmarks and the output on which a run relies. Raises: LockLost.
 
     If it may have, the job goes back to the queue without using an attempt, and resumes at its stored bookmark.
     """
@@ -232,7 +252,7 @@ def _check_nothing_lost(queue: Queue, ack: Ack, held: dict[Lock, list[int]]) -> 
             queue.outcomes.note_outboxes(lock.partition, offsets, [ALL_OUTBOXES])
             queue.runs.count_return(lock, offsets, replace(ack, is_interrupted=True))
             queue.outcomes.give_back(lock, offsets)
-            queue.outcomes.note_ending(lock, offsets, None)
+            queue.outcomes.note_ending(lock, offsets, None)  # None: the worker has lost the lock
             queue.wake()
             job = f"job {JobId(ack.partition, offsets[0])} of topic {queue.state.topic}"
             raise LockLost(
@@ -244,7 +264,7 @@ def _note_progress(queue: Queue, worker: str, ack: Ack) -> None:
     """Keep the progress that a worker reports for a job that it holds. Raises: as `acknowledge`."""
     _check_not_cancelled(queue, ack)
     for lock, offsets in _held(queue, worker, ack).items():
-        if ack.json is not None:
+        if ack.json is not None:  # it then names only one job
             queue.progress.set(JobId(lock.partition, offsets[0]), lock.token, ack.json)
 
 
@@ -252,7 +272,7 @@ def _save_bookmark(queue: Queue, worker: str, ack: Ack) -> None:
     """Save the bookmark that a worker sends for a job that it holds. Raises: as `acknowledge`."""
     try:
         held = _held(queue, worker, ack)
-    except JobFinished, UnknownJob:
+    except JobFinished, UnknownJob:  # for the run, these mean the same as a lost lock
         job = f"job {JobId(ack.partition, ack.offsets[0])} of topic {queue.state.topic}"
         raise LockLost(job, "its bookmark was not saved") from None
     if ack.is_resumable:
@@ -263,7 +283,7 @@ def _save_bookmark(queue: Queue, worker: str, ack: Ack) -> None:
 
 
 _REPORTS = {Outcome.PROGRESS: _note_progress, Outcome.SAVE: _save_bookmark}
-"""What a running job says without changing its lock."""
+"""The handlers for what a running job can report without changing its lock."""
 
 
 def _is_repeated(queue: Queue, ack: Ack) -> bool:
@@ -301,6 +321,7 @@ def _held(queue: Queue, worker: str, ack: Ack) -> dict[Lock, list[int]]:
 
 def _refusal(queue: Queue, jobs: PartitionState, id: JobId, token: int) -> LogMQError:
     """The error that tells a worker why it does not hold a job, according to what has become of the job."""
+    # The token looks real, but this queue does not know it.
     if token >= TOKEN_MIN and not queue.state.has_had_token(token):
         return unknown_attempt(queue.state.topic, id)
     job = f"job {id} of topic {queue.state.topic}"
@@ -312,11 +333,11 @@ def _refusal(queue: Queue, jobs: PartitionState, id: JobId, token: int) -> LogMQ
 
     used_attempts = jobs.waiting_attempts(id.offset)  # None unless the job is to run again
     ending = queue.state.endings.get((token, id.offset))
-    has_lost_lock = ending is not None and ending.outcome is None
+    has_lost_lock = ending is not None and ending.outcome is None  # as opposed to having given the job back
     if used_attempts is not None and (used_attempts or has_lost_lock):
         return LockLost(job, "the job is waiting for its next attempt")
-    if used_attempts is None and jobs.has_read(id.offset):
-        if ending is not None:
+    if used_attempts is None and jobs.has_read(id.offset):  # the job is finished
+        if ending is not None:  # this attempt has ended without success, so something else has finished the job
             return JobFinishedElsewhere(job)
         return JobFinished(job)
     return UnknownJob(f"{job} has not been handed out to a worker of group {queue.state.group}")

@@ -28,11 +28,12 @@ class BackgroundWork:
 
     @property
     def _name(self) -> str:
+        """The work and its owner, in words for messages."""
         return f"{self._activity} for {self._owner}" if self._owner else self._activity
 
     @property
     def is_running(self) -> bool:
-        """Whether it was started and has not ended."""
+        """Whether the work was started and has not ended."""
         return self._task is not None
 
     def start(self) -> None:

@@ -13,6 +13,7 @@ the search loses nothing. Only the limits are stored.
 
 Calls that all fail may mean an outage, or many bad jobs. Only a call without those jobs can tell. So while the queue
 pauses between calls, every other call of a partition is a *probe*, with the jobs that are least likely to be bad.
+A queue that makes such pauses is *pacing*. That has nothing to do with the jobs that key_rates.py paces.
 """
 
 from collections import Counter
@@ -37,7 +38,7 @@ _LONGEST_PAUSE_S = 5.0
 
 
 class BatchFailures:
-    """The batch limits and the pace of one queue. Not thread-safe."""
+    """The batch limits of one queue, and its pauses between failing calls. Not thread-safe."""
 
     def __init__(self, state: QueueState, owner: StateOwner, clock: Clock) -> None:
         self.failed_count = 0
@@ -48,8 +49,9 @@ class BatchFailures:
         self._pause_s = 0.0
         self._paused_until_s = 0.0
         self._latest_token = 0
+        """The token of the newest batch's lock."""
         self._round_token = 0
-        """The locks up to this one have run side by side with the call that last made the pause longer."""
+        """The newest token when the pause last grew. Failures of locks up to this one do not make it grow again."""
         self._probed: set[int] = set()
         """The partitions whose last call was a probe."""
         self._successes: Counter[int] = Counter()
@@ -71,14 +73,18 @@ class BatchFailures:
         return max(0, self._paused_until_s - self._clock.monotonic()) if self._pause_s else 0
 
     def note_started(self, lock: Lock) -> None:
-        """Note a new batch. While calls fail, the other slots wait for a pause too."""
+        """Note that a batch starts. If the queue is pacing, a new pause begins, which holds back the other slots."""
         self._latest_token = lock.token
         if self._pause_s:
             self._paused_until_s = self._clock.monotonic() + self._pause_s
             self._probed ^= {lock.partition}  # probes and other calls alternate
 
     def note_failed(self, lock: Lock) -> None:
-        """Note that the call for a batch has failed. The batch may have a single job."""
+        """Note that the call for a batch has failed. The batch may have a single job.
+
+        After `_QUICK_FAILURES` failures in a row, the queue starts to pause. Each further failure doubles the pause,
+        but calls that ran at the same time count as one.
+        """
         self._successes.pop(lock.partition, None)
         self.failed_count += 1
         is_new_round = not self._pause_s or lock.token > self._round_token
@@ -88,13 +94,16 @@ class BatchFailures:
             self._paused_until_s = self._clock.monotonic() + self._pause_s
 
     def note_succeeded(self, index: int, offsets: list[int]) -> None:
-        """Note that a call has succeeded. Ordering: while its jobs still have their limits."""
+        """End the pauses, since a call has succeeded, and count that success towards lifting the batch limits.
+
+        Ordering: before the jobs are finished, which removes their limits.
+        """
         self.resume()
-        if self._state.partitions[index].batch_limits.of(offsets[0]).size != NEVER:
+        if self._state.partitions[index].batch_limits.of(offsets[0]).size != NEVER:  # the first job has a limit
             self._successes[index] += 1
 
     def resume(self) -> None:
-        """Return to the full pace, since the handler works."""
+        """Stop pausing between calls, since the handler works."""
         self.failed_count = 0
         self._pause_s = 0.0
         self._probed.clear()
@@ -112,33 +121,36 @@ class BatchFailures:
         return self._state.partitions[index].batch_limits.of(offset).size == 0
 
     def halve(self, index: int, offsets: list[int]) -> None:
-        """Note that these jobs have failed together."""
+        """Store that these jobs have failed together, so that their next batches are at most half as large."""
         self._successes.pop(index, None)
         half = ceil(len(offsets) / 2)
         old = self._limits_of(index, offsets)
         self._store(index, {offset: BatchLimit(min(one.size, half), one.losses) for offset, one in old.items()})
 
     def note_lost(self, lock: Lock, offsets: Iterable[int]) -> None:
-        """Note that these jobs have lost their worker together with a lock, and keep their attempts."""
+        """Store that these jobs have lost their worker without using an attempt, and lower their batch limits."""
         self._successes.pop(lock.partition, None)
         old = self._limits_of(lock.partition, offsets)
         new = {offset: BatchLimit(_size_after_loss(one, lock), one.losses + 1) for offset, one in old.items()}
         self._store(lock.partition, new)
 
     def _limits_of(self, index: int, offsets: Iterable[int]) -> dict[int, BatchLimit]:
+        """The stored batch limits of these jobs, by ascending offset."""
         limits = self._state.partitions[index].batch_limits
         return {offset: limits.of(offset) for offset in sorted(offsets)}
 
     def _store(self, index: int, limits: dict[int, BatchLimit]) -> None:
+        """Store new batch limits, which are given by ascending offset."""
         if limits:
             packed = Columns.of([one.entry(offset) for offset, one in limits.items()]).pack()
             self._apply(FactsSet(self._state.number, index, {"batch_limits": packed}))
 
 
 def _may_be_lifted(limit: BatchLimit) -> bool:
-    """Whether successes of other calls lift a limit.
+    """Whether a job's batch limit stops applying after other calls have succeeded.
 
-    If a job kills its workers, lifting its limit costs another worker. So that happens only early in the search.
+    If a job kills its workers, lifting its limit costs another worker. So a limit is never lifted for a suspect, whose
+    limit is 0, or for a job that has lost three workers, or has lost two and is down to running alone.
     """
     if limit.losses <= 1:
         return limit.size > 0
@@ -147,7 +159,7 @@ def _may_be_lifted(limit: BatchLimit) -> bool:
 
 def _size_after_loss(old: BatchLimit, lock: Lock) -> int:
     """The batch limit of a job that has lost its worker with this lock, by the table at the top of this module."""
-    if not lock.is_batch:  # the job was prefetched
+    if not lock.is_batch:  # the job was prefetched: it goes alone next, or is a suspect if it had to already
         return 0 if old.size <= 1 else 1
 
     count = len(lock.attempts)
@@ -155,4 +167,4 @@ def _size_after_loss(old: BatchLimit, lock: Lock) -> int:
         return 0
     if old.losses:
         return min(old.size, ceil(count / _PARTS_AFTER_LOSS))
-    return min(old.size, JOBS_BATCHED_MAX)
+    return min(old.size, JOBS_BATCHED_MAX)  # a first loss is no evidence, so any batch is still allowed

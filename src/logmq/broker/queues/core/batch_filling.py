@@ -16,8 +16,9 @@ class _Count(NamedTuple):
     """How many jobs could join the next batch of a partition when they were last counted."""
 
     obstacles: tuple[int, ...]
-    """While these stay the same, only new jobs can add to the count."""
+    """A fingerprint of all that holds jobs back. While it stays the same, only new jobs can add to the count."""
     due_count: int
+    """The ready and the blocked jobs."""
     joinable_count: int
 
 
@@ -28,7 +29,7 @@ class _Sizes(Struct):
     """In the last batch, without compression."""
     read_size: int = 0
     read_count: int = 0
-    """These two are of the messages that were read since then, as they are stored."""
+    """These two are the total stored size and the number of the messages that were read since that batch."""
 
 
 class BatchFilling:
@@ -41,7 +42,7 @@ class BatchFilling:
         self._chains = chains
         self._clock = clock
         self._full_counts: dict[int, int] = {}
-        """For how many jobs each partition has last waited."""
+        """By partition, how many jobs made a full batch at the last call of `wait_left_s`."""
         self._counts: dict[int, _Count] = {}
         self._sizes = defaultdict[int, _Sizes](_Sizes)
 
@@ -57,11 +58,14 @@ class BatchFilling:
         return index in self.since_s and not self.has_jobs_for(index, self._full_counts.get(index, 0))
 
     def end_wait(self, index: int) -> None:
-        """Note that a batch which was due has come back without having reached its worker."""
+        """Let a partition's next batch go at once. It has waited already, but was given back before it was sent."""
         self.since_s[index] = -inf
 
     def note_locked(self, index: int, *, is_full: bool) -> None:
-        """Let the next batch wait anew, unless it has the rest of one that was cut short."""
+        """Note that a batch was locked, so that the wait for the next batch starts anew.
+
+        If the batch was not full although jobs are left, those jobs have waited already, and the wait does not restart.
+        """
         self.forget_count(index)
         if is_full or not self._state.partitions[index].ready.count:
             self.since_s.pop(index, None)
@@ -69,13 +73,13 @@ class BatchFilling:
     # -- by the number of jobs -----------------------------------------------------------------------------------------
 
     def has_jobs_for(self, index: int, count: int) -> bool:
-        """Whether so many jobs could join the next batch. Those behind a running or a delayed job of their key cannot.
+        """Whether `count` jobs could join the next batch. Jobs behind a running or delayed job of their key cannot.
 
-        Each new message leads here, so it counts again only if enough of them have arrived.
+        This is called for each new message, so the last count is reused until enough new jobs have arrived to matter.
         """
         jobs = self._state.partitions[index]
         due_count = jobs.ready.count + jobs.blocked.count
-        if due_count < count or self._chains.orders is None:
+        if due_count < count or self._chains.orders is None:  # without key order, all due jobs can join
             return due_count >= count
 
         known_end = self._chains.known_end(index)
@@ -96,7 +100,7 @@ class BatchFilling:
         return joinable_count >= count
 
     def forget_count(self, index: int) -> None:
-        """Note that jobs of a partition have been locked or blocked."""
+        """Make `has_jobs_for` count again, because jobs of a partition have been locked or blocked."""
         self._counts.pop(index, None)
 
     # -- by their size -------------------------------------------------------------------------------------------------

@@ -29,7 +29,10 @@ def may_delay(queue: Queue, batching: Batching) -> bool:
 
 
 def batch_wait_s(queue: Queue, index: int, request: TakeRequest, batching: Batching) -> float:
-    """For how much longer the ready jobs of a partition have to wait before they go to this worker."""
+    """For how much longer the ready jobs of a partition have to wait before they go to this worker.
+
+    A batch may wait to get fuller, for the queue's rate limit, or for the pause after failed calls.
+    """
     if not may_delay(queue, batching):
         return 0
     capacity = queue.capacity
@@ -50,7 +53,7 @@ def next_batch_wait_s(queue: Queue, request: TakeRequest) -> float:
     if batching is None or not may_delay(queue, batching):
         return 0
     partitions = request.topics[queue.state.topic]
-    if queue.needs_keys(partitions):  # a take reads them
+    if queue.needs_keys(partitions):  # the keys of its jobs are unread, and only a take reads them
         return 0
 
     waits_s = []

@@ -26,10 +26,12 @@ _PROBED_JOBS_MAX = 3 * JOBS_BATCHED_MAX
 
 
 class Batch(NamedTuple):
-    """Some jobs of one partition. The fields are those of their `Lock`."""
+    """The jobs of one partition that were chosen for a batch. The fields become those of their `Lock`."""
 
     attempts: dict[int, int]
+    """The number of each job's attempt, by offset."""
     after: dict[int, int]
+    """For each follower, the job with the same key that comes before it in the batch."""
 
 
 class Ceiling(NamedTuple):
@@ -72,7 +74,7 @@ class Batches:
             return 0
 
         _, most_urgent = self._state.partitions[index].most_urgent()
-        (first,), (tried,) = most_urgent.front(1)
+        (first,), (tried,) = most_urgent.front(1)  # the next job's offset and used attempts
         if self._limit_of(index, first, tried) != NEVER:  # the job goes alone or in a smaller batch anyway
             return 0
         return self.filling.wait_left_s(index, batching.wait_ms, full_count)
@@ -83,9 +85,10 @@ class Batches:
         return bool(self._chains.orders is not None or jobs.batch_limits.count or jobs.bookmarks.size)
 
     def choose(self, index: int, ready: dict[int, int], count: int) -> Batch:
-        """Up to `count` of these jobs and their followers, the oldest first. Empty if the first cannot be in a batch.
+        """Choose a batch of up to `count` jobs from `ready` and from the jobs behind those in key order.
 
-        `ready` has the used attempts of the most urgent jobs that can start, in the order in which they start.
+        `ready` has the used attempts of the most urgent jobs that can start, by offset, in the order in which they
+        start. The oldest jobs are chosen first. The batch is empty if the first job has to run without a batch.
         """
         if self.failures.is_pacing:
             ready = self._while_pacing(index, count) or ready
@@ -94,11 +97,12 @@ class Batches:
         has_followers = jobs.blocked.count > 0 and self._chains.orders is not None
         has_limits = bool(jobs.batch_limits.count or jobs.conditional.count or jobs.bookmarks.size)
         if not (has_followers or has_limits or any(ready.values())):
-            return Batch(attempts=dict.fromkeys(ready, 1), after={})
+            return Batch(attempts=dict.fromkeys(ready, 1), after={})  # all are in their first attempt
 
-        if jobs.conditional.get(next(iter(ready))):
+        if jobs.conditional.get(next(iter(ready))):  # a job with conditions is never in a batch
             return Batch(attempts={}, after={})
-        if jobs.conditional.count:  # without the jobs that take turns, the offsets ascend, as the heap requires
+        # Only jobs with conditions can be out of offset order. Without them, `ready` is sorted, and so is a valid heap.
+        if jobs.conditional.count:
             ready = {offset: tried for offset, tried in ready.items() if not jobs.conditional.get(offset)}
         return self._choose_singly(index, ready, count, has_followers=has_followers, has_limits=has_limits)
 
@@ -121,13 +125,13 @@ class Batches:
             if tried or has_limits:
                 limit = self._limit_of(index, offset, tried)
                 if batch.attempts and limit <= len(batch.attempts):
-                    continue  # it does not cut this batch short, and is the first of the next
-                if not limit:
+                    continue  # this batch is too large for the job, which waits for a later one
+                if not limit:  # the first job has to run without a batch
                     break
                 count = min(count, limit)
 
             if previous is not None:
-                if jobs.priorities.count and jobs.priorities.priority_of(offset) < priority:
+                if jobs.priorities.count and jobs.priorities.priority_of(offset) < priority:  # it is less urgent
                     continue
                 batch.after[offset] = previous
             batch.attempts[offset] = 1
@@ -136,34 +140,36 @@ class Batches:
                 chain = self._chains.next_in_chain(index, offset, count) if previous is None else chains.pop(previous)
                 chains[offset] = chain
                 follower = next(chain, None)
+                # `attempts_of` returns None if the follower is not blocked, as when it is delayed. It then cannot join.
                 used = None if follower is None else jobs.blocked.attempts_of(follower)
                 if follower is not None and used is not None:
                     heappush(heap, (follower, used, offset))
         return batch
 
     def _while_pacing(self, index: int, count: int) -> dict[int, int]:
-        """Up to `count` jobs to choose a batch from while all calls fail, each with 0 as its used attempts.
+        """Choose up to `count` jobs for the next batch while all calls fail, in the form of `ready` in `choose`.
 
-        Retries go last, so that an outage does not use up their attempts.
+        Calls alternate between the oldest jobs and a probe, which has the newest of the jobs that have failed least.
+        Jobs that have used an attempt are left out, so that an outage does not use up their attempts.
         """
         limits = self._limits_of_ready(index)
         if not limits or not self.failures.is_probe_next(index):
             return dict.fromkeys(list(limits)[:count], 0)
 
-        # The higher a job's limit, the less often it has failed. The other calls search from the oldest job on.
+        # This call is a probe. The higher a job's limit, the less often it has failed.
         highest = max(limits.values())
         offsets = [offset for offset, limit in limits.items() if limit == highest]
-        if highest != NEVER:
+        if highest != NEVER:  # all have failed before, so the probe has at most half of them
             count = min(count, highest, ceil(len(offsets) / 2))
         return dict.fromkeys(offsets[-count:], 0)
 
     def _limits_of_ready(self, index: int) -> dict[int, int]:
-        """The limits of the most urgent jobs that can start in a batch, by their ascending offsets."""
+        """The batch limits of the most urgent ready jobs that may be in a batch, by their ascending offsets."""
         _, most_urgent = self._state.partitions[index].most_urgent()
         offsets, attempts = most_urgent.front(_PROBED_JOBS_MAX)
         tried = dict(zip(offsets, attempts, strict=True))
         offsets.sort()
-        if self._chains.orders is not None:
+        if self._chains.orders is not None:  # leave out jobs whose keys are unread, or that are behind another job
             known_count = bisect_left(offsets, self._chains.known_end(index))
             offsets = offsets[:known_count]
             offsets = sorted(set(offsets).difference(self._chains.followers(index, offsets)))
@@ -172,7 +178,10 @@ class Batches:
         return {offset: limit for offset, limit in limits.items() if limit}
 
     def _limit_of(self, index: int, offset: int, tried: int) -> int:
-        """The size of the largest batch that a job may be in."""
+        """The size of the largest batch that a job with `tried` used attempts may be in.
+
+        Returns 0 if the job has to run without a batch, and NEVER if it has no limit.
+        """
         jobs = self._state.partitions[index]
         if tried or jobs.conditional.get(offset) or offset in jobs.bookmarks.by_offset:
             return 0

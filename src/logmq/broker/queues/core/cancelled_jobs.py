@@ -30,7 +30,7 @@ class CancelledJobs:
         return jobs is not None and jobs.cancellations.get(id.offset) is not None
 
     def add(self, index: int, offsets: list[int]) -> None:
-        """Remember that these jobs, in ascending order, are cancelled. A running one is finished when it ends."""
+        """Store that the jobs at these ascending offsets are cancelled, and note which workers still run any."""
         if offsets:
             jobs = Columns()
             jobs.append_run(offsets, self._clock.now_ms() + self._retention_ms())
@@ -47,7 +47,7 @@ class CancelledJobs:
                 self._attempts.setdefault(worker, {})[JobId(index, offset)] = lock.token
 
     def held_by(self, worker: str) -> list[CancelledJob]:
-        """The jobs that a worker holds although they were cancelled."""
+        """The cancelled jobs that a worker still holds. Those whose attempts have ended are forgotten here."""
         attempts = self._attempts.get(worker, {})
         ended = [id for id, token in attempts.items() if not self._state.is_running(id, token)]
         for id in ended:
@@ -57,10 +57,10 @@ class CancelledJobs:
     def forget_old(self, now_ms: int) -> None:
         """Forget the cancellations whose time is up, except those of running jobs."""
         for worker in list(self._attempts):
-            if not self.held_by(worker):
+            if not self.held_by(worker):  # which also drops the attempts that have ended
                 del self._attempts[worker]
 
         for index, jobs in self._state.partitions.items():
             while jobs.cancellations.wake_ms() <= now_ms:
                 expired = jobs.cancellations.pop_due(now_ms).offsets
-                self.add(index, [offset for offset in expired if offset in jobs.running])
+                self.add(index, [offset for offset in expired if offset in jobs.running])  # remember those anew

@@ -1,4 +1,7 @@
-"""How many more jobs a queue's limits allow to start, and which limit holds a job back."""
+"""How many more jobs a queue's limits allow to start, and which limit holds a job back.
+
+A result is *unmoved* while it is in the queue's memory, and not yet in the results topic.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ if TYPE_CHECKING:
     from logmq.broker.queues.core.queue import Queue
 
 _RESULTS_SAMPLED = 8
-"""Large results alternate with the records of other jobs, so the very last one says too little."""
+"""How many of the newest results predict the size of the next. The last one alone may be the record of a small job."""
 _RESULT_RETRY_MS = 1_000
 
 
@@ -43,20 +46,23 @@ class Capacity:
             self.rate = StartRate(limit, self._clock.monotonic(), idle_s)
 
     def refund_starts(self, count: int) -> None:
-        """Let so many jobs that were handed out, but have not started, not count towards the queue's rate limit."""
+        """Let `count` jobs that were handed out, but have not started, not count towards the queue's rate limit."""
         if self.rate is not None:
             self.rate.refund(count)
 
     # -- how many jobs may start ---------------------------------------------------------------------------------------
 
     def of_queue(self, *, is_batch: bool = False) -> int:
-        """How many more jobs may start now in the whole queue: singly, or with `is_batch` as one batch."""
+        """How many more jobs may start now in the whole queue: singly, or with `is_batch` as one batch.
+
+        Returns NEVER if nothing limits them. The number is negative if more jobs run than a limit now allows.
+        """
         state = self._state
         settings = self._queue.settings
         if state.is_paused or state.unmoved_size > JOB_RESULTS_UNMOVED_SIZE:
             return 0
         if (settings.never_skips or settings.is_ordered) and self._stops_for_unreadable_jobs:
-            return 0  # they may have any key
+            return 0  # an unreadable job may have any key, so no job can safely go ahead of it
 
         count = NEVER
         if self.rate is not None:
@@ -70,14 +76,14 @@ class Capacity:
 
     def of_partition(self, jobs: PartitionState) -> int:
         """How many more jobs the limits on one partition allow to run."""
-        if len(jobs.failed) >= JOBS_FAILED_MAX:
+        if len(jobs.failed) >= JOBS_FAILED_MAX:  # too many failed jobs wait for their dead letters
             return 0
         return max(0, self._queue.settings.partition_locks_max - len(jobs.running))
 
     def eligible_count(self, jobs: PartitionState, *, is_batch: bool = False) -> int:
         """How many of a partition's next jobs all limits allow to start now. Call `Queue.advance` first."""
         timer = self._queue.timer
-        if timer.is_behind and timer.has_expired_jobs(jobs):
+        if timer.is_behind and timer.has_expired_jobs(jobs):  # the timer has to drop those first
             return 0
         return min(self.of_queue(is_batch=is_batch), self.of_partition(jobs))
 
@@ -98,7 +104,7 @@ class Capacity:
 
     @property
     def _stops_for_unreadable_jobs(self) -> bool:
-        """Whether the messages of some unfinished jobs cannot be read, and no job may be skipped."""
+        """Whether the queue has to stop, because some messages cannot be read and their jobs may not be skipped."""
         queue = self._queue
         is_damaged = "damage" in queue.problems
         has_unreadable_jobs = is_damaged or any(jobs.unreadable.count for jobs in self._state.occupied.values())

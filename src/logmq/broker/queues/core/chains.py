@@ -1,7 +1,10 @@
 """Keeps the jobs of a queue blocked that are not the first of their keys. key_order.py has the chains of keys.
 
 When a topic grows, keys move to other partitions. So a job also waits for those of its key in earlier generations
-(decision 44). To know them, the queue must first have read every partition up to the boundary.
+(decision 44). A *generation* is the time between two such changes, and a *boundary* has the offsets at which all
+partitions ended at a change. To know the earlier jobs, the queue must have read every partition up to the boundary.
+
+Here, a *follower* is any job that has to wait for an earlier job with its message key.
 """
 
 from bisect import bisect_left
@@ -34,7 +37,7 @@ class Chains:
         """The boundaries after which jobs were blocked, whatever their keys, because earlier messages were unread."""
 
     def follow(self, boundaries: Sequence[Boundary], *, is_paused: bool) -> None:
-        """Adopt the topic's present layout."""
+        """Adopt the topic's boundaries. `is_paused` says that the topic is being changed, so one may be missing."""
         self._boundaries = [one.ends for one in boundaries]
         self._is_paused = is_paused
 
@@ -52,7 +55,10 @@ class Chains:
 
     @property
     def has_reached_boundary(self) -> bool:
-        """Whether jobs are blocked for messages that have been read since. Rebuilding the chains releases them."""
+        """Whether the queue has now read up to a boundary for which jobs were blocked.
+
+        The caller then rebuilds the chains, which releases those jobs.
+        """
         return any(map(self._has_read, self._awaited))
 
     @property
@@ -65,17 +71,24 @@ class Chains:
         return not self._incomplete
 
     def known_end(self, index: int) -> int:
-        """The offset before which it is known whether a job of a partition may start."""
+        """The offset before which it is known whether key order lets a job of a partition start.
+
+        Returns 0 if that is known for no job, and NEVER if it is known for all.
+        """
         if self.orders is None or self._is_paused:
             return 0
         known_end = self.orders[index].known_end if index in self.orders else NEVER
         for ends in self._boundaries:
+            # If any partition has unread keys before a boundary, the jobs after that boundary may be behind those.
             if any(order.known_end < _end_in(ends, other) for other, order in self.orders.items()):
                 return min(known_end, _end_in(ends, index))
         return known_end
 
     def rejoin(self, index: int, offsets: Sequence[int]) -> None:
-        """Note that these jobs, in ascending order, wait again after they have left the chains of their keys."""
+        """Have the keys of these jobs read again, since the jobs have left their chains and now wait again.
+
+        The offsets must ascend, and there must be some.
+        """
         if self.orders is not None:
             self.orders[index].note_unread(offsets[0], offsets[-1] + 1)
             self._incomplete.add(index)
@@ -93,7 +106,7 @@ class Chains:
         return self.first_before(index, offset) is not None or offset in self._behind_others(index, [offset])
 
     def first_before(self, index: int, offset: int) -> int | None:
-        """The first of the jobs that a job is known to be behind in its partition."""
+        """The first job in a job's chain within its partition; None if that is the job itself, or is unknown."""
         order = (self.orders or {}).get(index)
         return None if order is None else order.first_before(offset)
 
@@ -120,7 +133,11 @@ class Chains:
         return sorted({*followers, *self._behind_others(index, offsets)})
 
     def next_in_chain(self, index: int, offset: int, count: int) -> Iterator[int]:
-        """Up to `count` jobs that come next for the key of a job, for as long as their offsets ascend."""
+        """Yield the offsets of up to `count` jobs that follow a job in the chain of its key.
+
+        This stops at a job with a lower offset than its predecessor, at `known_end`, and at a job that also waits for
+        another partition.
+        """
         assert self.orders is not None
         known_end = self.known_end(index)
         for later in islice(self.orders[index].behind(offset), max(0, count)):
@@ -144,7 +161,7 @@ class Chains:
             offsets = offsets[:count]
             if not later:
                 continue
-            if not self._has_read(ends):
+            if not self._has_read(ends):  # the unread messages may have any key, so every job with a key waits
                 self._awaited.add(ends)
                 yield from [offset for offset in later if own.hash_of(offset) is not None]
                 continue
@@ -155,7 +172,7 @@ class Chains:
                     yield from [offset for offset in later if self._holds_up(other, own.hash_of(offset), end)]
 
     def _holds_up(self, index: int, hashed: int | None, end: int) -> bool:
-        """Whether a key has a job before `end` in a partition.
+        """Whether the key with this hash has an unfinished job before `end` in a partition. None stands for no key.
 
         A job at the gate does not count unless it has used an attempt, since it may be waiting for the later job.
         """
@@ -165,10 +182,10 @@ class Chains:
         first = self.orders[index].first_of(hashed)
         if first is None or first >= end:
             return False
-        return self._state.partitions[index].gated.attempts_of(first) != 0
+        return self._state.partitions[index].gated.attempts_of(first) != 0  # None if the job is not at the gate
 
     def _has_read(self, ends: Sequence[int]) -> bool:
-        """Whether the queue has read every partition up to a boundary."""
+        """Whether the queue has read every partition up to a boundary. A partition that ended at 0 needs no read."""
         partitions = self._state.partitions
         return all(index in partitions and partitions[index].cursor >= end for index, end in enumerate(ends) if end)
 
@@ -180,7 +197,7 @@ class Chains:
         jobs = self._state.partitions[index]
 
         # The key of a job from before the last boundary may have its later jobs in another partition.
-        moved_end = _end_in(self._boundaries[-1], index) if self._boundaries else 0
+        moved_end = _end_in(self._boundaries[-1], index) if self._boundaries else 0  # with 0, no key has moved
         moved = [order.hash_of(offset) for offset in finished if offset < moved_end]
 
         for first in order.finish(finished):

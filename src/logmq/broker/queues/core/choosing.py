@@ -1,4 +1,7 @@
-"""Chooses the ready jobs of a partition that start next. locking.py then locks them for a worker."""
+"""Chooses the ready jobs of a partition that start next. locking.py then locks them for a worker.
+
+A job is *ordinary* if it can be sent from memory without a take. A *suspect* is a job that may be crashing its workers.
+"""
 
 from collections.abc import Callable
 from itertools import takewhile
@@ -11,6 +14,7 @@ from logmq.wire.jobs import Batching, TakeRequest
 _PACING_WEIGHT = 4
 """Pacing a job takes as long as making this many jobs ready."""
 _SUSPECT_ATTEMPTS = 2
+"""After so many failed attempts, a job is a suspect."""
 
 
 def next_jobs(queue: Queue, index: int, count: int, *, is_batch: bool = False) -> tuple[list[int], list[int]]:
@@ -48,6 +52,7 @@ def next_ordinary_jobs(
 
     offsets, attempts = _choose(queue, index, count)
     jobs = queue.state.partitions[index]
+    # The jobs in this list cannot be sent without a take.
     need_take = jobs.unique_keys if will_commit else jobs.conditional
     if any(attempts) or (need_take.count and any(map(need_take.get, offsets))):
         return []
@@ -55,9 +60,13 @@ def next_ordinary_jobs(
 
 
 def is_suspect(queue: Queue, index: int, offset: int, attempts: int) -> bool:
-    """Whether a job with this many used attempts may be crashing its workers, and so is handed out alone."""
+    """Whether a job with this many used attempts may be crashing its workers, and so is handed out alone.
+
+    Failures that were no crashes do not count if the job has made progress since.
+    """
     jobs = queue.state.partitions[index]
     harmless_count = jobs.setbacks.of(offset).harmless if jobs.setbacks.count else 0
+    # If the queue allows only two attempts, one failure is enough, so that the last attempt runs alone.
     attempts_min = max(1, min(_SUSPECT_ATTEMPTS, queue.settings.attempts_max - 1))
     return attempts - harmless_count >= attempts_min
 
@@ -66,6 +75,7 @@ def _may_have_ranked_jobs(queue: Queue) -> bool:
     """Whether the next job of any partition has a priority, or the gate may be about to release such a job."""
     if queue.gate.has_unexamined_jobs:
         return True
+    # The first item is the highest priority, which is 0 for jobs without one.
     return any(jobs.ready.count and jobs.most_urgent()[0] for jobs in queue.state.occupied.values())
 
 
@@ -108,7 +118,7 @@ def _front_in_key_order(queue: Queue, index: int, count_max: int) -> tuple[list[
         checked, _ = ready.front(count_max + JOBS_PER_STEP)
         chains.block_followers(index, sorted(checked))
         offsets, attempts = ready.front(count_max)
-        _keep_while(set(checked).__contains__, offsets, attempts)
+        _keep_while(set(checked).__contains__, offsets, attempts)  # only those that were checked
 
     if queue.settings.is_ordered:
         _keep_while(chains.known_end(index).__gt__, offsets, attempts)  # those before the first unknown key

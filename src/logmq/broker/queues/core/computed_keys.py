@@ -24,7 +24,10 @@ _HEADERS_SIZE_MAX = 600
 
 
 def send_to_gate(queue: Queue, lock: Lock, offsets: list[int], keys: ComputedKeys) -> None:
-    """Give a running job its keys, and let it wait at the gate without using its attempt. Raises: InvalidJobRequest."""
+    """Give a running job its keys, and let it wait at the gate without using its attempt. Raises: InvalidJobRequest.
+
+    `offsets` must have exactly one job. If that job has been cancelled, it ends instead.
+    """
     conditions = _checked_conditions(keys, len(offsets))
     (offset,) = offsets
     number = queue.state.number
@@ -41,7 +44,7 @@ def send_to_gate(queue: Queue, lock: Lock, offsets: list[int], keys: ComputedKey
     if gets_second_limit or repeated_headers:
         raise InvalidJobRequest("the job already has a limit, or one of these keys")
 
-    queue.capacity.refund_starts(1)
+    queue.capacity.refund_starts(1)  # the job has not started
     if jobs.cancellations.get(offset):
         queue.outcomes.give_back(lock, offsets)  # which ends the job
         return
@@ -49,13 +52,14 @@ def send_to_gate(queue: Queue, lock: Lock, offsets: list[int], keys: ComputedKey
     # A crash may cut the log after any of these changes. The job then passes without keys, and gets them again.
     due_ms = min(max(0, keys.due_ms), queue.context.clock.now_ms()) + (conditions.debounce_ms or 0)
     waiting = Columns.of([(offset, due_ms, lock.attempts[offset] - 1)])
-    if jobs.conditional.get(offset) is None:
+    if jobs.conditional.get(offset) is None:  # its value NEVER will say that the job has no parents
         queue.apply(FactsSet(number, index, {"conditional": pack_run(offsets, NEVER)}))
     queue.outcomes.keep_keys(index, offsets)
     queue.apply(Requeued(number, index, waiting.pack(), is_delayed=True, is_gated=True))
 
     facts: dict[str, Any] = {"computed_headers": ComputedHeaders.pack(offset, [*earlier, *keys.headers])}
     if has_keys and limit is not None:
+        # New computed headers take a job out of `cleared`, so this puts it back, with its new limit.
         lists = {"cleared": jobs.cleared.get_many(offsets), **limit_facts([(offset, limit)])}
         facts |= {name: columns.pack() for name, columns in lists.items()}
     queue.apply(FactsSet(number, index, facts))
@@ -69,6 +73,6 @@ def _checked_conditions(keys: ComputedKeys, job_count: int) -> Conditions:
     if job_count != 1 or size > _HEADERS_SIZE_MAX or not are_allowed:
         raise InvalidJobRequest("a worker can give only one job at a time its keys, their limits and its debounce")
     try:
-        return read_conditions(keys.headers, 0)
+        return read_conditions(keys.headers, 0)  # the due time matters only for an expiry
     except InvalidJobHeader as error:
         raise InvalidJobRequest(str(error)) from None

@@ -29,7 +29,7 @@ class QueueServices(Struct, frozen=True):
     config: Config
     clock: Clock
     lock_clock: Clock
-    """It stops while the broker is stalled."""
+    """The clock by which locks expire. It stops while the broker is stalled."""
     report_group: Callable[[str], Awaitable[GroupReport]]
     """Describes a group of any type. Raises: UnknownGroup."""
     has_readers: Callable[[str], Awaitable[bool]]
@@ -40,7 +40,7 @@ class QueueServices(Struct, frozen=True):
     drop_topic: Callable[[str], Awaitable[None]]
     """Deletes a topic and its committed offsets, but does not wait for its queues. Raises: as `Topics.drop`."""
     outbox_ages: Callable[[str], Awaitable[list[int | None]]]
-    """For each outbox of a group, the most that its waiting rows may be old. See `Outboxes.ages_ms`."""
+    """For each outbox of a group, an upper bound for the age of its waiting rows. See `Outboxes.ages_ms`."""
     look_for_trees: Callable[[str, list[TreeQuestion]], Awaitable[list[str | None]]]
     """For each question, why a group's outboxes may have members of the tree. See `Outboxes.look_for_trees`."""
 

@@ -1,8 +1,9 @@
-"""Workers that wait at their queues, each with credit for some jobs.
+"""Workers that wait at their queues, each with *credit*: the number of jobs that it has room for.
 
 A queue sends ordinary jobs whose messages are in memory to a demand at once (`receive`). For any other job the demand
 is woken, and its owner takes the job from the log. A long poll (`serving/polls.py`) is
 demand that ends with its first jobs, and a stream (`protocols/kafka/job_stream.py`) is demand that stays.
+That poll or stream is the demand's *owner*.
 """
 
 import asyncio
@@ -36,15 +37,15 @@ class Demand(ABC):
 
     def __init__(self, request: TakeRequest) -> None:
         self.request = request
-        """What it wants. `credit` and `request_id` stand for the request's `count_max` and `id`."""
+        """What the worker wants. `credit` and `request_id` are the present values of its `count_max` and `id`."""
         self.credit = request.count_max
         self.request_id = request.id
         self.turn = next(_turns)
-        """The demand with the lowest is served first. It stays the same while a worker only sends heartbeats."""
+        """The demand with the lowest turn is served first. Heartbeats do not change it."""
         self.is_take_due = False
         """Whether a queue has asked for a take at its next heartbeat or poll, which otherwise looks at no queue."""
         self.is_between_polls = False
-        """If so, it only keeps its turn, and does not count as a worker."""
+        """Whether this is an empty poll that waits to be repeated. It keeps its turn, but counts as no worker."""
         self.unknown_tasks: dict[str, Sequence[str]] = {}
         """By topic, the tasks that all workers lack, until its owner has passed them on."""
         self.is_waiting = False
@@ -66,7 +67,7 @@ class Demand(ABC):
 
     @property
     def is_registered(self) -> bool:
-        """Whether all its queues know it, so that those which are asleep will call it back when they wake up."""
+        """Whether the demand is registered with all its queues, so that a sleeping one calls it back on waking up."""
         return len(self._registrations) == len(self.request.topics)
 
     def unregister(self) -> None:
@@ -94,7 +95,7 @@ class Demand(ABC):
 
     async def wait(self, queues: Sequence[DemandQueue]) -> None:
         """Wait at these queues until `wake` is called. Meanwhile, ordinary jobs are passed to `receive`."""
-        has_joined = self.is_between_polls
+        has_joined = self.is_between_polls  # a repeated poll has never left its queues
         self.is_between_polls = False
         self.is_waiting = True
         self._queues = dict.fromkeys(queues)
@@ -106,7 +107,7 @@ class Demand(ABC):
                 self._join()
             await woken
         finally:
-            if not self.is_between_polls:
+            if not self.is_between_polls:  # otherwise it stays at its queues for the worker's next request
                 self.wake()
 
     def add_queue(self, queue: DemandQueue) -> bool:

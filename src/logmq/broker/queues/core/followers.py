@@ -22,7 +22,7 @@ class Followers:
 
     def __init__(self, state: QueueState, outcomes: Outcomes) -> None:
         self.is_in_use = False
-        """Whether the queue has had any since it was loaded."""
+        """Whether the queue has had any follower since it was loaded."""
         self._state = state
         self._outcomes = outcomes
         self._previous: defaultdict[int, dict[int, int]] = defaultdict(dict)
@@ -37,12 +37,16 @@ class Followers:
                 self._link(lock.partition, previous, offset)
 
     def _link(self, index: int, previous: int, offset: int) -> None:
+        """Note that the job at `offset` directly follows the job `previous`."""
         self.is_in_use = True
         self._previous[index][offset] = previous
         self._next[index][previous] = offset
 
     def check_turn(self, ack: Ack) -> None:
-        """Check that an acknowledgement ends no follower too early. Raises: Throttled."""
+        """Refuse to finish or reject a follower while the job before it has no outcome. Raises: Throttled.
+
+        That earlier job may be in the same acknowledgement.
+        """
         previous = self._previous[ack.partition]
         awaited = {previous[offset] for offset in ack.offsets if offset in previous}.difference(ack.offsets)
         if awaited and ack.outcome in {Outcome.DONE, Outcome.REJECT}:
@@ -60,7 +64,7 @@ class Followers:
         return sorted(found)
 
     def remove(self, index: int, offsets: Iterable[int]) -> None:
-        """Note that these jobs no longer run. Their followers move up."""
+        """Forget jobs that no longer run. The follower of each then follows that job's predecessor, if any."""
         for offset in offsets:
             previous = self._previous[index].pop(offset, None)
             follower = self._next[index].pop(offset, None)
@@ -74,7 +78,8 @@ class Followers:
     def recall(self, index: int, offsets: list[int]) -> None:
         """Take back the followers of these jobs, which are about to lose their locks without a success.
 
-        Ordering: the last one goes first, since a crash may cut the queue's log after any change.
+        Ordering: the last follower goes first. A crash may cut the queue's log after any change, and must not leave
+        a follower running without the job before it.
         """
         if not self.is_in_use:
             return
@@ -86,4 +91,4 @@ class Followers:
         by_lock = [(lock, sorted(own)) for lock, own in groupby(followers, key=running.__getitem__)]
         for lock, own in by_lock:
             self._outcomes.give_back(lock, own)
-            self._outcomes.note_ending(lock, own, None)
+            self._outcomes.note_ending(lock, own, None)  # None: the worker has lost the lock

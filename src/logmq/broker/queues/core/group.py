@@ -40,7 +40,7 @@ class QueueGate(Protocol):
         ...
 
     def review_limits(self) -> None:
-        """Note that a queue is served again, or no longer, so that places may have to go to other jobs."""
+        """Have the places of limits reviewed, since a queue has gained or lost its workers, or is paused or resumed."""
         ...
 
     def note_blocked(self) -> None:
@@ -112,7 +112,7 @@ class GatedJobsView(Protocol):
         ...
 
     def oldest_key_wait_ms(self, queue: Queue) -> int | None:
-        """Since when the oldest job of a queue has waited for a place or for the rate of its key, if any job does."""
+        """Since when the oldest job of a queue has waited for a key, a place or a rate; None if no job does."""
         ...
 
     async def busiest_keys(self, queue: Queue, count_max: int) -> list[BusyKey]:

@@ -5,8 +5,8 @@ the *release point* of any owner. The leader asks the coordinators for those poi
 the registry, where the storage engine looks them up. The points are never stored, and are 0 until an owner has
 answered. So if a step comes late, too much is kept instead of too little.
 
-A queue that only readers of its topic have used holds records back for a limited time. Otherwise the right to read a
-topic would be enough to keep it from ever being erased.
+A queue that only readers of its topic have used has a *limited hold*: it holds records back only for a limited time.
+Otherwise the right to read a topic would be enough to keep it from ever being erased.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ _QUEUES_PER_TURN = 500
 _PAUSE_SHARE = 1 / 6
 """The pause between two updates of the release points, as a share of the interval between two checks of retention."""
 _FIRST_UPDATES_S = 5.0
-"""For this long after a change of a queue's entry, as at the start, each call asks for the points of its topics."""
+"""After the start, or a change to an owner of a topic, each `update_all` asks for that topic's points for this long."""
 
 type PointsByOwner = dict[str, dict[str, dict[int, int]]]
 """Release points by topic, group and partition."""
@@ -41,7 +41,7 @@ def may_delete(topic: TopicMetadata) -> bool:
 
 
 def age_max_ms(context: QueueContext, group: str, topic: TopicMetadata) -> int | None:
-    """How old a message can get in a queue; None if it may stay for ever."""
+    """How old a group's message can get before retention may delete it despite its job; None for no limit."""
     if context.registry.is_limited(group, topic.name):
         return _limited_age_ms(topic, context.config)
     return None
@@ -90,6 +90,7 @@ def _backlog_problem(topic: TopicMetadata, *, ready_for_ms: int) -> str | None:
 
 
 def _has_jobs_due_after(queue: Queue, time_ms: int) -> bool:
+    """Whether any delayed or gated job of a queue is due later than `time_ms`."""
     partitions = queue.state.partitions.values()
     return any(max(jobs.delayed.highest_value(), jobs.gated.highest_value()) > time_ms for jobs in partitions)
 
@@ -117,11 +118,15 @@ class Holds:
         """The groups whose coordinators did not answer the last time, by the clock of locks."""
 
     async def update_all(self) -> None:
-        """Ask for the release points of the owned topics for which that is due. To be called every second or so."""
+        """Ask for the release points of the owned topics for which that is due. To be called every second or so.
+
+        Topics whose owners have just changed are updated at each call, and all topics several times between two checks
+        of retention. The offsets at which limited holds begin are updated once for each such check.
+        """
         now_s = self._context.clock.monotonic()
         self._changed_s = {name: at_s for name, at_s in self._changed_s.items() if now_s < at_s + _FIRST_UPDATES_S}
         self._changed_s |= dict.fromkeys(sorted(self._registry.pop_reset_topics()), now_s)
-        if now_s < self._due_s:
+        if now_s < self._due_s:  # the next update of all topics is not due yet
             await self.update(self._changed_s)
             return
 
@@ -156,7 +161,10 @@ class Holds:
         return [topic for topic in topics if may_delete(topic) and any(map(self._store.leads, topic.partitions()))]
 
     async def _update(self, topics: list[TopicMetadata]) -> set[str]:
-        """Note the owners' answers. Returns the groups that have not answered, whose last points stay in force."""
+        """Ask the owners of these topics for their release points, and note those in the registry.
+
+        Returns the groups that have not answered, whose last points stay in force.
+        """
         silent = set[str]()
         if not topics:
             return silent
@@ -170,20 +178,20 @@ class Holds:
                 async for group in turns.over(self._registry.owners_of(topic.name)):
                     points = answers[topic.name].get(group)
                     if self._waives_hold(group, topic):
-                        points = dict.fromkeys(range(topic.partition_count), NEVER)
+                        points = dict.fromkeys(range(topic.partition_count), NEVER)  # everything may be deleted
                     if points is None:
                         silent.add(group)
-                    elif not self._registry.has_changed(group, since=version):
+                    elif not self._registry.has_changed(group, since=version):  # otherwise the answer may be outdated
                         self._registry.release(group, topic.name, points)
         return silent
 
     def _waives_hold(self, group: str, topic: TopicMetadata) -> bool:
-        """Whether a group has only jobs in this topic, and its settings let retention delete those."""
+        """Whether a group has neither results nor dead letters in a topic, and lets retention delete its jobs there."""
         has_only_jobs = not self._registry.writes_to(group, topic.name)
         return has_only_jobs and not self._context.settings_of(group, topic.name).holds_retention
 
     def _note_silence(self, groups: set[str]) -> None:
-        """Report a problem for each of these groups that has not answered for long."""
+        """Note which groups have not answered this time, and report those that have been silent for long."""
         now_s = self._context.lock_clock.monotonic()
         self._silent_since_s = {group: self._silent_since_s.get(group, now_s) for group in groups}
         for group, since_s in self._silent_since_s.items():
@@ -191,6 +199,7 @@ class Holds:
                 self._report_silence(group)
 
     def _report_silence(self, group: str) -> None:
+        """Report a problem that lasts until a group's coordinator answers again."""
         self._store.metrics.problems.report(
             ProblemKind.RETENTION,
             f"the topics of group {group} grow, since its queues have not said for over"
@@ -201,7 +210,10 @@ class Holds:
         )
 
     async def _limits_of(self, topic: TopicMetadata) -> Mapping[int, int]:
-        """For each partition, the first offset that is young enough for a limited hold."""
+        """By partition, the first offset that is young enough for a limited hold to keep it.
+
+        Partitions that another broker leads, or that cannot be searched now, are left out.
+        """
         age_ms = _limited_age_ms(topic, self._config)
         if age_ms is None:
             return {}
@@ -212,5 +224,5 @@ class Holds:
             with suppress(LogMQError):
                 end = self._store.bounds(partition).high_watermark
                 offset, _ = await self._logs.find_timestamp(partition, oldest_ms)
-                limits[partition.index] = end if offset < 0 else offset
+                limits[partition.index] = end if offset < 0 else offset  # -1 means that all records are older
         return limits

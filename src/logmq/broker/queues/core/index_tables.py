@@ -23,7 +23,7 @@ class IndexTables:
         return table
 
     def put(self, key: Hashable, table: bytes) -> None:
-        """Keep a table, in place of those that were not used for the longest time."""
+        """Keep a table. If the cache is then too large, drop the tables that were not used for the longest time."""
         replaced = self._tables.pop(key, b"")
         self._size += len(table) - len(replaced)
         self._tables[key] = table

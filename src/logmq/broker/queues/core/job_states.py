@@ -6,7 +6,10 @@ from logmq.wire.jobs import JobId, JobState
 
 
 def job_state(queue: Queue, id: JobId) -> JobState | None:
-    """The state of a job that exists; None if it is finished. It is ready if the queue has not read it."""
+    """The state of the job at an offset that its topic has had; None if the job is finished.
+
+    A message that the queue has not read counts as ready, unless it was cancelled or retention has deleted it.
+    """
     jobs = queue.state.partitions[id.partition]
     state = jobs.state_of(id.offset) if id.offset < jobs.cursor else None
     if state is not None:

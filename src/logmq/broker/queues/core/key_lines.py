@@ -5,6 +5,8 @@ been admitted get the lowest place, so that a job which joins later cannot get a
 
 All lines are one sorted sequence of rows, in blocks. So a job can join its line at any place, and no operation takes
 longer for a long line or for many keys. Keys with the same hash merely wait for each other.
+
+A bound such as `start` or `end` is a row, or only its first numbers. So `(key,)` is where the line of a key begins.
 """
 
 from array import array
@@ -32,10 +34,10 @@ class KeyLines:
         """For each block, a row that is above those of the previous block and not above its own."""
 
     def first_from(self, start: Row) -> Row | None:
-        """The first row in the line of the key `start[0]` that is not below `start`, which may be shorter."""
+        """The first row from `start` on in the line of the key `start[0]`; None if there is none."""
         number, index, _ = self._find(start)
         block = self._blocks[number]
-        if index == len(block[0]):
+        if index == len(block[0]):  # past the end of this block, so the row is the first of the next
             if number + 1 == len(self._blocks):
                 return None
             block = self._blocks[number + 1]
@@ -47,13 +49,13 @@ class KeyLines:
         return tuple([column[index] for column in block])
 
     def places_from(self, start: Row) -> Iterator[int]:
-        """The places in the line of the key `start[0]`, from `start` on. The lines must not change meanwhile."""
+        """Yield the places in the line of the key `start[0]`, from `start` on. The lines must not change meanwhile."""
         first_number, index, _ = self._find(start)
         for number in range(first_number, len(self._blocks)):
             keys, places = self._blocks[number][:2]
             end = bisect_right(keys, start[0], index)
             yield from places[index:end]
-            if end < len(keys):
+            if end < len(keys):  # the line ends in this block
                 return
             index = 0
 
@@ -71,7 +73,7 @@ class KeyLines:
             start = _after(rows[-1])
 
     def some_rows_from(self, start: Row) -> list[Row]:
-        """The first rows that are not below `start`, of any keys: some hundreds at most, and none only at the end."""
+        """The next rows of any keys from `start` on, up to the end of a block. Empty only if there are no more."""
         number, index, _ = self._find(start)
         if index == len(self._blocks[number][0]) and number + 1 < len(self._blocks):
             number += 1
@@ -80,7 +82,7 @@ class KeyLines:
         return list(zip(*columns, strict=True))
 
     def count_before(self, end: Row) -> int:
-        """How many rows in the line of the key `end[0]` are below `end`, which may be shorter."""
+        """How many rows in the line of the key `end[0]` are below `end`."""
         first_number, first_index, is_there = self._find(end[:1])
         if not is_there and first_index < len(self._blocks[first_number][0]):  # the line is empty
             return 0
@@ -97,7 +99,10 @@ class KeyLines:
         return not is_there
 
     def add_many(self, key: int, places: list[int]) -> None:
-        """Insert rows of two columns with ascending places: as one slice, unless something lies between them."""
+        """Insert a row `(key, place)` for each of these ascending places. The rows must have two columns.
+
+        If no existing row lies between the new ones, they are inserted as one slice, which is quicker.
+        """
         if len(places) > 1:
             number, index, _ = self._find((key, places[0]))
             fits_one_gap = self._find((key, places[-1])) == (number, index, False)
@@ -111,7 +116,7 @@ class KeyLines:
             self.add((key, place))
 
     def add_rows(self, rows: list[Row]) -> None:
-        """Insert ascending rows: as one slice, unless something lies between them."""
+        """Insert ascending rows. If no existing row lies between them, they go in as one slice, which is quicker."""
         if len(rows) > 1:
             number, index, _ = self._find(rows[0])
             fits_one_gap = self._find(rows[-1]) == (number, index, False)
@@ -131,7 +136,7 @@ class KeyLines:
             block = self._blocks[number]
             for column in block:
                 del column[index]
-            if number and not block[0]:
+            if number and not block[0]:  # an empty block is dropped, unless it is the first
                 del self._blocks[number], self._firsts[number]
         return is_there
 
@@ -144,7 +149,7 @@ class KeyLines:
         block = self._blocks[number]
         start = 0
         end = len(block[0])
-        for column, value in zip(block, row):  # noqa: B905 - it may be shorter, and the keyword takes time
+        for column, value in zip(block, row):  # noqa: B905 - `row` may be shorter, and the keyword takes time
             start = bisect_left(column, value, start, end)
             if start == end or column[start] != value:
                 return number, start, False
@@ -152,7 +157,7 @@ class KeyLines:
         return number, start, True
 
     def _split(self, number: int) -> None:
-        """Divide a block that has become too long."""
+        """If a block has become too long, cut blocks of `_BLOCK_COUNT` rows off its end."""
         block = self._blocks[number]
         while len(block[0]) >= 2 * _BLOCK_COUNT:
             rest = [column[-_BLOCK_COUNT:] for column in block]

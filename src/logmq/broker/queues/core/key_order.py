@@ -3,8 +3,8 @@
 The unfinished jobs of a key form a chain, of which only the first may run. The chains are kept in memory only: they are
 rebuilt from the messages when a queue is loaded, as far as workers need them. Messages without a key are in no chain.
 
-A chain is a line of key_lines.py, in the order of offsets. A job *leads* it if it was running when an earlier job
-joined, such as a failed job that is sent back.
+A chain is a line of key_lines.py, in the order of offsets. There is one exception. An earlier job may join while a
+later job is running, as when a failed job is retried. The running job then *leads*: it stays ahead of the earlier job.
 """
 
 from collections import defaultdict
@@ -20,10 +20,11 @@ type Keys = dict[int, bytes | None]
 """The keys of some messages, by their ascending offsets."""
 
 _IN_TURN = 1 << 63
-"""Added to the offset of each job that does not lead."""
+"""The bit that is added to the offset of a job that does not lead, so that its place sorts after the leading jobs."""
 
 
 def _hash(key: bytes) -> int:
+    """The hash of a message key, cut to 63 bits so that it is not negative."""
     return hash(key) & NEVER
 
 
@@ -41,7 +42,7 @@ class KeyOrder:
         self.unread: Range | None = None
         """The offsets within which jobs may be missing from their chains, because their keys have not been read."""
         self.knows_running = True
-        """Whether the running jobs among those are in their chains nevertheless."""
+        """Whether all running jobs are in their chains, even those whose offsets are within `unread`."""
         self._hashes = KeyHashes()
         """For each job, the hash of its key, and 1 as its attempts if it leads."""
         self._lines = KeyLines(2)
@@ -60,13 +61,19 @@ class KeyOrder:
 
     @property
     def known_end(self) -> int:
-        """The offset before which it is known whether a job may start. Only earlier and running jobs decide that."""
+        """The offset before which it is known whether a job may start; NEVER if all keys have been read.
+
+        A job waits only for earlier jobs and for running jobs. So while keys of running jobs are unread, this is 0.
+        """
         if self.unread is None:
             return NEVER
         return self.unread.start if self.knows_running else 0
 
     def add(self, keys: Keys, running: Set[int]) -> None:
-        """Put jobs into the chains of their keys, by their offsets. Those that are `running` stay ahead of the rest."""
+        """Put jobs into the chains of their keys. Jobs without a key are skipped.
+
+        `running` has the offsets of the partition's running jobs, which stay ahead of the others.
+        """
         leading = running & keys.keys()
         by_key: defaultdict[bytes | None, list[int]] = defaultdict(list)
         for offset, key in keys.items():
@@ -126,7 +133,7 @@ class KeyOrder:
         for hashed in set(chained.values):
             if count >= count_max:
                 break
-            count += self._lines.count_before((hashed, _IN_TURN | NEVER))
+            count += self._lines.count_before((hashed, _IN_TURN | NEVER))  # the length of the whole chain
         return count
 
     def _from(self, start: Row) -> Iterator[int]:
@@ -148,18 +155,18 @@ class KeyOrder:
         if row is None:
             return None
         _, place = row
-        return place & NEVER
+        return place & NEVER  # which removes `_IN_TURN`
 
     def _keep_running_ahead(self, hashed: int, offset: int, running: Set[int]) -> None:
-        """Let the first jobs of a chain lead if they are running, before a job with an earlier offset joins."""
+        """Before the job at `offset` joins a chain, let the running jobs at the front of that chain lead."""
         if self.first_of(hashed) not in running:
             return
         firsts = list(takewhile(running.__contains__, self._from((hashed,))))
-        if max(firsts) < offset:
+        if max(firsts) < offset:  # they stay ahead anyway
             return
         for first in firsts:
             self._remove(first)
-            self._hashes.put(first, hashed, attempts=1)
+            self._hashes.put(first, hashed, attempts=1)  # 1 marks a job that leads
             self._lines.add(_row(first, hashed, leads=True))
 
     def _remove(self, offset: int) -> int | None:

@@ -5,7 +5,8 @@
 
 A job starts when it is handed out, so that is when it is checked. The limit then holds however the job has become
 ready, and jobs that have gathered while the workers were busy cannot start together. A paced job holds its place and is
-shown as ready. Only its interval is stored, so after a restart each key allows its first start at once.
+shown as ready. A job's *interval* is 1 / rate: the time for which its start keeps the next job of its key waiting.
+Only that interval is stored, so after a restart each key allows its first start at once.
 """
 
 import asyncio
@@ -41,7 +42,7 @@ class _Paced(NamedTuple):
 
     rank: _Rank
     number: int
-    """Keeps the remaining fields from being compared."""
+    """A serial number that breaks ties, so that the remaining fields are never compared."""
     jobs: PartitionState
     wake: Callable[[], None]
 
@@ -98,17 +99,17 @@ class KeyRates:
         return jobs.paced.count > paced_count
 
     def spend(self, jobs: PartitionState, offsets: Iterable[int]) -> None:
-        """Note that these jobs of a partition start now."""
+        """Note that these jobs of a partition start now, so that their keys allow no other start for an interval."""
         now_s = self._clock.monotonic()
         for offset, key, interval_s in self._limited(jobs, offsets):
-            name = jobs.limit_names.key_of(offset) or 0
+            name = jobs.limit_names.key_of(offset) or 0  # the hash of the limit's name, or 0 if that is unknown
             self._last_starts[key] = _Start(name, jobs.start_intervals.interval_s(offset), interval_s)
             next_s = _after_start(self._allowed_s.get(key), now_s, interval_s)
             self._watch(key, next_s)
             self._allowed_s[key] = next_s
 
     def refund(self, jobs: PartitionState, offsets: Iterable[int]) -> None:
-        """Note that jobs for which `spend` has just been called do not reach their worker after all."""
+        """Give their keys the intervals back that `spend` has just charged, since these jobs will not start."""
         for _, key, interval_s in self._limited(jobs, offsets):
             if key in self._allowed_s:
                 self._allowed_s[key] -= interval_s
@@ -164,12 +165,12 @@ class KeyRates:
         now_s = self._clock.monotonic()
         wakes: dict[Callable[[], None], None] = {}
         for _ in range(_KEYS_PER_TURN):
-            if not self._checks or _is_too_early(self._checks[0][0], now_s):
+            if not self._checks or _is_too_early(self._checks[0][0], now_s):  # the time of the earliest check
                 break
             _, key = heappop(self._checks)
-            if _is_too_early(self._allowed_s[key], now_s):
+            if _is_too_early(self._allowed_s[key], now_s):  # its next start has moved since the check was set
                 heappush(self._checks, (self._allowed_s[key], key))
-            elif self._first_in_line(key) is None:
+            elif self._first_in_line(key) is None:  # no job waits, so the key is idle
                 del self._allowed_s[key]
                 self._last_starts.pop(key, None)
             else:
@@ -210,7 +211,7 @@ class KeyRates:
         return None
 
     def _watch(self, key: int, check_s: float) -> None:
-        """Begin to remember a key, unless it is known. It is first checked at the time `check_s`."""
+        """Begin to track a key, unless it is tracked already. It allows a start now, and is checked at `check_s`."""
         if key not in self._allowed_s:
             self._allowed_s[key] = self._clock.monotonic()
             heappush(self._checks, (check_s, key))
@@ -237,7 +238,7 @@ class KeyRates:
 
 
 def _rank_of(jobs: PartitionState, offset: int) -> _Rank:
-    """The place that a ready job would have in the line of its key."""
+    """The rank that a ready job would have in the line of its key."""
     entry = jobs.ready.get(offset)
     assert entry is not None
     _, ready_ms, attempts = entry
@@ -246,14 +247,16 @@ def _rank_of(jobs: PartitionState, offset: int) -> _Rank:
 
 
 def _is_too_early(allowed_s: float | None, now_s: float) -> bool:
+    """Whether the time `allowed_s` is still to come. With None, for an idle key, a start is always allowed."""
     return allowed_s is not None and now_s + _ROUNDING_S < allowed_s
 
 
 def _after_start(allowed_s: float | None, now_s: float, interval_s: float) -> float:
-    """From when on a key allows its next start, if a job starts now that was allowed from `allowed_s` on.
+    """When a key allows its next start, given that a job starts now which was allowed from `allowed_s` on.
 
-    With an interval below `BURST_S`, a late start is made up for, as with the limit of a queue. An idle key, whose
-    `allowed_s` is None, has nothing to make up for.
+    Usually that is one interval from now. If the interval is below `BURST_S` and this start is late, the next may come
+    sooner, so that late timers do not lower the rate. An idle key, whose `allowed_s` is None, has nothing to make up
+    for.
     """
     if allowed_s is None:
         return now_s + interval_s

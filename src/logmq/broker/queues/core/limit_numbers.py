@@ -33,7 +33,7 @@ class LimitNumbers:
         return self.overrides.get(jobs.limit_names.key_of(offset) or 0, _NO_OVERRIDE)
 
     def places_of(self, jobs: PartitionState, offset: int) -> int:
-        """How many jobs of its key may hold places, once a job has one; 0 if there is no maximum."""
+        """How many places a job's limit has for the job's key; 0 if the job has no limit, or only a rate."""
         return self.override_of(jobs, offset).max_in_progress or jobs.limit_keys.places_of(offset)
 
     def needing_places(self, jobs: PartitionState, offsets: list[int]) -> list[int]:
@@ -50,11 +50,14 @@ class LimitNumbers:
         return jobs.start_intervals.interval_s(offset) if rate is None else 1 / rate
 
     def has_more_places(self, jobs: PartitionState, offset: int) -> bool:
-        """Whether an override gives a job's key more places than the job's headers say, or the first maximum."""
+        """Whether an override gives a job more places than its headers do, or a maximum where they have only a rate."""
         return (self.override_of(jobs, offset).max_in_progress or 0) > jobs.limit_keys.places_of(offset)
 
     def shown_to_worker(self, jobs: PartitionState, message: BatchRecord) -> BatchRecord:
-        """A job's message with the places of its override, since a worker also counts the jobs that it runs."""
+        """A job's message as its worker gets it: if an override gives more places, the headers say so.
+
+        A worker also counts the jobs of a key that it runs, and would otherwise apply the lower number.
+        """
         if not self.has_more_places(jobs, message.offset):
             return message
         return replace(message, headers=with_places(message.headers, self.places_of(jobs, message.offset)))

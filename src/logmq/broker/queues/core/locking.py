@@ -1,4 +1,8 @@
-"""Locks the next jobs of a partition for a worker: single jobs, batches, and the jobs that are sent from memory."""
+"""Locks the next jobs of a partition for a worker: single jobs, batches, and the jobs that are sent from memory.
+
+The `attempts` of a lock have the number of each job's attempt, which is 1 for the first. A *suspect* is a job that has
+failed so often that it may be crashing its workers.
+"""
 
 from msgspec.structs import replace
 
@@ -18,7 +22,10 @@ from logmq.wire.jobs import Batching, TakeRequest
 def start_ordinary(
     queue: Queue, index: int, messages: Selection, demand: Demand, batching: Batching | None, *, is_plain: bool
 ) -> None:
-    """Lock the jobs from `next_ordinary_jobs`, and send them to a waiting worker, whose turn then ends."""
+    """Lock the jobs that `next_ordinary_jobs` has chosen, and send their messages to a waiting worker.
+
+    The worker then moves behind the other waiting workers. `is_plain` says that the topic has the plain format.
+    """
     attempts = dict.fromkeys(messages.found, 1)
     lock = queue.locks.new(index, attempts, demand.request, request_id=demand.request_id, credit=demand.credit)
     if batching is not None:
@@ -37,7 +44,7 @@ def start_ordinary(
 
 
 def lock_reserved(queue: Queue, index: int, offsets: list[int], demand: Demand) -> Lock:
-    """Lock jobs from `next_ordinary_jobs` that wait for a commit. The lock cannot expire before it is delivered."""
+    """Lock jobs from `next_ordinary_jobs` that will be sent after a commit. The lock cannot expire until then."""
     attempts = dict.fromkeys(offsets, 1)
     lock = queue.locks.new(index, attempts, demand.request, request_id=demand.request_id, credit=len(offsets))
     queue.locks.add_undelivered(lock)
@@ -49,14 +56,14 @@ def lock_reserved(queue: Queue, index: int, offsets: list[int], demand: Demand) 
 
 
 def lock_jobs(queue: Queue, index: int, request: TakeRequest, *, credit: int, count_max: int) -> Lock | None:
-    """Lock up to `count_max` of a partition's next jobs for a request that lacks `credit` jobs, or return None.
+    """Lock up to `count_max` of a partition's next jobs for a request that has room for `credit` more jobs.
 
-    A suspect is locked only alone, for a request that has no other job yet. If this returns None after blocking or
-    pacing jobs, another call may find more. The lock cannot expire before it is delivered.
+    Returns None if no job can start. If jobs were blocked or paced meanwhile, another call may find more. A suspect is
+    locked only alone, for a request that has no other job yet. The lock cannot expire before it is delivered.
     """
     offsets, used_attempts = next_jobs(queue, index, count_max)
     if any(used_attempts):
-        is_first = credit == request.count_max
+        is_first = credit == request.count_max  # the request has no job yet
         attempts = _next_attempts(queue, index, dict(zip(offsets, used_attempts, strict=True)), is_first=is_first)
     else:
         attempts = dict.fromkeys(sorted(offsets), 1)
@@ -119,6 +126,7 @@ def lock_batch(queue: Queue, index: int, request: TakeRequest, batching: Batchin
         is_full = len(lock.attempts) >= full_batch_count(queue, index, request, batching)
         queue.batches.filling.note_locked(index, is_full=is_full)
     else:
+        # The next job cannot be in a batch, so it gets the slot alone.
         lock = lock_jobs(queue, index, replace(request, count_max=1), credit=1, count_max=1)
 
     rate = queue.capacity.rate
@@ -135,7 +143,7 @@ def _ready_for_batch(queue: Queue, index: int, request: TakeRequest, batching: B
 
     blocked_before = jobs.blocked.count
     offsets, used_attempts = next_jobs(queue, index, batching.size, is_batch=True)
-    if offsets and jobs.blocked.count > blocked_before:  # some have only seemed to be ready
+    if offsets and jobs.blocked.count > blocked_before:  # key order has blocked some, so it may not be full
         queue.batches.filling.forget_count(index)
         if batch_wait_s(queue, index, request, batching):
             return {}
@@ -143,7 +151,10 @@ def _ready_for_batch(queue: Queue, index: int, request: TakeRequest, batching: B
 
 
 def note_batch_read(queue: Queue, lock: Lock, locked_count: int, messages: Selection) -> None:
-    """Note the messages of a batch. Of its `locked_count` jobs, those that did not fit have been given back."""
+    """Update the estimates for batches, and the rate limit, after the messages of a batch have been read.
+
+    The lock had `locked_count` jobs. Those that did not fit have been given back, and do not count towards the rate.
+    """
     queue.batches.filling.note_locked(lock.partition, is_full=messages.is_full)
     if messages.found:
         queue.batches.filling.note_delivered(lock.partition, len(messages.found), messages.size)

@@ -1,6 +1,9 @@
 """The locks of one queue: making, renewing and expiring them.
 
 Locks expire by a clock of their own, so neither setting the date nor a stall of the broker affects them.
+
+Each lock has a unique *token*. A lock is *undelivered* until its jobs are sent to the worker, and cannot expire
+meanwhile.
 """
 
 from __future__ import annotations
@@ -92,10 +95,12 @@ class Locks:
         lock.user = request.user
         lock.release = request.profile.release
         lock.keeps_keyed = queue.settings.is_ordered and queue.state.topic in request.profile.unskipping
+        # A request may stand for several workers, which get one job each. Earlier locks have served the first of them.
         if request.workers:
             taken_count = request.count_max - credit
             lock.workers = dict(zip(attempts, request.workers[taken_count:], strict=False))
 
+        # The summary counts the attempts of an event handler under its name, so a new name is stored.
         for topic, handler in request.profile.handlers:
             is_new = topic == queue.state.topic and handler != queue.state.summary.handler
             if is_new and not is_task_queue(queue.state.group, topic):
@@ -193,7 +198,7 @@ class Locks:
                 self.next_expiry_s = now_s + _SWEEP_PAUSE_S
                 break
             budget -= LOCK_WEIGHT + len(lock.attempts)
-            if lock.attempts:  # otherwise its jobs have gone back as followers
+            if lock.attempts:  # otherwise its jobs were recalled as the followers of another expired lock
                 overdue_ms = round((now_s - lock.expires_s) * 1000)
                 self._expire(lock, now_ms - overdue_ms)
         self._queue.wake()
@@ -206,8 +211,9 @@ class Locks:
         """
         queue = self._queue
         outcomes = queue.outcomes
-        outcomes.note_outboxes(lock.partition, lock.attempts, [ALL_OUTBOXES])
+        outcomes.note_outboxes(lock.partition, lock.attempts, [ALL_OUTBOXES])  # the worker cannot tell which
 
+        # These jobs keep their attempts, so the loss lowers their batch limits instead.
         spared = set(queue.followers.behind(lock.partition, lock.attempts))
         if lock.keeps_attempts:
             spared.update(lock.attempts)
@@ -224,4 +230,4 @@ class Locks:
             else:
                 reason = f"the lock of worker {worker} expired after {lock.duration_ms} ms"
                 outcomes.retry(lock, offsets, reason, None, expired_ms, is_crash=True)
-            outcomes.note_ending(lock, offsets, None)
+            outcomes.note_ending(lock, offsets, None)  # None: the worker has lost the lock

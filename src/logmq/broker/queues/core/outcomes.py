@@ -36,7 +36,10 @@ from logmq.wire.retries import RESUMABLE_HINT, Retry, RetryPolicy, retry_after
 
 
 def shortened(reason: str, job_count: int) -> str:
-    """Cut the reason for a failure to the size that may be stored for each of `job_count` jobs."""
+    """Cut the reason for a failure to the size that may be stored for each of `job_count` jobs.
+
+    The jobs share a budget, so a `job_count` of 1 allows the longest text.
+    """
     if len(reason) > JOB_REASON_SIZE_MAX:
         reason = reason[: JOB_REASON_SIZE_MAX - 3] + "..."
     data = reason.encode(errors="replace")
@@ -123,7 +126,7 @@ class Outcomes:
         if not returned:
             return
 
-        # Jobs whose turn had come go to the front again.
+        # Jobs with limits start in the order of their ready times. These had reached the front, so they return there.
         index = lock.partition
         partition = self._state.partitions[index]
         in_turn = set[int]()
@@ -133,6 +136,7 @@ class Outcomes:
         front_ms = min(ready_ms, first_turn_ms - 1)
         jobs = Columns()
         for offset in returned:
+            # The running attempt does not count as used.
             jobs.append(offset, front_ms if offset in in_turn else ready_ms, lock.attempts[offset] - 1)
 
         reason = shortened(reason, JOB_SNOOZE_REASONS_KEPT_MAX) if delay_ms else ""
@@ -162,12 +166,13 @@ class Outcomes:
         no longer run. Those that hold places then wait at the gate, and leave the places to other jobs.
         """
         self._count_attempts(lock, offsets, failed_ms)
+        # The attempts of a resumable job do not count towards its limit if the job has made progress since.
         forgiven = self._state.partitions[lock.partition].forgiven_attempts(offsets)
         jobs = Columns()
         exhausted = []
         for offset in self._drop_cancelled(lock, sorted(offsets)):
             never_fails = self._never_fails(lock, offset)
-            # Without a limit, the count stops early, so that no worker takes the next attempt for the last.
+            # For a job that never fails, the count stops below the maximum, so that no attempt looks like the last.
             attempts = min(lock.attempts[offset], JOB_ATTEMPTS_MAX - 2 if never_fails else JOB_ATTEMPTS_MAX)
             retry = self._retry_after(attempts - forgiven.get(offset, 0), delay_ms, never_fails=never_fails)
             if retry is None:
@@ -197,7 +202,10 @@ class Outcomes:
             self._apply(Requeued(number, index, gated.pack(), is_delayed=True, error=error, is_gated=True))
 
     def leave_places(self, index: int, offsets: list[int]) -> list[int]:
-        """Return those of these jobs that hold places, for the caller to send to the gate. They keep their keys."""
+        """Select the jobs that hold places of a limit, and store that they keep their exclusive keys.
+
+        The caller sends the returned jobs to the gate, which frees their places.
+        """
         leaving = self._numbers.needing_places(self._state.partitions[index], offsets)
         self.keep_keys(index, leaving)
         return leaving
@@ -211,7 +219,7 @@ class Outcomes:
             self._apply(FactsSet(self._state.number, index, {"kept_keys": KeptKeys.pack(keeping, True)}))
 
     def _never_fails(self, lock: Lock, offset: int) -> bool:
-        """Whether a running job has no limit on its attempts."""
+        """Whether a running job is retried for ever, as its queue or, for a message with a key, its handler wants."""
         return self._settings().never_skips or (lock.keeps_keyed and self._chains.may_have_key(lock.partition, offset))
 
     def _retry_after(self, attempt: int, delay_ms: int | None, *, never_fails: bool) -> Retry | None:
@@ -221,7 +229,7 @@ class Outcomes:
         if never_fails:
             longest_ms = JOB_UNSKIPPED_BACKOFF_MAX_MS
             policy = RetryPolicy(JOB_ATTEMPTS_MAX, settings.backoff_ms, min(settings.backoff_max_ms, longest_ms))
-            delay_ms = delay_ms and min(delay_ms, longest_ms)
+            delay_ms = delay_ms and min(delay_ms, longest_ms)  # None and 0 stay as they are
         return retry_after(attempt, policy, delay_ms, RANDOM.random())
 
     def _with_hint(self, lock: Lock, offsets: list[int], reason: str) -> str:
@@ -230,6 +238,7 @@ class Outcomes:
         A worker that is still alive adds this hint itself.
         """
         setbacks = map(self._state.partitions[lock.partition].setbacks.of, offsets)
+        # Each job has made progress after failed attempts, and those attempts have counted nevertheless.
         would_have_helped = all(one.overcome and not one.forgiven for one in setbacks)
         return f"{reason}\n{RESUMABLE_HINT}" if would_have_helped else reason
 
@@ -246,7 +255,7 @@ class Outcomes:
 
     def _count_attempts(self, lock: Lock, offsets: list[int], ended_ms: int) -> None:
         """Add attempts of a lock that have ended to the statistics of running times."""
-        if lock.late_starts_ms:
+        if lock.late_starts_ms:  # the jobs have waited for slots, and so have started at different times
             for offset in offsets:
                 self._count_duration(ended_ms - lock.start_ms_of(offset), 1)
         else:
@@ -263,7 +272,7 @@ class Outcomes:
 
         `outcome` is None if the worker has lost the lock.
         """
-        if not lock.is_kafka:  # its client has no receipts
+        if not lock.is_kafka:  # Kafka clients send no tokens, by which endings are looked up
             now_ms = self._clock.now_ms()
             endings = [Ending(lock.token, offset, outcome, now_ms) for offset in offsets[-JOB_ENDINGS_KEPT_MAX:]]
             self._apply(AttemptsEnded(self._state.number, lock.partition, endings))
@@ -315,7 +324,7 @@ class Outcomes:
         self.finish(index, waiting, self.records.of_cancelled(index, waiting), "cancelled")
 
     def end_unstarted(self, end: JobEnd) -> None:
-        """End a job that is waiting for an attempt, with the outcome and the record that `end` describes."""
+        """End a job without an attempt, as failed, cancelled, expired or a duplicate. `end` describes its record."""
         records = self.records.of_unstarted(end)
         if end.outcome == "failed":
             self._mark_failed(end.partition, dict.fromkeys(end.offsets, end.attempts), end.error, records)
@@ -339,6 +348,6 @@ class Outcomes:
         self.records.store(records)
         now_ms = self._clock.now_ms()
         failed_count = sum([len(jobs.failed) for jobs in self._state.partitions.values()])
-        reason = shortened(reason, failed_count + len(offsets))
+        reason = shortened(reason, failed_count + len(offsets))  # all failed jobs in memory share one budget
         failures = {offset: Failure(count, reason, now_ms) for offset, count in attempts.items()}
         self._apply(Failed(self._state.number, index, failures))

@@ -40,7 +40,10 @@ class StateOwner:
         self._after[kind] += (listener,)
 
     def note_activity(self) -> None:
-        """Wake the queue up if it is asleep. `apply` does so itself, but new messages and due times change nothing."""
+        """Wake the queue up if it is asleep.
+
+        `apply` does so itself. Call this for events that are not changes, such as a new message or a due time.
+        """
         wake_up = self.on_activity
         self.on_activity = None
         if wake_up is not None:

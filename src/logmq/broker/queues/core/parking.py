@@ -3,10 +3,10 @@
     ready --- a worker that cannot run the job gets to it --> parked, by `ParkingKey`
           <-- a worker that can run it asks for jobs --------
 
-A worker cannot run a job if it does not list its task, or has refused the job or its shape (refusals.py). A queue does
-not know what its jobs call, so it looks at the messages that it is about to send. A parked job is still shown as ready,
-and keeps its turn, its priority and its keys. Parking is not stored: a queue that has been loaded finds out again.
-`serving/unknown_tasks.py` has the parts that take time.
+A worker cannot run a job if it does not list its task, or has refused the job or its *shape*: the task with the number
+and the names of its arguments (refusals.py). A queue does not know what its jobs call, so it looks at the messages that
+it is about to send. A parked job is still shown as ready, and keeps its turn, its priority and its keys. Parking is not
+stored: a queue that has been loaded finds out again. `serving/unknown_tasks.py` has the parts that take time.
 
 A job gives up its place in a limit if no connected worker can run it. That job is sent back to the gate, which is
 stored, and is parked from there. It returns to the gate too, for a new place.
@@ -33,9 +33,11 @@ type JobsByKey = dict[ParkingKey, list[int]]
 """Ascending offsets in one partition."""
 
 _CALLS_PER_ROUND = 60
+"""`offer_again` aims to offer each refused job once within so many calls."""
 _OFFERED_USUAL_MAX = 20
 _OFFERED_MAX = 500
 _GROWTH = 8
+"""For each offered job that has run or failed, so many more are offered next time."""
 
 
 class Parking:
@@ -68,7 +70,10 @@ class Parking:
         return profile.can_run(key.task) and not self.refusals.refuses(profile.instance, index, key)
 
     def unfit_for(self, profile: WorkerProfile, index: int, messages: Selection) -> JobsByKey:
-        """The given jobs that have to be parked instead of being sent to a worker."""
+        """Select the jobs that a worker cannot run from these messages, grouped by the key under which to park them.
+
+        If a partition has too many parking keys, a job that needs a new key is left out, and goes to the worker anyway.
+        """
         unfit: JobsByKey = {}
         refusals = self.refusals
         if profile.tasks is None and not refusals.is_in_use:
@@ -78,7 +83,7 @@ class Parking:
         room = PARKED_TASKS_MAX - len(parked)
         for offset, value in zip(messages.found, messages.values(), strict=True):
             task = task_in(value)
-            if task is None:
+            if task is None:  # the message calls no task, so any worker may get it
                 continue
             if not refusals.is_in_use and task in (profile.tasks or ()):
                 continue  # the usual case, without the cost of a key
@@ -102,7 +107,8 @@ class Parking:
         """
         has_freed_places = False
         for key, offsets in unfit.items():
-            self._chains.block_followers(index, offsets)  # only blocked jobs lend their exclusive keys
+            # A job behind another in key order is blocked instead, since only a blocked job lends its exclusive key.
+            self._chains.block_followers(index, offsets)
             if not any(self.can_run(profile, index, key) for profile in workers):
                 has_freed_places |= self._park_at_gate(index, key._replace(is_gated=True), offsets)
 
@@ -111,13 +117,13 @@ class Parking:
             limited = jobs.limit_keys.taking_turns(parked)
             if limited:
                 self._tell_gate(index, limited)
-            if key.shape:
+            if key.shape:  # a worker has refused these jobs or their shape
                 self.refusals.note_waiting(index, parked)
             self.is_in_use = True
         return has_freed_places
 
     def _park_at_gate(self, index: int, key: ParkingKey, offsets: list[int]) -> bool:
-        """Take their places from the ready jobs that hold some, and park those. Returns whether there were any."""
+        """Send the ready jobs that hold places to the gate, and park them there. Returns whether there were any."""
         jobs = self._state.partitions[index]
         ready = list(filter(jobs.ready.get, jobs.limit_keys.taking_turns(offsets)))
         holders = self._outcomes.leave_places(index, ready)
@@ -127,13 +133,13 @@ class Parking:
 
         self._apply(Requeued(self._state.number, index, leaving.pack(), is_delayed=True, is_gated=True))
         parked = jobs.park(key, leaving.offsets.tolist())
-        if key.shape:
+        if key.shape:  # a worker has refused these jobs or their shape
             self.refusals.note_waiting(index, parked)
         self._tell_gate(index, parked)
         return True
 
     def unpark(self, index: int, key: ParkingKey, count: int) -> None:
-        """Make the most urgent parked jobs with a key ready, or let them ask for places if they have none."""
+        """Unpark up to `count` of the most urgent jobs with a parking key."""
         parked = self._state.partitions[index].parked[key]
         while count and parked.count:
             _, most_urgent = parked.top()
@@ -142,6 +148,7 @@ class Parking:
             count -= len(offsets)
 
     def _unpark_jobs(self, index: int, key: ParkingKey, offsets: list[int]) -> None:
+        """Make parked jobs ready. Jobs that have given up their places return to the gate instead."""
         self._state.partitions[index].unpark(key, offsets)
         if key.is_gated:
             self._tell_gate(index, offsets)
@@ -165,20 +172,21 @@ class Parking:
                 yield index, key, parked
 
     def offer_again(self) -> None:
-        """Give some of the jobs whose values were refused another turn. Call it every second or so.
+        """Unpark some of the jobs that were refused for their argument values. Call it every second or so.
 
-        Each gets one about once a minute, unless they are very many. They take at most half of the workers' time.
+        Each job is offered about once a minute, unless there are very many. If workers need several calls to take the
+        offered jobs, an equally long pause follows, so that these jobs use at most half of the workers' time.
         """
         partitions = self._state.partitions
         waiting = list(filter(self.refusals.is_waiting, self._offered))
-        if any(partitions[id.partition].ready.get(id.offset) for id in waiting):
+        if any(partitions[id.partition].ready.get(id.offset) for id in waiting):  # the last offer is still open
             self._pause_count = min(self._pause_count + 1, _CALLS_PER_ROUND)
             return
         if self._pause_count:
             self._pause_count -= 1
             return
 
-        # If the last ones have run or failed, the next ones probably will too.
+        # If the jobs of the last offer have run or failed, the next ones probably will too, so more are offered.
         ended_count = len(self._offered) - len(waiting)
         usual_count = min(ceil(self.refusals.value_count / _CALLS_PER_ROUND), _OFFERED_USUAL_MAX)
         count = min(usual_count + _GROWTH * ended_count, _OFFERED_MAX)

@@ -1,6 +1,7 @@
 """Which jobs a worker with `prefetch="auto"` may hold before it has a slot for them. See decision 26.
 
-Prefetching never skips a job. It stops at the first that needs a free slot, so that one soon gets a slot.
+A job *needs a slot* if it must not wait at a worker, for example because its *kind*, which is its task or its topic,
+is not known to be quick. Prefetching never skips such a job. It stops there, so that the job soon gets a slot.
 """
 
 import asyncio
@@ -28,7 +29,7 @@ _SETTLE_CHECK_S = 0.01
 
 
 class _Choice(Struct):
-    """Some jobs of one partition. See `Lock` for the first two fields."""
+    """The jobs of one partition that were chosen so far. The first two fields become those of their `Lock`."""
 
     attempts: dict[int, int] = {}
     after: dict[int, int] = {}
@@ -55,15 +56,18 @@ class PrefetchRules:
         return any(lock.is_prefetched for lock in self._queue.state.locks())
 
     def _expect_back(self, wait_ms: int) -> None:
-        """Note that a worker may hold jobs for so long. They get as much time again to travel."""
+        """Note that a worker may hold jobs for `wait_ms`. The queue allows as much again for the way there and back."""
         self._settled_s = max(self._settled_s, self._clock.monotonic() + 2 * wait_ms / 1000)
 
     def pause(self) -> None:
-        """Prefetch nothing for a moment."""
+        """Prefetch nothing until the jobs that are prefetched now have started or are back, and for a moment longer."""
         self._paused_until_s = max(self._clock.monotonic(), self._settled_s) + _PAUSE_S
 
     async def settle(self) -> None:
-        """Pause, and wait for the jobs that come back. A request to cancel the ready jobs would otherwise miss them."""
+        """Pause prefetching, and wait for a limited time until no worker holds a prefetched job.
+
+        A request to cancel the ready jobs calls this, or it would miss the jobs that workers are about to give back.
+        """
         self.pause()
         now_s = self._clock.monotonic()
         for _ in range(ceil(max(0, self._settled_s - now_s) / _SETTLE_CHECK_S)):
@@ -72,22 +76,28 @@ class PrefetchRules:
             await asyncio.sleep(_SETTLE_CHECK_S)
 
     def allow(self, prefetch: Prefetch) -> bool:
-        """Whether the queue may prefetch for a worker. Not with limits, which count a job once it is locked."""
+        """Whether the queue may prefetch for a worker now.
+
+        A queue with a rate limit or a limit on running jobs never does, since those count a job once it is locked.
+        """
         settings = self._queue.settings
         if settings.rate_max is not None or settings.running_max is not None:
             return False
         if self._clock.monotonic() < self._paused_until_s:
             return False
-        return self._has_tasks or self._queue.state.topic in prefetch.kinds
+        return self._has_tasks or self._queue.state.topic in prefetch.kinds  # all events of a topic are of one kind
 
     def idle_slot_count(self, prefetch: Prefetch) -> int:
-        """For how many jobs other workers are waiting. Those are not prefetched."""
+        """The total credit of the other workers. So many jobs are left to those workers instead of being prefetched."""
         queue = self._queue
         asking = {demand for demand in chain(queue.workers.registered, queue.workers.waiting_now()) if demand.credit}
         return sum([demand.credit for demand in asking if demand.request_id not in prefetch.stream_ids])
 
     def slow_jobs(self, index: int, messages: Selection, prefetch: Prefetch) -> list[int]:
-        """The offsets of the locked jobs that their worker does not know to be quick, or that are in a last attempt."""
+        """The offsets of the locked jobs that their worker does not know to be quick, or that are in a last attempt.
+
+        Their kinds are remembered, so that `_needs_slot` recognizes these jobs without their messages.
+        """
         topic = self._queue.state.topic
         if self._has_tasks:
             kinds = [job_kind(topic, task_in(value)) for value in messages.values()]
@@ -127,7 +137,7 @@ class PrefetchRules:
             choice.attempts[offset] = tried + 1
 
         if jobs.blocked.count and not (choice.needs_slot or jobs.priorities.count):
-            # Keys that the worker holds beyond its slots are left to run out, so that idle workers get them.
+            # If other workers are idle, followers are added for only one key per slot. The other keys then become free.
             key_count = prefetch.slots if idle_count else None
             self._add_followers(index, choice, prefetch, count=count, key_count=key_count, back_ms=back_ms)
         if not choice.attempts:
@@ -145,13 +155,13 @@ class PrefetchRules:
         """
         queue = self._queue
         jobs = queue.state.partitions[index]
-        if tried + 1 >= queue.settings.attempts_max:  # a crash would let it run once more
+        if tried + 1 >= queue.settings.attempts_max:  # this is its last attempt, and a crash would give it another
             return True
         if tried and (is_suspect(queue, index, offset, tried) or JobId(index, offset) in queue.state.crashes):
             return True
         if tried and offset in jobs.bookmarks.by_offset:  # it is a long job, however quickly its attempts fail
             return True
-        if jobs.batch_limits.count and jobs.batch_limits.get(offset):
+        if jobs.batch_limits.count and jobs.batch_limits.get(offset):  # it has failed in a batch or lost a worker
             return True
         if jobs.conditional.count and jobs.conditional.get(offset) and not self._may_wait_with_keys(jobs, offset):
             return True
@@ -161,9 +171,10 @@ class PrefetchRules:
         return slow is not None and offset in slow and not prefetch.allows(slow[offset], tried + 1)
 
     def _may_wait_with_keys(self, jobs: PartitionState, offset: int) -> bool:
-        """Whether a job that has passed the gate has a key or a place, and may keep it while it waits at a worker.
+        """Whether a job that has passed the gate may be prefetched: only if it has an exclusive key or a limit.
 
-        A rate counts a job when it is handed out, and calls are merged into a unique job only until then.
+        Unique jobs and jobs with a rate may not. Calls are merged into the former only until they are handed out, and
+        the latter count as started from then on.
         """
         numbers = self._queue.gate.numbers
         if jobs.unique_keys.count and jobs.unique_keys.get(offset):
@@ -177,7 +188,11 @@ class PrefetchRules:
     def _add_followers(
         self, index: int, choice: _Choice, prefetch: Prefetch, *, count: int, key_count: int | None, back_ms: int
     ) -> None:
-        """Add the oldest jobs that wait for nothing but those of the same worker, for up to `key_count` keys."""
+        """Add blocked jobs to `choice` that wait only for jobs of the same worker, the oldest first.
+
+        `choice` grows to at most `count` jobs. Only the `key_count` keys with the most jobs at the worker get
+        followers, or with None all its keys. `back_ms` is when the jobs would be ready again if the worker died.
+        """
         chains = self._queue.chains
         blocked = self._queue.state.partitions[index].blocked
         lines = []  # a heap with each key's next job, the job before it, and the jobs after it
@@ -200,7 +215,11 @@ class PrefetchRules:
                 heappush(lines, (following, offset, followers))
 
     def _held_keys(self, index: int, choice: _Choice, prefetch: Prefetch) -> list[tuple[int, int]]:
-        """For each key that moves along at the worker, its last job there and the number of its jobs there."""
+        """For each message key whose first job this worker has: the offset of its last job there, and their number.
+
+        The jobs in `choice` count, as do those that the worker has got lately. A key whose first job has been there for
+        longer is slow, and is left out. The keys with the most jobs come first.
+        """
         queue = self._queue
         orders = queue.chains.orders
         if orders is None or index not in orders:

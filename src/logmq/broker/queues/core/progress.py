@@ -21,7 +21,7 @@ class ProgressBudget:
     def __init__(self) -> None:
         self.size = 0
         self.users: dict[QueueProgress, None] = {}
-        """The queues that have any."""
+        """The queues that keep any progress."""
 
     def enforce(self) -> None:
         """Drop reports until the rest fit."""
@@ -39,7 +39,7 @@ class QueueProgress:
         """Each with the token of its lock, oldest first."""
 
     def get(self, id: JobId, token: int) -> bytes | None:
-        """What the attempt with this token has last reported."""
+        """What the attempt with this token has last reported; None if nothing, or only another attempt has."""
         reporter, progress = self._reports.get(id, (0, None))
         return progress if reporter == token else None
 
@@ -70,6 +70,7 @@ class QueueProgress:
             self._grow(-len(progress) - _OVERHEAD)
 
     def _grow(self, size: int) -> None:
+        """Add `size` bytes, which may be negative, to the memory of this queue and of the broker."""
         self.size += size
         self._budget.size += size
         if self.size:

@@ -126,7 +126,7 @@ class Queue:
         self.unread_ends: Mapping[int, int] = {}
         """Where partitions with unread messages ended at the load. A crash may have undone runs of those jobs."""
         self.served_turn = 0
-        """When it last handed out ready jobs. A worker of several queues is served first from that with the lowest."""
+        """A counter's value when the queue last handed out jobs. Among a worker's queues, the lowest goes first."""
         self.job_waiters: KeyedWaiters[JobId, None] = KeyedWaiters()
         """The requests that wait until a job is finished or has failed."""
         self._name = f"the queue of group {state.group} on topic {state.topic}"
@@ -157,7 +157,7 @@ class Queue:
         self.capacity.adopt_rate()
         self.gate.adopt_overrides(self.settings.limit_overrides)
         self._listen()
-        if self.state.upgraded_ms is None:
+        if self.state.upgraded_ms is None:  # a release before 0.15 has stored the queue
             self.apply(Upgraded(self.state.number, self.context.clock.now_ms()))
         self.locks.resume()
         self.timer.run_within(0.0)
@@ -168,7 +168,7 @@ class Queue:
         Calls that are in progress fail with `error`. The state log must be closed, or be told next that the queue is
         deleted.
         """
-        self.owner.note_activity()
+        self.owner.note_activity()  # the workers of a sleeping queue have to wait here again to be woken below
         self.closed = error
         for work in self._background:
             work.cancel()
@@ -185,7 +185,10 @@ class Queue:
             demand.wake()
 
     def topic(self) -> TopicMetadata:
-        """The queue's topic. Raises: UnknownTopic, also if another topic has its name now; the error of `close`."""
+        """The queue's topic. If its metadata has changed, the chains adopt its new boundaries.
+
+        Raises: UnknownTopic, also if another topic has its name now; the error of `close`.
+        """
         if self.closed is not None:
             raise self.closed.with_traceback(None)
         topic = self.context.logs.topics.get(self.state.topic)
@@ -258,6 +261,7 @@ class Queue:
             self.gate.rates.advance()
 
     def _adopt(self, settings: QueueSettings) -> None:
+        """Switch to the group's present settings, and wake workers, since a limit may have been raised."""
         if settings != self.settings:
             self.owner.note_activity()
         self.settings = settings
@@ -329,7 +333,7 @@ class Queue:
     def _forget_order(self) -> None:
         """Drop the chains of keys. If the group needs them, they are rebuilt before the next job is handed out."""
         self.chains.forget()
-        self.timer.note_due(0)
+        self.timer.note_due(0)  # run the timer now, which unblocks the jobs if key order has been turned off
         self.wake()
 
     # -- reacting to changes -------------------------------------------------------------------------------------------
@@ -348,7 +352,7 @@ class Queue:
         owner.after(Sought, self._note_dropped)
 
     def _note_dropped(self, _change: Purged | Sought) -> None:
-        """Forget what was derived from jobs that may be gone."""
+        """After a purge or a seek, forget the chains and the refusals, since any of their jobs may be gone."""
         self._forget_order()
         self.parking.refusals.forget_jobs()
 
@@ -356,7 +360,7 @@ class Queue:
         """Block newly read jobs that wait for their keys, and watch the due times and deadlines of new jobs."""
         if change.ready and self.chains.orders is not None:
             self.chains.block_followers(change.partition, packed_offsets(change.ready))
-        if self.chains.orders is not None and self.chains.has_reached_boundary:
+        if self.chains.orders is not None and self.chains.has_reached_boundary:  # jobs were blocked until this read
             self._forget_order()
         if change.delayed or change.deadlines:
             self._note_times(change)
@@ -408,7 +412,9 @@ def _result_size_max(context: QueueContext) -> int:
 def _drop_jobs(state: QueueState) -> None:
     """Free the memory of a closed queue's state. The queue is in reference cycles, which may last for days."""
     for jobs in state.partitions.values():
-        jobs.paced.remove_range(0)  # or they would take the starts of their keys from the jobs of other queues
+        # The group's `KeyRates` still refers to the paced jobs. Removing all of them, from offset 0 on, keeps it from
+        # releasing these jobs ahead of those of other queues.
+        jobs.paced.remove_range(0)
     _free_in_turns([*state.dedup_ids.shards.values(), *state.trees.dedup_ids.values()])
 
     state.trees.dedup_ids.clear()
@@ -425,6 +431,6 @@ def _drop_jobs(state: QueueState) -> None:
 
 def _free_in_turns(parts: list[Any]) -> None:
     """Let go of large collections, one in each turn of the loop: freeing a million objects takes 0.1 s."""
-    if len(parts) > 1:
+    if len(parts) > 1:  # the last one is freed with the list
         parts.pop()
         asyncio.get_running_loop().call_soon(_free_in_turns, parts)

@@ -37,7 +37,7 @@ class StartRate:
         return int(self._bucket.refill(now_s) + _ROUNDING)
 
     def spend(self, count: int) -> None:
-        """Note that so many of the allowed jobs have started."""
+        """Take the tokens for `count` jobs that start now."""
         self._bucket.tokens -= count
 
     def refund(self, count: int) -> None:
@@ -51,7 +51,7 @@ class StartRate:
     # -- batches -------------------------------------------------------------------------------------------------------
 
     def allowed_in_batch(self, now_s: float) -> int:
-        """How many jobs a batch may have that starts now."""
+        """How many jobs a batch may have that starts now: a second's worth, less the batches of the last second."""
         while self._batches and self._batches[0].started_s <= now_s - 1:
             self._batched_count -= self._batches.popleft().job_count
 
@@ -68,7 +68,7 @@ class StartRate:
         return self._batches[0].started_s + 1 - now_s  # then the oldest batch no longer counts
 
     def note_batch(self, count: int, now_s: float) -> None:
-        """Note that jobs for which `spend` was called are a batch."""
+        """Note that `count` jobs have started as one batch. The caller has already called `spend` for them."""
         self._batches.append(_Batch(now_s, count))
         self._batched_count += count
 

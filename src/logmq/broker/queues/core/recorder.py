@@ -1,4 +1,8 @@
-"""Makes the records of a queue's jobs when their attempts end. result_mover.py moves them to their topic."""
+"""Makes the records of a queue's jobs when their attempts end. result_mover.py moves them to their topic.
+
+A record is *unmoved* while it is in the queue's memory, and not yet in that topic. A `JobEnd` is the content of a
+record.
+"""
 
 from collections.abc import Callable, Iterable, Mapping
 from itertools import groupby, repeat
@@ -74,7 +78,7 @@ class Recorder:
         return self._records(index, _FINAL, [end])
 
     def of_unstarted(self, end: JobEnd) -> list[JobResult]:
-        """The records for a single job that the broker ends before its first attempt; none if the queue keeps none."""
+        """The record of a job that the broker ends without an attempt, as a list; empty if the queue keeps none."""
         if not self.is_on:
             return []
         jobs = self._state.partitions[end.partition]
@@ -117,6 +121,7 @@ class Recorder:
     def store(self, records: list[JobResult]) -> None:
         """Store records with the rows of this turn of the event loop, which are committed together."""
         if records:
+            # This change ends no job, so partition 0 is arbitrary.
             self._owner.apply(Finished.of(self._state.number, 0, [], records))
 
     def _ends_of(self, lock: Lock, offsets: Iterable[int], outcome: RecordOutcome, error: str) -> list[JobEnd]:

@@ -1,5 +1,8 @@
 """Remembers which jobs the workers of a queue have said that they cannot run, so that parking.py can park them.
 
+A job's *shape* is a hash of its task, its number of positional arguments and the names of its other arguments. A worker
+refuses either a whole shape, or one job for the *values* of its arguments. An *instance* is a worker's random number.
+
 A refusal expires, since a worker's children may import newer code, and an import or a validator may fail only for a
 while. The worker then gets one of the parked jobs, and either runs it, refuses it again, or fails it because it
 has waited for too long. Nothing here is stored. Forgetting it costs some deliveries, and lets jobs wait longer.
@@ -27,6 +30,7 @@ _SKIPPED_JOBS_MAX = 100
 
 class _RefusedJob(NamedTuple):
     instances: tuple[int, ...]
+    """The workers that have refused the job."""
     reason: str
 
 
@@ -51,7 +55,10 @@ class Refusals:
         """The total time before then in which no refused job was snoozed."""
 
     def add(self, id: JobId, refusal: Refusal, delay_ms: int, reason: str) -> None:
-        """Note that a worker snoozes a job that it cannot run."""
+        """Note that a worker has refused a job, and snoozes it for `delay_ms`. Beyond `REFUSALS_MAX`, nothing is noted.
+
+        A refusal of the whole shape lasts as long as that snooze.
+        """
         if len(self._expiries_ms) >= REFUSALS_MAX:
             return
         self.is_in_use = True
@@ -75,20 +82,26 @@ class Refusals:
             self._jobs[id] = _RefusedJob(tuple(sorted(instances)), shortened(reason, len(self._jobs) + 1))
 
     def _refusers_of(self, id: JobId) -> tuple[int, ...]:
+        """The instances of the workers that have refused a job for its values."""
         return self._jobs[id].instances if id in self._jobs else ()
 
     def _is_in_force(self, index: int, refusal: Refusal) -> bool:
+        """Whether a worker's refusal of a shape is known for a partition, and has not expired."""
         return self._expiries_ms.get((index, refusal), 0) > self._clock.now_ms()
 
     def key_of(self, id: JobId, task: str, value: bytes | None) -> ParkingKey:
-        """Where a job would be parked. That is the same for all workers, or they would move it to and fro."""
+        """The key under which a job with this task and message value would be parked.
+
+        The key has the job's shape only if that shape or the job itself was refused. It does not depend on the worker
+        that asks, or workers would move the job between keys.
+        """
         shape = shape_of(value) if self._shapes or id in self._jobs else ""
         if id in self._jobs or shape in self._shapes:
             return ParkingKey(task, shape, self._refusers_of(id))
         return ParkingKey(task)
 
     def refuses(self, instance: int, index: int, key: ParkingKey) -> bool:
-        """Whether a worker is not to get these jobs of a partition now."""
+        """Whether a worker has refused the jobs of a partition with this key, for their values or for their shape."""
         return instance in key.refused_by or self._is_in_force(index, Refusal(instance, key.shape, covers_shape=True))
 
     def reason_for(self, id: JobId, key: ParkingKey) -> str:
@@ -102,7 +115,7 @@ class Refusals:
         return min(self._clock.now_ms(), self._snoozed_until_ms) - self._uncounted_ms
 
     def note_waiting(self, index: int, offsets: list[int]) -> None:
-        """Start to count for those of these jobs that have not waited before."""
+        """Start to count how long these jobs wait for other code, unless that is being counted already."""
         since = self._since[index]
         counted_ms = self._counted_ms()
         for offset in offsets:
@@ -110,7 +123,10 @@ class Refusals:
                 since.put(offset, counted_ms, 0)
 
     def with_waits(self, index: int, messages: Selection) -> bytes:
-        """The batches of some jobs, in which those that have waited say for how long."""
+        """Encode messages for a worker, with the header `WAITED` on each job that has waited for other code.
+
+        The worker fails a job that has waited for too long.
+        """
         since = self._since[index]
         if not any(map(since.get, messages.found)):
             return messages.data()
@@ -139,9 +155,10 @@ class Refusals:
         return len(self._jobs)
 
     def expire_values(self, count: int, is_parked: Callable[[JobId], object]) -> list[JobId]:
-        """Let up to `count` refusals of values expire, the oldest first, and return their jobs.
+        """Forget the oldest refusals of values for up to `count` parked jobs, and return those jobs.
 
-        The refusal of a snoozed job stays, so that a worker that can run the job gets it first.
+        A job that is not parked, as during its snooze, keeps its refusal, so that a worker that can run it gets it
+        first.
         """
         expired: list[JobId] = []
         for id in list(islice(self._jobs, count + _SKIPPED_JOBS_MAX)):
@@ -159,12 +176,12 @@ class Refusals:
         return self._since[id.partition].get(id.offset) is not None
 
     def forget_jobs(self) -> None:
-        """Forget all jobs, since some have ended without being named."""
+        """Forget all refused jobs, but not the refused shapes. After a purge or a seek, any job may be gone."""
         self._since.clear()
         self._jobs.clear()
 
     def tidy(self, parked: Iterable[ParkingKey]) -> None:
-        """Drop the refusals that have expired, and the shapes that no longer matter."""
+        """Drop the refusals that have expired, and the shapes that neither a refusal nor a key in `parked` has."""
         now_ms = self._clock.now_ms()
         self._expiries_ms = {one: expiry_ms for one, expiry_ms in self._expiries_ms.items() if expiry_ms > now_ms}
         needed = {key.shape for key in parked} | {refusal.shape for _, refusal in self._expiries_ms}

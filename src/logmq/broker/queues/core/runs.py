@@ -1,4 +1,9 @@
-"""Saves the bookmarks of a queue's jobs, counts their runs, and tells which jobs advance and which get nowhere."""
+"""Saves the bookmarks of a queue's jobs, counts their runs, and tells which jobs advance and which get nowhere.
+
+A *run* is each time that a worker starts a job. A *return* is a run that uses no attempt: a snooze or an interruption.
+A job *advances*, or makes *progress*, when it changes its bookmark. It is *stalled* after many returns without
+progress.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable
@@ -47,8 +52,10 @@ class Runs:
         """The jobs whose workers have reported them as stuck, each with the token of its lock. It is not stored."""
         loss_ms = context.logs.epochs.loss.time_ms
         self.tokens_before_loss = {lock.token for lock in state.locks() if lock.started_ms < loss_ms}
+        """The locks from before the broker last lost data, as in a restore. What their runs have stored may be gone."""
 
     def _set(self, index: int, **facts: object) -> None:
+        """Store new values of facts about a partition's jobs. Each keyword is the name of a fact."""
         self._apply(FactsSet(self._state.number, index, facts))
 
     # -- bookmarks -----------------------------------------------------------------------------------------------------
@@ -57,6 +64,7 @@ class Runs:
         """Whether the broker may lack a save or the output of the run that sends `ack`, as after a restore."""
         if lock.token in self.tokens_before_loss:
             return True
+        # The run names its last confirmed save in `builds_on`. If the stored save is older, that one was lost.
         saved = self._state.partitions[lock.partition].bookmarks.by_offset.get(ack.offsets[0])
         sequence = saved.sequence if saved is not None and saved.token == lock.token else 0
         return sequence < ack.builds_on
@@ -68,11 +76,12 @@ class Runs:
         (offset,) = ack.offsets
         jobs = self._state.partitions[lock.partition]
         old = jobs.bookmarks.by_offset.get(offset)
+        # A later save has overtaken this one.
         if old is not None and old.token == lock.token and old.sequence > ack.sequence:
             return
 
         changed_by = lock.token
-        if old is not None and old.json == ack.json:
+        if old is not None and old.json == ack.json:  # saving the same value again is no progress
             changed_by = old.changed_by
         new = Bookmark(json=ack.json, token=lock.token, sequence=ack.sequence, changed_by=changed_by, task=ack.task)
 
@@ -84,7 +93,10 @@ class Runs:
         self._set(lock.partition, bookmarks={offset: new}, **progress)
 
     def _facts_after_progress(self, lock: Lock, ack: Ack) -> dict[str, bytes]:
-        """The facts that change because a job has advanced."""
+        """The packed facts that change because a job has advanced, by name.
+
+        Its count of returns without progress starts again, and its failed attempts so far count as overcome.
+        """
         (offset,) = ack.offsets
         jobs = self._state.partitions[lock.partition]
         facts = {}
@@ -116,7 +128,7 @@ class Runs:
         users = self._context.users() if user else None
         if users is None:
             return
-        debt_s = users.charge_produce(user, 0)
+        debt_s = users.charge_produce(user, 0)  # charging nothing only asks for the debt
         if debt_s > 0:
             raise Throttled("bookmarks count towards the produce quota", round(1000 * debt_s))
         users.charge_produce(user, size)
@@ -127,10 +139,10 @@ class Runs:
         return {offset: saved[offset].json for offset in offsets if offset in saved}
 
     def drop_bookmarks(self, index: int, offsets: list[int]) -> None:
-        """Let these jobs start afresh."""
+        """Remove the bookmarks of these jobs, so that the jobs start afresh."""
         saved = self.bookmarks_of(index, offsets)
         if saved:
-            self._set(index, bookmarks=dict.fromkeys(saved))
+            self._set(index, bookmarks=dict.fromkeys(saved))  # the value None removes a bookmark
 
     # -- failures ------------------------------------------------------------------------------------------------------
 
@@ -146,7 +158,7 @@ class Runs:
 
     def note_stuck(self, id: JobId, token: int) -> None:
         """Note that a running job keeps its key only because its thread goes on after the time limit."""
-        if self._stuck.get(id) != token:
+        if self._stuck.get(id) != token:  # it is new, so the ended and the oldest entries make room
             newest = self.stuck_jobs()[-STALLED_JOBS_MAX:]
             self._stuck = {other: self._stuck[other] for other in newest}
             self._stuck[id] = token
@@ -169,7 +181,7 @@ class Runs:
                 failure = jobs.retrying_kinds.of(offset)
                 kind = summary.kinds.get(failure.kind_number) if failure else None
                 lock = jobs.running.get(offset)
-                if kind:
+                if kind:  # the job is retrying after a failure of this kind
                     task = summary.handler or kind.cause.task
                     by_task[task].append(AdvancingJob(kind.release, has_failed=True))
                 elif lock is not None:
@@ -201,7 +213,10 @@ class Runs:
             self._set(lock.partition, returns=counted.pack())
 
     def note_handed_out(self, index: int, messages: Selection) -> None:
-        """Remember the tasks of the jobs that are stalled if they come back, while their messages are at hand."""
+        """Remember the tasks of the jobs that one more return would make stalled, while their messages are at hand.
+
+        `stalled_tasks` can then name those tasks without a read.
+        """
         offsets = self._state.partitions[index].returns.without_progress(messages.found, JOB_STALLED_RETURNS - 1)
         if not offsets:
             return
@@ -216,13 +231,13 @@ class Runs:
                 del self._tasks[next(iter(self._tasks))]
 
     def stalled_tasks(self) -> list[StalledTask]:
-        """The tasks whose jobs keep coming back without progress, by name."""
+        """The tasks whose jobs keep coming back without progress, sorted by name."""
         by_task = defaultdict[str, dict[JobId, int]](dict)
         for id, task in list(self._tasks.items()):
             count = self._state.partitions[id.partition].returns.of(id.offset).no_progress
             if count >= JOB_STALLED_RETURNS:
                 by_task[task][id] = count
-            elif not count:
+            elif not count:  # the job has advanced or ended
                 del self._tasks[id]
 
         stalled = []

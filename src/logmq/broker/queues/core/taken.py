@@ -10,14 +10,18 @@ from logmq.wire.jobs import Taken, TakeRequest, records_of
 
 
 def build_taken(queue: Queue, lock: Lock, messages: Selection, request: TakeRequest, *, is_plain: bool) -> Taken:
-    """Count the jobs of a lock as taken, and build the `Taken` that carries their messages to the worker."""
+    """Count the jobs of a lock as taken, and build the `Taken` that carries their messages to the worker.
+
+    `is_plain` says that the topic has the plain format. The messages may get headers that the topic does not have: how
+    long a refused job has waited, the keys that a worker has computed, and the places of an override.
+    """
     settings = queue.settings
     offsets = messages.found
     jobs = queue.state.partitions[lock.partition]
     queue.counters.taken += len(offsets)
 
     payloads = messages.payloads() if request.wants_values else None
-    if payloads is not None:
+    if payloads is not None:  # the bare values take the place of the encoded messages
         data = b""
     elif queue.parking.refusals.is_in_use and request.profile.instance:
         data = queue.parking.refusals.with_waits(lock.partition, messages)
@@ -33,6 +37,7 @@ def build_taken(queue: Queue, lock: Lock, messages: Selection, request: TakeRequ
     if jobs.returns.count:
         queue.runs.note_handed_out(lock.partition, messages)
 
+    # Crashes may have used up a job's attempts, unless the queue retries for ever.
     may_be_spent = jobs.setbacks.count and not settings.never_skips
     return Taken(
         topic=queue.state.topic,

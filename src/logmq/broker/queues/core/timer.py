@@ -84,7 +84,7 @@ class Timer:
 
         batches = queue.batches
         may_hold_jobs_back = queue.capacity.rate is not None or batches.filling.since_s or batches.failures.is_pacing
-        if may_hold_jobs_back:
+        if may_hold_jobs_back:  # a rate or a batch's wait may have ended, which changes no state
             queue.wake()
 
     def move_due_jobs(self) -> None:
@@ -99,7 +99,7 @@ class Timer:
         for index in list(queue.state.partitions):
             budget = self._move_in_partition(index, now_ms, budget)
 
-        self.is_behind = budget <= 0 and queue.closed is None
+        self.is_behind = budget <= 0 and queue.closed is None  # the budget is used up, so more may be due
         if self.is_behind:
             asyncio.get_running_loop().call_soon(self.move_due_jobs)
         else:

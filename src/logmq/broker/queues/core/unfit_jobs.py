@@ -7,12 +7,15 @@ from logmq.wire.jobs import TakeRequest
 
 
 def park(queue: Queue, index: int, unfit: JobsByKey) -> bool:
-    """Park those of these jobs that are ready. Returns whether any has given up its place behind its key."""
+    """Park those of these jobs that are ready. Returns whether any has given up its place in a limit."""
     return queue.parking.park(index, unfit, queue.workers.connected())
 
 
 def park_locked(queue: Queue, lock: Lock, unfit: JobsByKey) -> bool:
-    """Undo a lock from `lock_jobs`, and park those of its jobs that its worker cannot run. Returns as `park`."""
+    """Give back all jobs of a new lock, and park those that its worker cannot run.
+
+    Returns whether any parked job has given up its place in a limit.
+    """
     queue.capacity.refund_starts(len(lock.attempts))
     queue.gate.rates.refund(queue.state.partitions[lock.partition], lock.attempts)
     queue.outcomes.give_back(lock, list(lock.attempts))
@@ -20,7 +23,7 @@ def park_locked(queue: Queue, lock: Lock, unfit: JobsByKey) -> bool:
 
 
 def unpark_for(queue: Queue, request: TakeRequest, count: int) -> None:
-    """Make those parked jobs ready that may be among the next `count` of a worker."""
+    """Unpark the jobs that a worker can run, up to `count` for each parking key, so that its take can choose them."""
     count = min(count, queue.capacity.of_queue())
     if count <= 0:
         return

@@ -6,13 +6,16 @@ from logmq.broker.queues.state.values import Range
 
 
 def set_aside(queue: Queue, index: int, offsets: list[int]) -> None:
-    """Stop handing out these ready jobs. They do not hold up their keys."""
+    """Stop handing out these ready or blocked jobs. They leave their chains, so later jobs of their keys go on."""
     queue.state.partitions[index].set_aside(offsets)
     queue.chains.leave(index, offsets)
 
 
 def set_some_aside(queue: Queue, index: int, span: Range) -> bool:
-    """Set the first ready jobs of a range aside, unless dead letters stand in. Returns whether there were any."""
+    """Set aside the ready and the blocked jobs in a range, up to `JOBS_PER_STEP` of each.
+
+    A revived job is skipped, since its dead letter can stand in for its message. Returns whether any job was set aside.
+    """
     jobs = queue.state.partitions[index]
     ready = jobs.ready.offsets_in(span.start, span.end, JOBS_PER_STEP)
     blocked = jobs.blocked.offsets_in(span.start, span.end, JOBS_PER_STEP)

@@ -54,11 +54,11 @@ class Workers:
         return [demand.request.profile for demand in chain(self.registered, self.waiting)]
 
     def by_name(self) -> dict[str, WorkerProfile]:
-        """The workers that serve the queue. Those without a stream count while they wait or hold jobs."""
+        """The profiles of the workers, by name. A worker without a stream counts while it waits or holds jobs."""
         found = {}
         for lock in self._queue.state.locks():
             names = lock.by_worker() if lock.workers else [lock.worker]
-            found.update(dict.fromkeys(names, WorkerProfile(lock.release)))
+            found.update(dict.fromkeys(names, WorkerProfile(lock.release)))  # a lock knows only the release
         for demand in (*self.waiting_now(), *self.registered):
             found[demand.request.worker] = demand.request.profile
         return found
@@ -134,7 +134,11 @@ class Workers:
             self._queue.timer.run_within(max(TIMER_MIN_S, wait_s))
 
     def _wake_for(self, job_count: int, *, needs_keys: bool) -> None:
-        """Wake the first workers that can use the jobs, until their credit covers `job_count` jobs."""
+        """Wake the first workers that can use the jobs, until their credit covers `job_count` jobs.
+
+        A worker whose batch has to wait is skipped, and the timer is set for it. With `needs_keys`, a worker is woken
+        even if its partitions have no job, so that its take reads the keys.
+        """
         queue = self._queue
         woken = []
         for demand in self.waiting:

@@ -1,5 +1,7 @@
 """Jobs that wait for other jobs.
 
+A *source* is one partition of one queue. A `key` is the hash of an exclusive key, or of a limit with a job's key.
+
 gate.py              listens to the queues of a group
 rounds.py            runs the steps in the background
 gated_jobs.py        tells the tools what the jobs wait for

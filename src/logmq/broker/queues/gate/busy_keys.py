@@ -40,12 +40,16 @@ async def busiest_keys(keys_and_places: KeysAndPlaces, rates: KeyRates, queue: Q
 
 def _holder_count(keys_and_places: KeysAndPlaces, rates: KeyRates, key: int) -> int:
     """How many jobs hold a key or one of its places, without those that its rate holds back."""
+    # The key is either that of a limit or an exclusive key.
     count = keys_and_places.limits.holders.count(key) or keys_and_places.exclusion.holders.count(key)
     return max(0, count - rates.paced_count(key))
 
 
 async def _busy_keys(keys_and_places: KeysAndPlaces, queue: Queue) -> AsyncIterator[BusyKey]:
-    """Yield each key for which jobs of a queue wait. If its rate holds any job back, the others wait for that too."""
+    """Yield each key for which jobs of a queue wait.
+
+    If some jobs of a key are paced, the jobs in its line are added to those, and all count as waiting for the rate.
+    """
     paced = await _paced_keys(queue)
     lines_by_reason: dict[KeyWait, Lines] = {
         "key": keys_and_places.exclusion.lines,

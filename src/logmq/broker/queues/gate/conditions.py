@@ -6,6 +6,8 @@
 
 Between the first two steps, the root of a tree waits for room (roots.py).
 
+To *examine* a job is to read its conditions and start it on this way. A *verdict* says how a parent has ended.
+
 The two changes store the decisions. A job that has been cleared needs neither its message nor the records of its
 parents again, also after a restart.
 
@@ -52,7 +54,7 @@ _DESCRIBED_COUNT_MAX = 20_000
 
 
 class GateSteps:
-    """What the gate has in memory. It is thrown away as a whole when jobs disappear without being named."""
+    """What the gate has in memory. After a purge, a seek or the closing of a queue, it is rebuilt as a whole."""
 
     def __init__(
         self,
@@ -84,9 +86,11 @@ class GateSteps:
         """Jobs that release 0.14 has cleared, and whose limits' names are only in their messages."""
         self._unexamined = deque[tuple[Source, list[int]]]()
         self._described: dict[tuple[Source, int], Job] = {}
+        """The unexamined jobs whose conditions the intake has decoded, by source and offset."""
         self._described_keys = defaultdict[Source, dict[int, JobKeys]](dict)
         """The unexamined jobs that have only exclusive keys and limits, by offset. They need no `Job`."""
         self._unreadable: list[tuple[Source, list[int]]] = []
+        """The jobs whose messages could not be read. They are examined again at `_recheck_ms`."""
         self._recheck_ms = NEVER
 
     def close(self) -> None:
@@ -116,12 +120,14 @@ class GateSteps:
         self._unexamined += _in_steps(source, offsets)
 
     def _examine_again(self, job: Job) -> None:
+        """Have the message of a job read again, for the parents that the job does not watch yet."""
         self.examine(job.source, [job.offset])
 
     def describe(self, source: Source, messages: list[Message], runs: list[KeyedRun]) -> None:
         """Keep the decoded conditions of new jobs until they are examined, so that their messages need no second read.
 
-        About `_DESCRIBED_COUNT_MAX` jobs of runs are kept at most, and as many of single messages.
+        A *run* has consecutive jobs that need only exclusive keys and limits here. About `_DESCRIBED_COUNT_MAX` jobs
+        of runs are kept at most, and as many of single messages.
         """
         if runs and sum(map(len, self._described_keys.values())) < _DESCRIBED_COUNT_MAX:
             shared_keys_of = cache(keys_of)
@@ -176,7 +182,7 @@ class GateSteps:
 
         await self._examine_steps(self._unknown_holders, len(self._unknown_holders))
         await self._examine_steps(self._unexamined, _STEPS_PER_ROUND)
-        self._clear([], {})  # the roots for which there is room now
+        self._clear([], {})  # with no new jobs, this only clears the roots for which there is room now
         await self._name_limits()
         await self.keys_and_places.start_due()
         self._on_step()
@@ -213,14 +219,15 @@ class GateSteps:
         self.uniqueness.add(source, jobs.unique_keys.between(start, end))
         self.keys_and_places.add(source, cleared.offsets.tolist())
 
-        if jobs.limit_names.count < jobs.limit_keys.count:
+        if jobs.limit_names.count < jobs.limit_keys.count:  # release 0.14 did not store the names
             unnamed = set(jobs.limit_keys.offsets_in(start, end)) - set(jobs.limit_names.offsets_in(start, end))
             self._unnamed += _in_steps(source, sorted(unnamed))
 
-        if len(cleared.offsets) >= len(offsets):
+        if len(cleared.offsets) >= len(offsets):  # all are cleared
             return []
         uncleared = set(offsets).difference(cleared.offsets)
         gated = uncleared.intersection(jobs.gated.offsets_in(start, end))
+        # A job that is neither cleared nor at the gate was let through by an earlier release, and may hold a key.
         self._unknown_holders += _in_steps(source, sorted(uncleared - gated))
         return sorted(gated)
 
@@ -264,16 +271,16 @@ class GateSteps:
         unread = [offset for offset in others if offset not in described]
 
         async for offset, message in self._messages(source, unread):
-            if message is None:  # its file may be put back
+            if message is None:  # its file is missing or damaged, and may be restored
                 self._unreadable.append((source, [offset]))
                 self._recheck_ms = min(self._recheck_ms, self._clock.now_ms() + round(QUEUE_RECHECK_S * 1000))
                 continue
             conditions = _conditions_of(source, message)
-            if conditions is None:
+            if conditions is None:  # the job has failed
                 continue
 
             job = Job.of(source, message, conditions)
-            if not conditions.after:
+            if not conditions.after:  # `after` names the parents
                 without_parents.append(job)
             elif source.jobs.gated.get(offset):
                 self.roots.note_child(job)
@@ -329,6 +336,7 @@ class GateSteps:
             unique = [(job.offset, short_hash(job.call), 0) for job in some if job.call and job in mergeable]
             self._store_cleared(source, {job.offset: job.keys for job in some}, Columns.of(unique))
 
+            # An empty `JobKeys` stands for neither an exclusive key nor a limit.
             children_with_keys = [job.offset for job in some if job.has_parents and job.keys != JobKeys()]
             self._count_as_due_now(source, children_with_keys)
 
@@ -377,6 +385,7 @@ class GateSteps:
         """
         jobs = []
         async for _, message in self._messages(source, offsets):
+            # A job with invalid conditions is left out. The due time 0 matters only for an expiry, which `Job` lacks.
             with suppress(InvalidJobHeader):
                 if message is not None:
                     jobs.append(Job.of(source, message, read_conditions(message.headers, 0)))
@@ -403,7 +412,7 @@ def _conditions_of(source: Source, message: BatchRecord) -> Conditions | None:
     Invalid conditions get this far only if the topic's files were replaced.
     """
     try:
-        return read_conditions(message.headers, 0)
+        return read_conditions(message.headers, 0)  # the due time matters only for an expiry, which the gate ignores
     except InvalidJobHeader as error:
         if source.still_open([message.offset]):
             source.queue.outcomes.end_unstarted(JobEnd(source.partition, [message.offset], "failed", error=str(error)))

@@ -19,6 +19,7 @@ from logmq.runtime.clock import Clock
 from logmq.runtime.turns import Turns
 
 _Job = tuple[Source, int]
+"""A job's source and offset."""
 type _Followers = dict[_Job, list[_Job]]
 """For each child that is the first of its key, the parents that it holds up."""
 
@@ -41,7 +42,7 @@ class Deadlocks:
         self._turns = Turns(_STEPS_PER_TURN)
         self._next_search_s = 0.0
         self._aside: dict[_Job, list[int]] = {}
-        """The offsets of the children that return to their chain once a job has moved on: itself, or the needed one."""
+        """By job, the children that return to their chains when that job ends or has passed its parents, as offsets."""
         self._moved_on: set[_Job] | None = None
         """During a search, the jobs that have moved on since it began."""
 
@@ -72,6 +73,7 @@ class Deadlocks:
 
     @property
     def _may_have_tree_cycles(self) -> bool:
+        """Whether some children wait for trees, and some children are members of trees."""
         return bool(self._dependencies.tree_children and self._dependencies.member_count)
 
     def _ordered_sources(self) -> list[Source]:
@@ -81,7 +83,7 @@ class Deadlocks:
     async def resolve(self) -> bool:
         """Find the children that hold up a job which they need, and let those children step aside.
 
-        Returns whether any child has stepped aside.
+        This first fails the members that wait for their own tree. Returns whether any child has stepped aside.
         """
         began_s = self._clock.monotonic()
         moved_on = set[_Job]()
@@ -122,8 +124,9 @@ class Deadlocks:
         return followers
 
     def _waiting_for(self, job: _Job, followers: _Followers) -> Iterator[_Job]:
-        """Yield the jobs that wait directly for `job`: the parents behind it in key order, and its children.
+        """Yield the jobs that wait directly for `job`.
 
+        These are the parents and members behind it in key order, its children, and the jobs that run after its tree.
         The jobs may change while the caller iterates.
         """
         yield from followers.get(job, ())
@@ -132,7 +135,7 @@ class Deadlocks:
                 yield child.job.source, child.job.offset
         if tree_children := self._dependencies.tree_children:
             source, offset = job
-            root = source.queue.state.trees.root_of(source.jobs, offset)
+            root = source.queue.state.trees.root_of(source.jobs, offset)  # None unless it is a member of a tree
             yield from [(child.job.source, child.job.offset) for child in tree_children.get(root or "", ())]
 
     async def _count_obstacles(self, jobs: list[_Job], followers: _Followers, counts: Counter[_Job]) -> None:
@@ -142,18 +145,21 @@ class Deadlocks:
         """
         pending = [job for job in jobs if job not in counts]
         counts.update(dict.fromkeys(pending, 0))
-        async for job in self._turns.over(pending):
+        async for job in self._turns.over(pending):  # it grows during the loop
             async for waiting in self._turns.over(self._waiting_for(job, followers)):
                 if waiting not in counts:
                     pending.append(waiting)
                 counts[waiting] += 1
 
     async def _deadlocked(self, followers: _Followers) -> Counter[_Job]:
-        """Return the jobs that are in a cycle or wait for a job in a cycle. A topological sort leaves these over."""
+        """Return the jobs that are in a cycle, or wait for a job in a cycle, as the keys of a counter.
+
+        As in a topological sort, jobs that wait for no other job are removed until none is left to remove.
+        """
         counts = Counter[_Job]()
         await self._count_obstacles(list(followers), followers, counts)
         free = [job for job in followers if not counts[job]]
-        async for job in self._turns.over(free):
+        async for job in self._turns.over(free):  # it grows during the loop
             del counts[job]
             async for waiting in self._turns.over(self._waiting_for(job, followers)):
                 counts[waiting] -= 1
@@ -165,10 +171,11 @@ class Deadlocks:
         """If the first job of a chain waits for a later job of that chain, take the first job out of the chain.
 
         The next jobs of the chain are taken out too, for as long as they also wait for that later job. Returns whether
-        any job was taken out.
+        any job was taken out. `moved_on` has the jobs that have ended or passed their parents during this search.
         """
         source, _ = first
         queue, index = source
+        # Find the last of the jobs behind `first` for which `first` waits, directly or not.
         waiting = Counter[_Job]()
         for needed in sorted(followers.pop(first), reverse=True):
             await self._count_obstacles([needed], followers, waiting)
@@ -188,7 +195,7 @@ class Deadlocks:
 
             queue.chains.leave(index, [offset])
             queue.wake()
-            for job in (needed, (source, offset)):
+            for job in (needed, (source, offset)):  # the child returns when either has moved on
                 self._aside.setdefault(job, []).append(offset)
             has_resolved = True
             await self._turns.next()

@@ -1,6 +1,9 @@
 """The first condition: a job waits until its parents have ended, or ends as one of them has.
 
 If a parent is the root of a tree, and the job is no member of that tree, the whole tree takes the parent's place.
+
+A *child* is a job with parents. It *watches* those that have not ended, and gets a *verdict* when one of them ends. A
+parent is *missing* while it is in no queue. At its *deadline*, a child gives up its missing parents.
 """
 
 import asyncio
@@ -30,7 +33,7 @@ from logmq.wire.jobs import JobState
 _PARENTS_PER_TURN = 2_000
 _VERDICTS_PER_TURN = 250
 _DEADLINE_RECHECK_MS = 60_000
-"""A child outlives its deadline if the date is set back before the last lookup."""
+"""After its deadline, a child is checked this often. It may still be waiting, as when the date was set back."""
 
 
 class Child(Struct, eq=False):
@@ -90,7 +93,7 @@ class Dependencies:
         self.member_count = 0
         """How many of the children are members of trees."""
         self.children: dict[Source, dict[int, Child]] = {}
-        """By offset."""
+        """The jobs that wait for parents, by source and offset."""
         self.passed: list[Child] = []
         """For the caller to `release`: those whose parents have all ended."""
         self._queues = queues
@@ -117,7 +120,7 @@ class Dependencies:
         child = Child(job, even_if_failed, since_ms=self._clock.now_ms(), parent_count=len(set(uuids)))
         known = self.children.get(job.source, {}).get(job.offset)
         if known is not None:
-            if known.parents or not known.unwatched_count:
+            if known.parents or not known.unwatched_count:  # it is still watching, or has no parents left to watch
                 return
             child.since_ms = known.since_ms
             child.failed_parents = known.failed_parents
@@ -129,8 +132,8 @@ class Dependencies:
 
         watchable_count = max(1, JOB_PARENTS_WATCHED_MAX - self._watched_count)
         if len(uuids) > watchable_count:
-            child.unwatched_count = len(uuids) - 1
-            with suppress(LogMQError):  # the lookup of the watched parent reports it
+            child.unwatched_count = len(uuids) - 1  # watch the last parent if the search fails
+            with suppress(LogMQError):  # the lookup of the watched parent reports the error
                 child.unwatched_count = await self._last_obstacle(child, uuids)
             uuids = [uuids[child.unwatched_count]]
         await self._watch(child, uuids)
@@ -160,17 +163,20 @@ class Dependencies:
         deadlines.update(Columns([child.job.offset], [deadline_ms], [0]))
 
     def _means_tree(self, child: Child, uuid: str) -> bool:
-        """Whether a parent of a child stands for a tree, as far as is known yet."""
+        """Whether a parent is known to be the root of a tree other than the child's own, and so stands for it."""
         return uuid != child.job.tree and self._trees.ledger.has_root(uuid)
 
     def _watch_tree(self, child: Child, root: str) -> None:
-        """Let a child wait for a check that shows a tree to have ended. An earlier check may lack a late member."""
+        """Let a child wait for the end of a tree, and have the tree checked.
+
+        Even a tree that seems to have ended is checked again, since a late member may have opened it since.
+        """
         self.tree_children.setdefault(root, {})[child] = None
         self.roots.note_awaited(root, child.job)
         self._trees.endings.confirm(root)
 
     def _waiting_for(self, root: str) -> list[Job]:
-        """The jobs that run after a root. Those that have come before it watch its own job for now."""
+        """The jobs that run after a root. Those that arrived before it was known still watch it as a single job."""
         return [child.job for child in (*self.tree_children.get(root, ()), *self.watch.children_of(root))]
 
     def note_trees_ended(self, roots: list[str]) -> None:
@@ -202,6 +208,7 @@ class Dependencies:
                 self._deadlines[source].remove([offset])
 
     def _unwatch_tree(self, child: Child, root: str) -> None:
+        """Stop a child from waiting for a tree."""
         self.tree_children[root].pop(child, None)
         if not self.tree_children[root]:
             del self.tree_children[root]
@@ -220,7 +227,7 @@ class Dependencies:
         if not (has_same_trees and child.are_failures_current()):
             child.failed_parents = {}
             child.ended_trees = {}
-            child.unwatched_count = JOB_PARENTS_MAX
+            child.unwatched_count = JOB_PARENTS_MAX  # so that `add` starts again with all its parents
             self._examine(child.job)
             return False
 
@@ -264,7 +271,7 @@ class Dependencies:
         return min(self.watch.due_ms(), *[deadlines.wake_ms() for deadlines in self._deadlines.values()], NEVER)
 
     async def check_deadlines(self) -> None:
-        """For the children that have waited long enough, have the missing parents looked up a last time."""
+        """For each child whose deadline has passed, look for cycles, and have its missing parents looked up again."""
         for source, deadlines in list(self._deadlines.items()):
             while deadlines.wake_ms() <= (now_ms := self._clock.now_ms()):
                 for offset in deadlines.pop_due(now_ms).offsets:
@@ -297,7 +304,7 @@ class Dependencies:
         """
         watch = self.watch
         job = child.job
-        if all(uuid == job.uuid for uuid in watch.uuids_at(job.source, job.offset)):
+        if all(uuid == job.uuid for uuid in watch.uuids_at(job.source, job.offset)):  # no other call was merged into it
             return
 
         descendants = [child]  # grows during the loop
@@ -332,12 +339,12 @@ class Dependencies:
         if child.is_removed or uuid not in child.parents:
             return
         if self._means_tree(child, uuid):
-            if not verdict.is_of_tree or self._trees.endings.ended_ms(uuid) is None:
+            if not verdict.is_of_tree or self._trees.endings.ended_ms(uuid) is None:  # the tree may still be open
                 self._watch_tree(child, uuid)
                 return
             verdict = self._verdict_on_tree(child, uuid)
-        elif verdict.is_of_root and uuid != child.job.tree:
-            verdict = verdict_on_tree(uuid, outcome=None)  # the tree has expired
+        elif verdict.is_of_root and uuid != child.job.tree:  # the parent was a root, but its tree is forgotten
+            verdict = verdict_on_tree(uuid, outcome=None)  # which counts as failed
 
         child.parents.remove(uuid)
         self._watched_count -= 1
@@ -358,14 +365,20 @@ class Dependencies:
         return verdict_on_tree(root, ledger.outcome_of(root), may_lack_members=ledger.may_lack_members(root))
 
     def _end(self, child: Child, uuid: str, verdict: Verdict) -> None:
-        """End a child as one of its parents has ended."""
+        """End a child with the outcome of one of its parents.
+
+        If that parent is a tree, a failed child is marked, so that it is retried together with the tree.
+        """
         queue, index = child.job.source
         queue.outcomes.end_unstarted(JobEnd(index, [child.job.offset], verdict.outcome, error=verdict.reason))
         if (ended_ms := child.ended_trees.get(uuid)) is not None:
             self._trees.note_last_step(queue, child.job.id, uuid, ended_ms)
 
     def _pass(self, child: Child, last_uuid: str) -> None:
-        """Let a child go on whose last parent has ended. If trees had ended before that, they are checked again."""
+        """Add a child to `passed`, now that its last parent, `last_uuid`, has ended.
+
+        Trees that ended earlier may have been opened again meanwhile. So the child first waits once more for those.
+        """
         roots = [root for root in child.ended_trees if root != last_uuid and self._means_tree(child, root)]
         if child.has_confirmed_trees or not roots:
             self.passed.append(child)

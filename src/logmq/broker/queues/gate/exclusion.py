@@ -23,7 +23,7 @@ class Exclusion:
         self.holders = Holders()
         self._sources = sources
         self._freed: dict[int, None] = {}
-        """The keys that `grant` has to look at."""
+        """The keys that may be free while jobs wait for them. `grant` looks at them."""
         self._unlendable = set[int]()
         """The keys that no job in line can borrow, until a job joins that line or any job ends."""
 
@@ -64,7 +64,7 @@ class Exclusion:
         granted = []
         joining: list[Waiter] = []
         for waiter, job in sorted(waiters):
-            follows_new_waiter = bool(joining) and joining[-1].key == waiter.key
+            follows_new_waiter = bool(joining) and joining[-1].key == waiter.key  # not in `lines` yet
             if follows_new_waiter or waiter.key in self.lines.keys or self.holders.count(waiter.key):
                 joining.append(waiter)
                 self._unlendable.discard(waiter.key)
@@ -84,7 +84,7 @@ class Exclusion:
                     break
                 self.lines.remove(key, waiter.source_number, waiter.offset)
                 job = self._sources.job_in_line(waiter)
-                if job is not None:
+                if job is not None:  # otherwise it has left the gate or has a new due time, and is skipped
                     self.holders.add(key, waiter.source_number, waiter.offset)
                     granted.append(job)
         return granted
@@ -107,13 +107,14 @@ class Exclusion:
     def lend_keys(self, is_held_up: Callable[[Source, int], bool]) -> Iterator[DueJob | None]:
         """Give the keys of the jobs that key order holds up to jobs that can use them.
 
-        This yields each job that has borrowed a key, and None after each other small step.
+        This yields each job that has borrowed a key, and None after each other small step, so that the caller can
+        give other clients a turn. `is_held_up` takes the source and the offset of a key's holder.
         """
         for key in [key for key in self.lines.keys if key not in self._unlendable]:
             yield None
             if not self._lenders(key, is_held_up):
                 continue
-            self._unlendable.add(key)
+            self._unlendable.add(key)  # unless a borrower is found below
             for waiter in self.lines.of_key(key):
                 job = self._sources.job_in_line(waiter)
                 if job is None or job.is_follower:
@@ -128,7 +129,10 @@ class Exclusion:
                 break
 
     def _lenders(self, key: int, is_held_up: Callable[[Source, int], bool]) -> list[tuple[Source, int]]:
-        """The holders of a key, if key order holds up all of them. Only stored states can have several."""
+        """The holders of a key if key order holds up all of them, and otherwise none.
+
+        A key has several holders only if it was loaded like that from a stored state.
+        """
         holders = [(self._sources[holder.source_number], holder.offset) for holder in self.holders.of_key(key)]
         return holders if all(is_held_up(*holder) for holder in holders) else []
 

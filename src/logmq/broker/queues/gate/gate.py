@@ -33,7 +33,7 @@ class Gate(QueueGate):
     def __init__(
         self, group: str, queues: Callable[[], list[ServedQueue]], trees: Trees, context: QueueContext
     ) -> None:
-        """`queues` returns those of the group, or none until all of them have been loaded."""
+        """`queues` returns the group's queues, or an empty list until all of them have been loaded."""
         self.numbers = LimitNumbers()
         self.rates = KeyRates(self.numbers, context.clock)
         self._all_queues = queues
@@ -88,7 +88,7 @@ class Gate(QueueGate):
         self._rounds.stop()
         self._unblocking.stop()
         self._is_in_use = False
-        if "_steps" in vars(self):
+        if "_steps" in vars(self):  # whether the cached property has created them
             self._steps.close()
             del self._steps
 
@@ -122,7 +122,7 @@ class Gate(QueueGate):
         source = Source(queue, change.partition)
         if change.failed:
             self._steps.remove(source, list(change.failed), "failed")
-        elif not (change.ready or change.delayed):
+        elif not (change.ready or change.delayed):  # none of the messages has become a job
             self._steps.dependencies.watch.note_skipped(source)
         self._start_if_due()
 
@@ -146,7 +146,10 @@ class Gate(QueueGate):
         self._steps.describe(Source(queue, index), messages, runs)
 
     def _note_requeued(self, queue: Queue, change: Requeued) -> None:
-        """Examine jobs that have been put back at the gate."""
+        """Examine jobs that have been put back at the gate.
+
+        Failed jobs that are being retried wait for the end of a `gathering`, since their parents may be retried too.
+        """
         if not change.is_gated:
             return
         source = Source(queue, change.partition)
@@ -217,7 +220,7 @@ class Gate(QueueGate):
 
     def _start_if_due(self) -> None:
         """Start the background work if the watch for parents has something to do at once."""
-        if not self._steps.dependencies.watch.due_ms():
+        if not self._steps.dependencies.watch.due_ms():  # 0 means at once
             self._rounds.start()
 
     # -- limits --------------------------------------------------------------------------------------------------------
@@ -242,19 +245,23 @@ class Gate(QueueGate):
             self.review_limits()
 
     def review_limits(self) -> None:
-        """Look at all lines for places again, since numbers have changed, or a queue is served again or no longer."""
+        """Look at all lines for places again, since an override has changed, or whether a queue is served."""
         if self._is_in_use:
             self._steps.keys_and_places.review_limits()
             self._rounds.start()
 
     async def tidy(self, queue: Queue) -> None:
-        """Keep a queue's jobs that cannot start from holding up other jobs. Call it every second or so."""
+        """Keep a queue's jobs that cannot start from holding up other jobs. Call it every second or so.
+
+        This searches for deadlocks, takes places from the queue if it has no worker or is paused, and lends the keys
+        and places of its stuck jobs.
+        """
         if not self._is_in_use:
             return
         self._unblocking.look_for_deadlocks()
         partitions = queue.state.partitions.values()
         if not queue.is_served and any(jobs.limit_keys.count and jobs.ready.count for jobs in partitions):
-            self._steps.keys_and_places.review_served_queues()  # a job that has snoozed with its place may be ready
+            self._steps.keys_and_places.review_served_queues()  # a snoozed job keeps its place, and may be ready now
             self._rounds.start()
         await self._unblocking.reclaim(queue)
 
@@ -285,7 +292,7 @@ class Gate(QueueGate):
         watch = self._steps.dependencies.watch
         if watch.missing:
             read_count = sum([jobs.cursor for jobs in self._partitions()])
-            if read_count != self._read_count:
+            if read_count != self._read_count:  # a missing parent may be among the new messages
                 self._read_count = read_count
                 watch.refresh_missing()
                 self._rounds.start()

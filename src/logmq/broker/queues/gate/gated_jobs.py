@@ -76,13 +76,13 @@ class GatedJobs(GatedJobsView):
             return ""
         holder_source, holder_offset = holder
         jobs = await steps.read_jobs(holder_source, [holder_offset])
-        for job in jobs:
+        for job in jobs:  # none if the message cannot be read
             if job.uuid:
                 return _same_key(job.uuid)
         return ""
 
     def _holder_before(self, source: Source, offset: int) -> tuple[Source, int] | None:
-        """The job that holds the exclusive key for which a job waits; None also if that job is not due yet."""
+        """The holder of the exclusive key for which a job waits; None if there is none, or the job is not due yet."""
         if source.due_ms(offset) > self._clock.now_ms():
             return None
         return self._steps().keys_and_places.exclusion.holder_before(source, offset)
@@ -128,7 +128,7 @@ class GatedJobs(GatedJobsView):
         return JobList() if delayed is None else delayed
 
     def oldest_key_wait_ms(self, queue: Queue) -> int | None:
-        """Since when the oldest job of a queue has waited for a place or for the rate of its key, if any job does."""
+        """Since when the oldest job of a queue has waited for a key, a place or a rate; None if no job does."""
         if not _has_cleared_jobs(queue):
             return None
         keys_and_places = self._steps().keys_and_places
@@ -144,7 +144,7 @@ class GatedJobs(GatedJobsView):
 
 
 def _has_cleared_jobs(queue: Queue) -> bool:
-    """Whether any job of a queue has reached the last step. If not, the queue's reports need not create the steps."""
+    """Whether a queue has any cleared job. If not, its reports can avoid creating the gate's `GateSteps`."""
     return any(jobs.cleared.count for jobs in queue.state.partitions.values())
 
 

@@ -53,12 +53,15 @@ class Source(NamedTuple):
         return any(jobs.get(offset) for jobs in (self.jobs.early_retries, *self.jobs.revived.values()))
 
     def can_start(self, offset: int, now_ms: int) -> bool:
-        """Whether a job waits to start from the beginning, and is not certain to expire before that."""
+        """Whether a job has yet to start from the beginning, and will not expire before it is due.
+
+        Unique jobs can be merged while this holds for both.
+        """
         if self.jobs.may_resume(offset):
             return False
         deadline_ms = self.deadline_ms(offset)
         entry = self.jobs.gated.get(offset)
-        if entry is None:
+        if entry is None:  # it is not at the gate
             return deadline_ms > now_ms and self.jobs.is_unstarted(offset)
         _, due_ms, attempts = entry
         return deadline_ms > max(now_ms, due_ms) and not attempts
@@ -71,7 +74,7 @@ class Source(NamedTuple):
         return [offset for offset in conditional if offset not in cleared and offset not in jobs.failed]
 
     def is_ready(self, offset: int) -> bool:
-        """Whether a job has passed the gate, and waits neither for a time nor at a worker."""
+        """Whether a job has passed the gate and waits for a worker. It may be blocked, paced, set aside or parked."""
         jobs = self.jobs
         return any(one.get(offset) for one in jobs.due if one not in jobs.parked_at_gate)
 
@@ -83,7 +86,7 @@ class Source(NamedTuple):
         return self.queue.workers.is_parked_for_nobody(JobId(self.partition, offset))
 
     def send_back(self, offset: int, due_ms: int) -> DueJob:
-        """Store that a waiting job is at the gate with this due time."""
+        """Move a job that is not running back to the gate, with this due time, and return it as a `DueJob`."""
         queue, index = self
         job = DueJob(self, offset, due_ms, self.jobs.failed_attempts(offset))
         packed = Columns.of([(offset, due_ms, job.attempts)]).pack()
@@ -123,7 +126,10 @@ class Sources:
         return (source for source in self._by_number.values() if source.queue is queue)
 
     def job_in_line(self, waiter: Waiter) -> DueJob | None:
-        """The job that a line has; None if it has been put off, which the gate has yet to hear of."""
+        """The job for an entry of a line; None if the entry is outdated.
+
+        That is so if the job has left the gate or has got a new due time, and the lines have yet to hear of it.
+        """
         source = self._by_number[waiter.source_number]
         gated = source.jobs.gated.get(waiter.offset)
         if gated is None:
@@ -147,7 +153,7 @@ class Job(Struct, eq=False):
     """The root of the tree of which it is a member."""
     is_tick: bool = False
     latest_due_ms: int | None = None
-    """For a debounced job, the time until which later calls may put it off."""
+    """For a debounced job, the latest due time that later calls may give it."""
     retried_content: bytes | None = None
     """For a unique job that was retried after it had failed for good, a digest of its message without its uuid."""
 
@@ -156,12 +162,13 @@ class Job(Struct, eq=False):
         """Build the gate's description of a job from its message and its decoded conditions."""
         job = cls.of_parts(source, message.offset, message.key, identity_of(message), conditions)
         job.is_tick = is_tick(message.headers)
-        if job.call is not None and source.was_retried(job.offset):
+        if job.call is not None and source.was_retried(job.offset):  # a retried unique job is not debounced
             value = message.value or b""
             uuid = (job.uuid or "").encode()
             job.retried_content = digest(value.replace(uuid, b""))
             job.latest_due_ms = None
-        elif job.latest_due_ms is not None:  # the queue's state has the due time after the latest call
+        elif job.latest_due_ms is not None:
+            # `of_parts` has used the present due time, which later calls may have moved. The message has the first.
             first_due_ms, _, _ = read_job_headers(message.headers, message.timestamp_ms)
             job.latest_due_ms = _latest_due_ms(first_due_ms or 0, conditions)
         return job

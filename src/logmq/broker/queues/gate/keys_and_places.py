@@ -51,6 +51,7 @@ class KeysAndPlaces:
         gated = jobs.gated.get_many(offsets)
         self.delayed.setdefault(source, DueList()).update(gated)
 
+        # The jobs that are not at the gate already hold their keys and places.
         passed = []
         if len(gated.offsets) < len(offsets):
             at_gate = {*gated.offsets, *_parked_at_gate(source, offsets)}
@@ -86,7 +87,7 @@ class KeysAndPlaces:
         self._unreviewed = self.limits.keys_in_demand()
 
     def review_served_queues(self) -> None:
-        """Have `start_due` look whether the jobs of served queues can take places from those of other queues."""
+        """Have `start_due` check whether jobs can take places from queues that are paused or have no worker."""
         self._unreviewed = self._unreviewed or self.limits.keys_of_served_queues()
 
     def note_reordered(self) -> None:
@@ -140,7 +141,10 @@ class KeysAndPlaces:
         return sorted(due)
 
     def _line_up(self, due: list[tuple[int, int, int]]) -> None:
-        """Let due jobs ask for their exclusive keys, or for their places if they need no key or have it."""
+        """Let due jobs ask for their exclusive keys, or for their places if they need no key or have it.
+
+        `due` is a part of the result of `_pop_due`.
+        """
         by_source = defaultdict[int, dict[int, int]](dict)
         for due_ms, number, offset in due:
             by_source[number][offset] = due_ms
@@ -159,9 +163,10 @@ class KeysAndPlaces:
         self.pass_on(with_keys=[*onward, *granted])
 
     def _arrivals(self, source: Source, times_ms: dict[int, int]) -> Iterator[tuple[DueJob, int | None]]:
-        """Yield each of some due jobs, with the exclusive key that it lacks. `times_ms` has their due times, by offset.
+        """Yield each of some due jobs with the exclusive key that it has to ask for, or with None if it lacks none.
 
-        Jobs are left out if they have ended, were put off or have got in line since they became due.
+        `times_ms` has their due times, by offset. A job is left out if it has ended, got a new due time or got in line
+        since it became due.
         """
         jobs = source.jobs
         offsets = sorted(times_ms)
@@ -183,7 +188,7 @@ class KeysAndPlaces:
 
         The jobs `with_keys` are ready to ask for places, and those `with_places` have just got them.
         """
-        if self._is_passing:  # a job was sent back to make room, and the outer call goes on
+        if self._is_passing:  # called by a listener, since a job was sent back to make room; the outer call goes on
             return
         self._is_passing = True
         try:
@@ -211,7 +216,7 @@ class KeysAndPlaces:
             self._release(source, jobs)
 
     def _release(self, source: Source, jobs: dict[int, DueJob]) -> None:
-        """Make jobs ready. The time that is stored for them decides their turns (state/level.py)."""
+        """Make jobs ready, with a time that puts them behind the jobs that are ready already (state/level.py)."""
         _, last_turn_ms = source.jobs.turn_times_ms()
         now_ms = max(self._clock.now_ms(), last_turn_ms)  # the date may have been set back
         ready = Columns.of([(offset, now_ms, jobs[offset].attempts) for offset in sorted(jobs)])

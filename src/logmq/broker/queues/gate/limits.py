@@ -4,6 +4,8 @@ Among the jobs that wait for a place, a higher priority goes first, then a retry
 The rate is checked later, when a job is handed out (core/key_rates.py). If a limit has only a rate, it counts only the
 jobs that have yet to start, and admits a few of those, so that its keys still take turns.
 
+A queue is *served* if it has a worker and is not paused. A holder is *stuck* if it is ready, but cannot start.
+
 Tasks and queues share the places, so a job that cannot use its place must not keep it from a job that can:
 
 - Each queue has lines of its own. A queue that is paused or has no worker gets only the places that no other wants, and
@@ -46,7 +48,7 @@ class Limits:
         self._sources = sources
         self._numbers = numbers
         self._unstarted = CountedHolders()
-        """The holders that were given no maximum of places, and that wait for a worker."""
+        """The holders that wait for a worker and whose limits have only a rate. Such a limit counts only these."""
         self._unlendable = set[int]()
         """The keys whose places no job in line can borrow, until a job joins the line or any job ends."""
 
@@ -83,7 +85,7 @@ class Limits:
         return list({key: None for lines in self.lines.values() for key in lines.keys})
 
     def keys_of_served_queues(self) -> list[int]:
-        """The keys for which jobs wait that could start at once."""
+        """The keys for which jobs of served queues wait."""
         return list({key: None for queue, lines in self.lines.items() if queue.is_served for key in lines.keys})
 
     def is_in_line(self, source: Source, offset: int) -> bool:
@@ -102,7 +104,7 @@ class Limits:
                 rank = _USUAL_RANK
                 if priorities.count or job.attempts:
                     rank = _rank(priorities, job.offset, job.attempts)
-                row = (key, rank, job.due_ms, number, job.offset)
+                row = (key, rank, job.due_ms, number, job.offset)  # the fields of a `Waiter`
                 by_key[key].append((row, job))
 
         granted = []
@@ -110,7 +112,7 @@ class Limits:
         for key, waiters in by_key.items():
             # Once any job is in the line of a key, all later jobs get in line behind it.
             is_free = not any(key in lines.keys for lines in self._lines_in_use.values())
-            waiters.sort(key=itemgetter(0))
+            waiters.sort(key=itemgetter(0))  # by their rows, which is the order of the line
             for waiter, job in waiters:
                 is_free = is_free and self._excess(key, job) <= 0
                 if is_free:
@@ -146,7 +148,10 @@ class Limits:
                 yield job
 
     def _next_job(self, key: int) -> DueJob | None:
-        """The first job in line for a key. Queues that are served go first, and jobs that were put off are dropped."""
+        """The first job in line for a key, in any queue; None if no job waits.
+
+        Served queues go first. Entries of jobs that have left the gate or got a new due time are dropped.
+        """
         while True:
             firsts = []
             for queue, lines in list(self._lines_in_use.items()):
@@ -165,12 +170,15 @@ class Limits:
             self.lines[source.queue].remove(key, first.source_number, first.offset)
 
     def _excess(self, key: int, job: DueJob) -> int:
-        """How many holders of a key have to leave before a job gets a place. Each job has its own numbers."""
+        """How many holders of a key have to leave before a job gets a place; 0 or less if a place is free.
+
+        The number of places is that of the job which asks, and may differ between the jobs of a key.
+        """
         jobs = job.source.jobs
         if places := self._numbers.places_of(jobs, job.offset):
             return self.holders.count(key) + 1 - places
 
-        # The limit has only a rate.
+        # The limit has only a rate. It admits a few jobs that wait for a worker, and more if the rate is high.
         burst_count = ceil(BURST_S / self._numbers.interval_s(jobs, job.offset))
         ready_max = min(_READY_MAX, _READY_MIN + burst_count - 1)
         return self._unstarted.count(key) + 1 - ready_max
@@ -189,11 +197,14 @@ class Limits:
     # -- taking places back --------------------------------------------------------------------------------------------
 
     def _rivals(self, job: DueJob) -> Holders:
-        """The holders that count against a job."""
+        """The holders that count against a job's limit: all, or for a limit with only a rate those yet to start."""
         return self.holders if self._numbers.places_of(job.source.jobs, job.offset) else self._unstarted
 
     def _take_from_unserved(self, key: int, job: DueJob, count: int) -> bool:
-        """Free so many places for a job, if ready jobs of unserved queues hold them. Returns whether that was done."""
+        """Free `count` places for a job, by sending ready jobs of unserved queues back to the gate.
+
+        Returns False, and changes nothing, if there are too few of those or the job's own queue is not served.
+        """
         if not job.source.queue.is_served:
             return False
 
@@ -222,12 +233,15 @@ class Limits:
         for key in self.keys_of_served_queues():
             yield None
             if key not in self._unlendable and any(map(self._is_stuck, self.holders.of_key(key))):
-                self._unlendable.add(key)
+                self._unlendable.add(key)  # unless `_find_borrowers` finds a job that could use a place
                 for lines in list(self.lines.values()):
                     yield from self._find_borrowers(key, lines)
 
     def _find_borrowers(self, key: int, lines: Lines) -> Iterator[DueJob | None]:
-        """Walk a line once, and give the places of stuck jobs to the first jobs that key order does not hold up."""
+        """Walk a line once, and give the places of stuck jobs to the first jobs that key order does not hold up.
+
+        This yields each job that has got a place, and None for each job that it skips.
+        """
         for waiter in lines.of_key(key):
             job = self._sources.job_in_line(waiter)
             if job is None or job.is_follower:
@@ -245,6 +259,7 @@ class Limits:
             yield job
 
     def _is_stuck(self, holder: Holder) -> bool:
+        """Whether a holder cannot start: key order blocks it, its message is unreadable, or no worker can run it."""
         return self._sources[holder.source_number].is_stuck(holder.offset)
 
     def _send_back(self, holder: Holder) -> None:
@@ -262,7 +277,10 @@ class Limits:
 
 
 def _rank(priorities: Priorities, offset: int, attempts: int) -> int:
-    """A job's rank in a line: each priority has one for its retries, and the next for its other jobs."""
+    """A job's rank in a line, where the lowest goes first.
+
+    Each priority has two ranks: the lower for its retries, and the higher for its jobs without used `attempts`.
+    """
     priority = priorities.priority_of(offset) if priorities.count else 0
     rank = _USUAL_RANK - 2 * priority
     return rank - 1 if attempts else rank

@@ -63,7 +63,7 @@ class Lines:
         return self._jobs[source_number].get_many(offsets).offsets.tolist()
 
     def first(self, key: int) -> Waiter | None:
-        """The job that is next for a key."""
+        """The job that is next for a key. If the line is empty, this removes the key from `keys` and returns None."""
         if key not in self.keys:
             return None
         if (row := self._rows.first_from((key,))) is None:
@@ -108,7 +108,7 @@ class Holders:
 
     def count(self, key: int) -> int:
         """How many jobs hold a key."""
-        return self._rows.count_before((key, NEVER))
+        return self._rows.count_before((key, NEVER))  # all its rows, since no source has so high a number
 
     def of_key(self, key: int) -> Iterator[Holder]:
         """Yield the holders of a key. They may change between two jobs."""
@@ -120,7 +120,7 @@ class Holders:
         while (row := self._rows.first_from((key, number))) is not None:
             _, number, _ = row
             yield number
-            number += 1
+            number += 1  # skip the other holders in this source
 
     def of_source(self, key: int, source_number: int) -> Iterator[Holder]:
         """Yield the holders of a key that are in one source."""
@@ -129,7 +129,7 @@ class Holders:
 
 
 class CountedHolders(Holders):
-    """For keys that have many holders, whose number is needed for each job. The counts take more memory."""
+    """Holders whose `count` is quick even for a key with many holders, at the cost of more memory."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -7,6 +7,7 @@ A parent is looked up once, when its first child arrives. What happens next depe
     it is in no queue  it is looked up again when a record with its uuid is stored, or a child is about to give it up
     damage may hide it it is looked up again now and then, and never given up
 
+A parent that is in no queue is *missing*. After `JOB_PARENT_WAIT_MS`, a child *gives it up*, and takes it for failed.
 A missing parent may be the root of a tree, which is given up only after a check has shown that no outbox has it.
 """
 
@@ -61,10 +62,11 @@ class ParentWatch[C: Hashable]:
         self._in_outboxes: dict[str, OutboxCheck] = {}
         """For the missing parents that a child is about to give up, the question whether an outbox has them."""
         self._children: dict[str, dict[C, int]] = {}
-        """Each with the time at which it gives up a missing parent."""
+        """By the uuid of each parent, its children, each with the time at which it gives up a missing parent."""
         self._unfinished: dict[Source, dict[int, dict[str, str | None]]] = {}
         """By offset, the uuids and tasks of the parents that were found. Duplicates share the offset of one job."""
         self._unchecked = deque[str]()
+        """The uuids of the parents that have to be looked up."""
         self._damage_due_ms = NEVER
 
     def add(self, child: C, uuids: Iterable[str], since_ms: int) -> int:
@@ -132,7 +134,7 @@ class ParentWatch[C: Hashable]:
         jobs = source.jobs
         read = filter(jobs.has_read, self._unfinished.get(source, ()))
         skipped = [offset for offset in read if jobs.state_of(offset) is None]
-        self.note_ended(source, skipped, outcome="")
+        self.note_ended(source, skipped, outcome="")  # an empty outcome yields no verdict
 
     def note_recorded(self, uuids: Iterable[str]) -> None:
         """Note that records of these jobs have been stored, so that missing parents among them are looked up again."""
@@ -192,6 +194,7 @@ class ParentWatch[C: Hashable]:
         step = list(islice(self._unchecked, STEP_COUNT))
         wanted = [uuid for uuid in dict.fromkeys(step) if uuid in self._children]
         began_ms = self._clock.now_ms()
+        # Only a check that ended before this lookup counts, or the parent could be between its outbox and its queue.
         in_no_outbox = {uuid for uuid in wanted if (check := self._in_outboxes.get(uuid)) and check.obstacle is None}
         parents = await find_parents(queues, wanted)
         for _ in step:
@@ -200,7 +203,7 @@ class ParentWatch[C: Hashable]:
         for uuid in filter(self._children.__contains__, wanted):
             self.missing.pop(uuid, None)
             self.damage.pop(uuid, None)
-            if parents.is_in_doubt(uuid):
+            if parents.is_in_doubt(uuid):  # its message or record may be in a damaged range
                 self.damage[uuid] = str(parents.damage[0])
             elif uuid in parents.found:
                 self._note_found(uuid, parents.found[uuid])
@@ -226,7 +229,8 @@ class ParentWatch[C: Hashable]:
     def _note_missing(self, uuid: str, began_ms: int, *, is_in_no_outbox: bool) -> None:
         """Note that a parent is in no queue. Children whose deadlines passed before the lookup began give it up.
 
-        `is_in_no_outbox` says that a check before the lookup has shown no root with this uuid in any outbox.
+        They do so only with `is_in_no_outbox`, which says that a check before the lookup has shown no root with this
+        uuid in any outbox. Otherwise such a check is started, and another lookup follows it.
         """
         self.missing[uuid] = None
         overdue = [child for child, deadline_ms in self._children[uuid].items() if deadline_ms <= began_ms]

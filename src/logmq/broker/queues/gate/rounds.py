@@ -1,4 +1,7 @@
-"""Runs the steps of a gate in the background, one round after another, for as long as any of them has work."""
+"""Runs the steps of a gate in the background, one round after another, for as long as any of them has work.
+
+A *round* is one call of `GateSteps.advance`.
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -89,6 +92,7 @@ class Rounds:
         self._set_timer(steps.due_ms())
 
     def _end_round(self) -> None:
+        """Count a round that has succeeded, clear the problems that `_pause` has reported, and wake those who wait."""
         self._round_count += 1
         self._on_round()
         while self._troubled:
@@ -96,6 +100,7 @@ class Rounds:
         self.announce_step()
 
     def _set_timer(self, due_ms: int) -> None:
+        """Start the work again at the date `due_ms`, or within `_TIMER_MAX_S`. With NEVER, only cancel the timer."""
         if self._timer is not None:
             self._timer.cancel()
         if due_ms != NEVER:
@@ -118,13 +123,16 @@ class Rounds:
     # -- waiting for it ------------------------------------------------------------------------------------------------
 
     async def settle(self, until: Callable[[], object]) -> None:
-        """Wait until the steps have acted on all news or `until()` is true, for `QUEUE_CATCH_UP_S` at most."""
+        """Wait until the steps have acted on all news or `until()` is true, for `QUEUE_CATCH_UP_S` at most.
+
+        If jobs wait for trees that may just have ended, those trees are checked too.
+        """
         if self._steps().due_ms() <= self._clock.now_ms():
             self.start()
         if not (self._work.is_running or self._unchecked_trees()):
             return
 
-        with suppress(TimeoutError, LogMQError):
+        with suppress(TimeoutError, LogMQError):  # the caller then goes on with the jobs as they are
             async with asyncio.timeout(QUEUE_CATCH_UP_S):
                 await self._wait_for_round(until)
                 for _ in range(_TREE_CHECKS_MAX):

@@ -1,7 +1,7 @@
 """Keeps jobs that cannot start from holding up those that can.
 
-Key order may block a job behind another job that needs the first one's exclusive key or place, or that is its child.
-Neither job would ever start. So keys and places are lent to other jobs, and deadlocks.py reorders children.
+Key order may block job B behind job A, while A waits for B's exclusive key or place, or for B as its parent.
+Neither job would ever start. So B *lends* its key or place to another job, or deadlocks.py lets B go first.
 """
 
 import asyncio
@@ -50,7 +50,7 @@ class Unblocking:
             self._resolving.start()
 
     async def _resolve(self) -> None:
-        """Search for children that hold up their own parents, and note it if that has changed the lines for keys."""
+        """Search for children that hold up their own parents. If any steps aside, more jobs may borrow keys."""
         steps = self._steps()
         if await steps.deadlocks.resolve():
             steps.keys_and_places.note_reordered()

@@ -9,7 +9,10 @@ Debouncing is a merge that also gives the first job the due time of the later ca
 first job's message, and the new due time is in the queue's state, so both survive a restart.
 
 If workers compute the keys, the first call of a backlog may start before the gate has seen the others. Those are still
-merged into it, since it has started after they were stored. That is not stored: after a restart, one more call runs.
+merged into it, since it has started after they were stored. Such a job is their *forerunner*. That is not stored: after
+a restart, one more call runs.
+
+A merge ends one job as a *duplicate*. The job that stays and does the work is the *original*.
 """
 
 import heapq
@@ -35,7 +38,7 @@ _BUCKET_COUNT = 1 << 13
 _FORERUNNERS_MAX = 10_000
 
 type Scope = tuple[bytes | None, Queue | None]
-"""Which jobs can be merged into one: those with its call, in its own queue or with None in any."""
+"""The jobs that can be merged into an original: those with this call, in this queue, or with None in any queue."""
 
 
 class _Forerunner(NamedTuple):
@@ -47,7 +50,11 @@ class _Forerunner(NamedTuple):
     """By partition, the offset before which those calls are."""
 
     def covers(self, call: Job) -> bool:
-        """Whether a call is among those, and the job has started and was not cancelled."""
+        """Whether a call can be merged into the forerunner.
+
+        The calls must be equal, and the queue must have read `call` before the forerunner could start. The forerunner
+        must have started, and must not be cancelled.
+        """
         if call.call != self.job.call or call.source.queue is not self.queue:
             return False
         jobs = self.job.source.jobs
@@ -72,7 +79,7 @@ class Uniqueness:
         self._clock = clock
         self._sources: dict[int, Source] = {}
         self._buckets = defaultdict[int, bytearray](bytearray)
-        """Packed rows. A dictionary of a million jobs would take five times the memory, and as much longer to fill."""
+        """The *index* of unique jobs, as packed `_ROW`s. A dictionary would take five times the memory and the time."""
         self._forerunners = OrderedDict[int, _Forerunner]()
         """For the latest calls with computed keys, by their short hashes."""
 
@@ -94,7 +101,7 @@ class Uniqueness:
         """Remove the unique jobs among `offsets` from the index. Call this while the queue's state still has them."""
         for offset, key in source.jobs.unique_keys.keys_of(offsets):
             self._discard(key, source, offset)
-            if outcome != "done" and self._forerunners:
+            if outcome != "done" and self._forerunners:  # it has not done the work of any later call
                 self._forerunners.pop(key, None)
 
     def _discard(self, key: int, source: Source, offset: int) -> None:
@@ -135,13 +142,16 @@ class Uniqueness:
     def merge(self, jobs: list[Job], originals: dict[Scope, Job]) -> set[Job]:
         """End the duplicates among `jobs` and `originals`, which is the result of `originals_for`.
 
-        Returns the jobs into which later calls can be merged.
+        If an equal call waits, the new job usually ends as its duplicate. If the new job is due earlier, the waiting
+        call ends instead. If neither merge is allowed, both run. Updates `originals`, and returns the jobs into which
+        later calls can be merged.
         """
         now_ms = self._clock.now_ms()
         may_deadlock = partial(_may_deadlock, cache(self._dependencies.first_child), cache(_first_failed_child))
         for job in jobs:
             if job.call is None or not job.source.can_start(job.offset, now_ms):
                 continue
+            # The gate sees a job with computed keys late, so an equal call may have started since it was stored.
             is_late = job.has_computed_keys and job.retried_content is None
             if is_late and self._join_forerunner(job):
                 continue
@@ -192,7 +202,7 @@ def _scope_of(job: Job) -> Scope:
 
 
 def _takes_over(job: Job, waiting: Job, now_ms: int) -> bool:
-    """Whether a new job stays in place of an equal call that waits, because the new job is due first.
+    """Whether a new job replaces an equal call that waits, because that call is not due yet and is due later.
 
     Of two debounced calls, the first always stays, so that its longest wait holds.
     """
@@ -212,20 +222,22 @@ def _may_deadlock(
     """Whether merging `duplicate` into `original` could cause a deadlock.
 
     Key order may keep the original behind a child that waits for the duplicate, either now or once that child is
-    retried.
+    retried. The two functions return the offset of a source's first waiting child and first failed child, or NEVER.
     """
     source = original.source
     if not (source.queue.settings.is_ordered and original.has_message_key):
         return False
     if first_child(source) < original.offset:
         return True
-    is_older = source == duplicate.source and original.offset < duplicate.offset  # and so is ahead of its children
+    # An original that is ahead of the duplicate is also ahead of the duplicate's children.
+    is_older = source == duplicate.source and original.offset < duplicate.offset
     return not is_older and first_failed_child(source) < original.offset
 
 
 def _first_failed_child(source: Source) -> int:
     """The offset of the first failed job of a partition that has parents; NEVER if there is none."""
     jobs = source.jobs
+    # Only a job with parents has a time of arrival other than NEVER. `dead_conditional` has the buried jobs.
     failed = jobs.conditional.get_many(sorted(jobs.failed)).entries()
     if jobs.dead_conditional.first_arrival_ms() != NEVER:
         failed = heapq.merge(failed, jobs.dead_conditional.entries())
@@ -233,11 +245,15 @@ def _first_failed_child(source: Source) -> int:
 
 
 def _merge(duplicate: Job, original: Job, may_deadlock: Callable[[Job, Job], bool]) -> bool:
-    """End a job as the duplicate of another. Returns False if both have to run."""
+    """End a job as the duplicate of another. Returns False, and changes nothing, if both have to run.
+
+    The original gets the duplicate's deadline if that is later. If both are debounced, it also gets the later due time.
+    """
     queue = original.source.queue
     if queue is not duplicate.source.queue and not original.serves_other_queues:
         return False
-    if original.retried_content not in {None, duplicate.retried_content}:  # its old arguments would replace newer ones
+    # A retried job takes over only identical calls, or its old arguments would replace newer ones.
+    if original.retried_content not in {None, duplicate.retried_content}:
         return False
     if may_deadlock(duplicate, original):
         return False
@@ -261,7 +277,7 @@ def _end_as_duplicate(duplicate: Job, original: Job) -> None:
 
 
 def _put_off(job: Job, due_ms: int) -> None:
-    """Give a job this due time, if that is later than its own. A job that has passed the gate is left as it is."""
+    """Delay a gated job until `due_ms`, unless it is due later anyway. A job that has passed the gate is left alone."""
     queue, index = job.source
     gated = job.source.jobs.gated.get(job.offset)
     if gated is None:
@@ -276,5 +292,5 @@ def _positions(bucket: bytearray, start: bytes) -> Iterator[int]:
     """Yield the position of each row in a bucket that begins with the bytes `start`."""
     position = -1
     while (position := bucket.find(start, position + 1)) >= 0:
-        if not position % _ROW.size:
+        if not position % _ROW.size:  # otherwise the bytes have matched in the middle of a row
             yield position

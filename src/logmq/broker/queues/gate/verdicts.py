@@ -23,9 +23,10 @@ class Verdict(NamedTuple):
 
 
 def verdict_on(uuid: str, task: str | None, outcome: str | None, place: tuple[Source, int] | None) -> Verdict | None:
-    """Return the verdict on a parent that has ended with this outcome. `place` is None if the parent is finished.
+    """Return the verdict on a parent that has ended with this outcome.
 
-    Returns None if the outcome does not say what has become of the parent's work, as for a duplicate.
+    `place` is the source and the offset of the parent's job, or None if its queue no longer has that job. Returns None
+    if the outcome does not say what has become of the parent's work, as for a duplicate.
     """
     match outcome:
         case "done" | "acknowledged":

@@ -26,11 +26,16 @@ class Attendance:
             self._set_has_worker(True)
 
     def _set_has_worker(self, has_worker: bool) -> None:
+        """Note that the queue has gained or lost its workers, and have the gate review the places of limits."""
         self._queue.workers.have_asked_lately = has_worker
         self._queue.gate.review_limits()
 
     def sample(self) -> None:
-        """Check whether the queue has a worker. A worker that polls shows only by the jobs that it has taken."""
+        """Check whether the queue has a worker now, and tell the gate if that has changed.
+
+        A worker that polls may not be waiting just now. It then shows by its requests and by the jobs that it has
+        taken.
+        """
         queue = self._queue
         has_running_jobs = any(jobs.running for jobs in queue.state.partitions.values())
         has_able_worker = any(not demand.request.profile.problem for demand in queue.workers.registered)

@@ -1,6 +1,8 @@
 """Gives jobs to workers without a take, if their messages are in memory. Only a single broker does this.
 
 Nothing here waits for a read or a commit. Any job that would have to wait is left to taking.py.
+
+A job is *ordinary* if it needs no take. `next_ordinary_jobs` in core/choosing.py lists the exceptions.
 """
 
 from __future__ import annotations
@@ -90,7 +92,8 @@ def _cached_messages(
 def reserve_jobs(served: ServedQueue, demand: Demand, count: int) -> Reservation | None:
     """Lock up to `count` jobs from memory for a worker whose outcomes are about to be stored.
 
-    Returns None if no job has passed the gate, since other jobs need no commit, or if the jobs need a take. Only
+    The locks are then stored in the same commit. That helps only jobs that pass the gate, since other jobs are sent
+    without waiting for a commit. So this returns None if the queue has no cleared job, or if the jobs need a take. Only
     for a single broker. Raises: UnknownTopic.
     """
     queue = served.queue
@@ -105,7 +108,7 @@ def reserve_jobs(served: ServedQueue, demand: Demand, count: int) -> Reservation
         return None
 
     reservation = Reservation(queue)
-    size_left = min(request.size_max, TRANSIT_SMALL_SIZE)  # which needs no share of the memory for answers
+    size_left = min(request.size_max, TRANSIT_SMALL_SIZE)  # so small an answer need not wait for memory
     ready = [index for index, jobs in queue.state.occupied.items() if jobs.ready.count]
     for index in sorted(ready, key=served.place_in_turn):
         offsets = next_ordinary_jobs(queue, index, request, count - reservation.count, None, will_commit=True)

@@ -41,12 +41,13 @@ class Handout:
     def __init__(self, request: TakeRequest, transit: Transit) -> None:
         self.request = request
         self.share = Share(transit.answers)
+        """The part of the broker's memory for answers that this response uses."""
         self.count_left = request.count_max
         self.size_left = min(request.size_max, transit.answer_size_max)
         self.taken: list[Taken] = []
         self.locks: list[tuple[Queue, Lock]] = []
         self.commit: asyncio.Future[LogMQError | None] | None = None
-        """The outcome of a commit that has all the locks as they are now, if it began before the last read."""
+        """The outcome of a commit that began during the last read, if that commit has all the locks as they are now."""
         self.failure: LogMQError | None = None
         """Why a partition could not be read. The worker gets this error only if there is no job for it elsewhere."""
         self.refreshed: Collection[ServedQueue] = ()
@@ -80,16 +81,18 @@ class Handout:
     async def load(self, select: Callable[[int], Awaitable[Selection]], *, is_first: bool, is_batch: bool) -> Selection:
         """Read the messages of a lock by calling `select` with a size limit that fits the broker's memory for answers.
 
-        Only the handout's first lock may wait for memory. A later lock gets a smaller limit instead.
+        Only the handout's first lock may wait for memory. A later lock gets a smaller limit instead. `is_batch` says
+        that the jobs are for a handler that takes batches.
         """
 
         def size_of(selection: Selection) -> float:
             """The memory that a selection needs; infinite for a batch of jobs that was cut short."""
-            return inf if is_batch and selection.is_full else selection.size  # a batch should stay whole
+            # With an infinite size, the batch waits for memory, and is then read whole.
+            return inf if is_batch and selection.is_full else selection.size
 
         if is_first:
             return await self.share.load(select, size_of, self.size_left)
-        if self.share.take_for_answer(self.size_left) is None:
+        if self.share.take_for_answer(self.size_left) is None:  # no memory is free, so the answer stays small
             return await select(min(self.size_left, TRANSIT_SMALL_SIZE - self._size()))
         return await select(self.size_left)
 

@@ -8,7 +8,7 @@ from logmq.wire.jobs import QueueCounters, QueueHistory
 
 
 class History:
-    """Takes samples of a queue's counters. Only minutes in which an attempt ended take memory, 12 bytes each."""
+    """Counts the attempts in each *interval*, which is a minute. Only intervals with attempts take memory."""
 
     def __init__(self, now_ms: int) -> None:
         self._first = now_ms // QUEUE_HISTORY_INTERVAL_MS
@@ -52,7 +52,7 @@ class History:
         failed = [0] * (last + 1 - first)
         for interval, done_count, failed_count in zip(self._intervals, self._done, self._failed, strict=True):
             if interval >= first:
-                position = min(interval, last) - first
+                position = min(interval, last) - first  # it is later than `last` if the clock was set back
                 done[position] += done_count
                 failed[position] += failed_count
         return QueueHistory(first * QUEUE_HISTORY_INTERVAL_MS, done, failed)

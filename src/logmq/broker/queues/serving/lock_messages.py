@@ -1,4 +1,7 @@
-"""Reads the messages of a new lock, and deals with those that are malformed, missing or too large."""
+"""Reads the messages of a new lock, and deals with those that are malformed, missing or too large.
+
+`Selection(0)` is an empty selection, which stands for no jobs.
+"""
 
 from __future__ import annotations
 
@@ -24,9 +27,10 @@ if TYPE_CHECKING:
 async def read_batch(
     served: ServedQueue, topic: TopicMetadata, lock: Lock, handout: Handout, *, needs_one: bool
 ) -> Selection:
-    """Read the messages of a newly locked batch of jobs.
+    """Read the messages of a newly locked batch of jobs. `needs_one` says that the handout has no other job yet.
 
-    If other jobs have left too little room for the batch, all of it waits for the next handout.
+    If other jobs have left too little room for the whole batch, it is given back, and goes first in the next handout
+    without waiting again.
     """
     locked_count = len(lock.attempts)
     selection = await read_lock(served, topic, lock, handout, needs_one=needs_one)
@@ -56,11 +60,11 @@ async def read_lock(
 
     if selection.malformed:
         _reject_malformed(served, lock, selection.malformed)
-    if len(selection.missing) > len(selection.malformed):
+    if len(selection.missing) > len(selection.malformed):  # `missing` includes the malformed ones
         selection = await _replace_missing(served, lock, selection)
-    if served.intake.isolation.is_in_doubt(lock.partition, selection):
+    if served.intake.isolation.is_in_doubt(lock.partition, selection):  # they may be of uncommitted transactions
         await served.intake.isolation.check(lock, selection)
-    queue.topic()  # it may have been replaced while it was read
+    queue.topic()  # raises if the topic was replaced, or the queue closed, during the read
     if selection.found == list(lock.attempts):
         return selection
 
@@ -69,7 +73,7 @@ async def read_lock(
     queue.outcomes.give_back(lock, unsent)  # their followers go with them
     if selection.is_full and not lock.keeps_attempts:
         queue.state.partitions[lock.partition].note_unsent(len(unsent))
-    if len(lock.attempts) < len(selection.found):  # the selection has jobs that the lock has lost
+    if len(lock.attempts) < len(selection.found):  # the lock has lost jobs whose messages were selected
         queue.outcomes.give_back(lock, list(lock.attempts))
         return Selection(0)
     return selection
@@ -132,9 +136,9 @@ async def _replace_missing(served: ServedQueue, lock: Lock, selection: Selection
 
 
 def _select_only(letter: BatchRecord, offset: int, *, like: Selection) -> Selection:
-    """A selection that has a dead letter as the message of one job, or is full if the letter is too large.
+    """A selection with a dead letter as the message of the job at `offset`, and the size limit of `like`.
 
-    It has the same size limit as `like`.
+    If the letter is too large, the selection is empty and marked as full.
     """
     selection = Selection(like.size_max, like.needs_one)
     batch = encode([letter])

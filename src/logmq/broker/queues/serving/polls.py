@@ -16,7 +16,7 @@ from logmq.wire.jobs import Taken, TakeRequest, credit_used
 _KEPT_S = 1.0
 """How long an empty poll waits to be repeated."""
 _LONG_WAIT_MS = 500
-"""A request with a shorter wait always looks at its queues, which may not have heard of the latest messages yet."""
+"""A request with a shorter wait is never kept: it visits its queues, which may not know the latest messages yet."""
 
 
 class Poll(Demand):
@@ -38,7 +38,10 @@ class Poll(Demand):
         return not self.is_between_polls
 
     def receive(self, taken: Taken) -> None:
-        """Keep the jobs. The wait ends in the next turn, so other partitions of the same commit can add theirs."""
+        """Add jobs to the response, and end the wait.
+
+        `wait` returns only in the next turn of the event loop, so other partitions of the same commit can add theirs.
+        """
         self.taken.append(taken)
         self.request = replace(self.request, size_max=self.request.size_max - len(taken.data))
         self.set_credit(self.credit - credit_used([taken]))
@@ -46,7 +49,11 @@ class Poll(Demand):
         self._end_wait()
 
     def time_out(self) -> None:
-        """End the request. The poll keeps waiting if nothing has happened, and a repetition would gain from that."""
+        """End the request, since its time is up.
+
+        An empty long poll of several queues stays at those queues, so that the worker's next request need not visit
+        them.
+        """
         self.is_over = True
         is_undisturbed = self.is_waiting and self.credit > 0 and not (self.taken or self.is_take_due)
         if is_undisturbed and len(self.queues) > 1 and self.request.wait_ms >= _LONG_WAIT_MS:
@@ -63,7 +70,7 @@ class Poll(Demand):
             asyncio.get_running_loop().call_soon(self.wake_others)  # later: a queue is iterating over its workers
 
     def wake_others(self) -> None:
-        """Let other workers have any job for which it was woken, since it will not take it."""
+        """Wake other workers for any jobs for which this poll was woken, since it will not take those jobs."""
         for served in self.queues:
             served.queue.wake()
 
@@ -72,6 +79,7 @@ class Poll(Demand):
         needs_take = self.is_take_due or request.names_unanswered or request.wait_ms < _LONG_WAIT_MS
         if needs_take or not self.is_between_polls:
             return False
+        # Only the id and the waiting time may differ.
         if request != replace(self.request, id=request.id, wait_ms=request.wait_ms):
             return False
 
@@ -108,9 +116,11 @@ class KeptPolls:
         return None
 
     def _drop(self, key: tuple[str, str]) -> None:
+        """Forget a kept poll, and make it leave its queues."""
         self._pop(key).wake()
 
     def _pop(self, key: tuple[str, str]) -> Poll:
+        """Remove and return a kept poll, which still waits at its queues."""
         poll, timer = self._kept.pop(key)
         timer.cancel()
         return poll

@@ -33,6 +33,7 @@ async def prefetch_jobs(served: ServedQueue, handout: Handout, prefetch: Prefetc
 
     idle_slot_count = served.prefetch_rules.idle_slot_count(prefetch)
     await read_ahead(served, topic, handout, handout.count_left + idle_slot_count)
+    # If the queue may not prefetch, as while jobs are retried or cancelled, other queues must not overtake its jobs.
     if served.requests_lock.locked() or not served.prefetch_rules.allow(prefetch):
         if queue.ready_count(None):
             handout.count_left = 0
@@ -45,7 +46,7 @@ async def prefetch_jobs(served: ServedQueue, handout: Handout, prefetch: Prefetc
             needs_slot = needs_slot or not may_go_on
             served.partition_turn = (index + 1) % topic.partition_count
         if needs_slot:
-            served.partition_turn = index
+            served.partition_turn = index  # so that the next free slot goes to that job
             handout.count_left = 0
         if handout.is_full:
             return
@@ -81,16 +82,17 @@ async def _add_prefetched(
         unsuited = served.prefetch_rules.slow_jobs(lock.partition, selection, prefetch)
         if queue.parking.refusals.is_in_use:
             unfit = queue.parking.unfit_for(handout.request.profile, lock.partition, selection)
+            # Only the first unsuited job matters, so the lowest offset of each group is enough.
             unsuited = unsuited + [offsets[0] for offsets in unfit.values()]
 
         if unsuited:
             suited_count = selection.found.index(min(unsuited))
             queue.outcomes.give_back(lock, selection.found[suited_count:])
-            if lock.attempts:
+            if lock.attempts:  # select the messages of the remaining jobs
                 selection = await read_lock(served, topic, lock, handout)
             else:
                 selection = Selection(0)
-    except READ_FAILURES:
+    except READ_FAILURES:  # prefetching is optional; a take for a free slot reports the error
         queue.outcomes.give_back(lock, list(lock.attempts))
         return False
 

@@ -22,10 +22,11 @@ async def read_ahead(served: ServedQueue, topic: TopicMetadata, handout: Handout
     if queue.settings.is_ordered:
         await served.key_reader.read(None)
 
-    with suppress(*READ_FAILURES):  # the take for a free slot reports it
+    with suppress(*READ_FAILURES):  # reading ahead is optional; the take for a free slot reports the error
         known_count = sum([jobs.ready.count + jobs.blocked.count for jobs in queue.state.occupied.values()])
         if known_count < count:
-            wanted = 0 if queue.settings.is_ordered else count  # with 0, it reads once
+            # With key order, `count` jobs may never be ready at once. Asking for 0 makes `fill` read only once.
+            wanted = 0 if queue.settings.is_ordered else count
             await served.intake.fill(None, wanted, is_refreshed=served in handout.refreshed)
-        if topic.format is Format.BATCH:
+        if topic.format is Format.BATCH:  # the messages of a plain topic have no priorities
             await served.intake.find_priorities(topic, None, count)

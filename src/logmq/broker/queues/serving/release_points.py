@@ -52,9 +52,10 @@ class ReleasePoints:
         self._stored: Points = {}
 
     def get(self) -> Points:
-        """The points that hold both now and after a crash, which may undo the end of a job.
+        """The release points that are safe both now and after a crash, which may undo the end of a job.
 
-        This does not wait. Changes that have yet to be stored show in a later call.
+        Each is the lower of the point in memory and the point in the stored state. This does not wait for a commit, so
+        changes that have yet to be stored show in a later call.
         """
         points = self._current()
         if points != self._stored:
@@ -67,7 +68,7 @@ class ReleasePoints:
         return durable
 
     async def release_results(self, before_ms: int) -> None:
-        """Note that retention may delete the results from before this time, as far as children are concerned.
+        """Let retention delete the results from before this time, since no child job needs them any more.
 
         To be called every second or so. If the calls fail for long, that is reported as a problem.
         """
@@ -75,7 +76,7 @@ class ReleasePoints:
         if topic is None:
             return
         step_ms = _SIZE_STEP_MS if self._results.has_size_limit else self._results.release_step_ms
-        before_ms = max(0, before_ms - before_ms % step_ms)
+        before_ms = max(0, before_ms - before_ms % step_ms)  # rounded down, so that most calls need no search
         if (topic.id, before_ms) == (self._expiry.topic_id, self._expiry.time_ms):
             return
 
@@ -102,7 +103,7 @@ class ReleasePoints:
     async def _find_result(self, time_ms: int) -> int:
         """The offset of the first result from this time on, or an earlier offset. Raises: LogMQError."""
         partition = TopicPartition(self._results_topic, 0)
-        self._results.duplicates.note_first_end(await self._results.summaries.find_end())
+        self._results.duplicates.note_first_end(await self._results.summaries.find_end())  # has effect only once
         await self._logs.refresh_bounds([partition])
         return await self._logs.records.find_timestamp(partition, time_ms)
 
@@ -121,7 +122,10 @@ class ReleasePoints:
         return points
 
     def _results_point(self) -> int:
-        """The point for results: the first that is still needed, or an earlier record of a duplicate."""
+        """The release point of the results topic: the first result that is still needed, or 0 if that is unknown.
+
+        If earlier records of duplicates may still be needed, the point is at the first of those instead.
+        """
         topic = self._logs.topics.by_name.get(self._results_topic)
         if topic is None or topic.id != self._expiry.topic_id:
             return 0
@@ -131,7 +135,7 @@ class ReleasePoints:
         return self._expiry.offset
 
     def _letter_points(self) -> Points:
-        """The points for dead letters. None is beyond its partition's end, since later letters may be needed."""
+        """The release points for dead letters. They never pass a partition's end, since new letters may be needed."""
         partitions = self._letter_partitions()
         if not partitions:
             return {}
@@ -140,7 +144,8 @@ class ReleasePoints:
         holds_failed = queue.may_hold and queue.settings.holds_failed
         needed = self._dead_letters.needed(with_failed=holds_failed or self.retry_count > 0)
         move = queue.state.move
-        if holds_failed and move is not None:  # the state lacks the offsets of the letters that are being written
+        # The offsets of the letters that are being written are not known yet, so all of their partition is kept.
+        if holds_failed and move is not None:
             needed.setdefault(move.destination.topic, {})[move.destination.partition] = 0
 
         points: Points = {}

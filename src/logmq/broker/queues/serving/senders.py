@@ -2,6 +2,8 @@
 
 Celery acknowledges each task with a request of its own. If that gets its own commit, a sender in a loop waits for two
 syncs instead of one. But waiting slows the workers down, so it stops when they fall behind.
+
+A *sender* is a client that enqueues tasks. A wait is *in vain* if no task arrives during it.
 """
 
 from contextlib import suppress
@@ -30,7 +32,11 @@ class Senders:
         self._paused_until_s = -inf
 
     def will_commit_soon(self, ack: Ack) -> bool:
-        """Whether an acknowledgement that has just been applied can share a commit with the next task."""
+        """Whether an acknowledgement that has just been applied should wait for the commit of the next task.
+
+        It should if tasks have arrived a moment ago, the workers keep up, and no sender seems to wait for this task's
+        result. Each call also notes whether the partition has grown.
+        """
         queue = self._queue
         state = queue.state
         logs = queue.context.logs
@@ -42,19 +48,22 @@ class Senders:
         end = self._end_of(ack.partition)
         seen_end, grown_s = self._seen.get(ack.partition, (end, -inf))
         if end != seen_end:
-            grown_s = self._checked_s
+            grown_s = self._checked_s  # it has grown at some time since the last check
         self._seen[ack.partition] = end, grown_s
         self._checked_s = now_s
 
         jobs = state.partitions[ack.partition]
         is_busy = now_s - grown_s < 2 * QUEUE_SHARING_DELAY_S
-        may_await_result = end <= ack.offsets[-1] + 1  # nothing was sent after this task
+        may_await_result = end <= ack.offsets[-1] + 1  # nothing was sent after this task, so its sender may be waiting
         backlog_count = jobs.ready.count + end - jobs.cursor
         is_kept_up = backlog_count <= len(jobs.running) + 1
         return is_busy and is_kept_up and not may_await_result and now_s >= self._paused_until_s
 
     async def share_commit(self, index: int) -> None:
-        """Store the queue's changes with the next task of a partition, or after a moment. Raises: Unavailable."""
+        """Store the queue's changes with the next task of a partition, or after a moment. Raises: Unavailable.
+
+        If no task arrives, acknowledgements stop waiting for `_PAUSE_S`.
+        """
         clock = self._queue.context.clock
         began_s = clock.monotonic()
         end = self._end_of(index)
@@ -65,4 +74,5 @@ class Senders:
                 self._paused_until_s = clock.monotonic() + _PAUSE_S
 
     def _end_of(self, index: int) -> int:
+        """The offset at which a partition of the queue's topic ends."""
         return self._queue.context.logs.records.bounds(TopicPartition(self._queue.state.topic, index)).high_watermark

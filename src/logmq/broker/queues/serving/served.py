@@ -1,4 +1,7 @@
-"""A queue together with all its parts, such as its intake, its dead letters and its results."""
+"""A queue together with all its parts, such as its intake, its dead letters and its results.
+
+A queue without jobs to hand out falls *asleep*: the streams of its workers stop waiting at it (coordination/roster.py).
+"""
 
 import asyncio
 from functools import partial
@@ -65,18 +68,18 @@ class ServedQueue:
 
     @property
     def is_drained(self) -> bool:
-        """Whether a take would find nothing to do, and will not before the queue gets a message, changes or is due."""
+        """Whether the queue may fall asleep: it has read all messages, and has no ready, parked or gated job."""
         queue = self.queue
         try:
             if not self.intake.has_read_all(queue.topic()) or queue.parking.is_in_use:
                 return False
-        except LogMQError:
+        except LogMQError:  # stay awake, so that a take reports the error
             return False
         return not any(one.count for jobs in queue.state.occupied.values() for one in (*jobs.due, jobs.gated))
 
     @property
     def is_empty(self) -> bool:
-        """Whether the queue has no jobs, and remembers nothing that its periodic work has to drop or to check."""
+        """Whether the queue has no jobs, and nothing else that its periodic work has to drop or to check."""
         queue = self.queue
         state = queue.state
         has_memories = state.endings or state.dedup_ids or state.unmoved_results or state.trees.by_root
@@ -128,7 +131,8 @@ class ServedQueue:
         """
         self.queue.workers.add_waiting(demand)
         self.attendance.note_asked()
-        if self.queue.owner.on_activity is not None:  # as `is_asleep`, but without a call for each job
+        # A sleeping queue has no job to hand out. This is `is_asleep`, without the cost of a call for each job.
+        if self.queue.owner.on_activity is not None:
             return
 
         self.queue.advance()
@@ -144,5 +148,5 @@ class ServedQueue:
         self.queue.workers.waiting.pop(demand, None)
 
     def place_in_turn(self, index: int) -> tuple[bool, int]:
-        """A key that sorts partitions in the order of their turns."""
+        """A sort key that puts the partitions from `partition_turn` on first, and then the lower ones."""
         return index < self.partition_turn, index

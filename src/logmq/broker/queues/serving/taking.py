@@ -1,4 +1,8 @@
-"""A take: reads as much of the topic as it needs, locks the jobs that can start, and adds them to a handout."""
+"""A take: reads as much of the topic as it needs, locks the jobs that can start, and adds them to a handout.
+
+A *handout* collects the jobs for one response. A *suspect* is a job that may be crashing its workers, and is handed out
+alone.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +37,7 @@ if TYPE_CHECKING:
     from logmq.broker.queues.serving.served import ServedQueue
 
 _LOCKS_PER_TURN = 4
-"""Jobs with the same priority may be far apart, so that each lock takes many reads."""
+"""After so many locks, other clients get a turn. Jobs of one priority may be far apart, and take many reads."""
 
 
 async def take_jobs(served: ServedQueue, handout: Handout) -> None:
@@ -46,7 +50,7 @@ async def take_jobs(served: ServedQueue, handout: Handout) -> None:
     topic = queue.topic()
     partitions = handout.request.topics[topic.name]
     for index in partitions or ():
-        if not 0 <= index < topic.partition_count:
+        if not 0 <= index < topic.partition_count:  # the lookup raises, unless the topic has just grown
             await queue.context.logs.topics.find_partition(TopicPartition(topic.name, index))
             topic = queue.topic()
 
@@ -61,7 +65,7 @@ async def take_jobs(served: ServedQueue, handout: Handout) -> None:
     batching = handout.request.batching.get(topic.name)
     if batching is not None:
         await read_ahead(served, topic, handout, batching.size)
-        with suppress(*READ_FAILURES):  # the take reports it
+        with suppress(*READ_FAILURES):  # the batch stays smaller; `_take_next` reports an error that persists
             full_count = partial(full_batch_count, queue, request=handout.request, batching=batching)
             await served.key_reader.fill_batches(full_count)
             await served.intake.fill_batches(topic, full_count)
@@ -79,7 +83,8 @@ async def _take_next(served: ServedQueue, topic: TopicMetadata, partitions: list
         if queue.settings.is_ordered:
             await served.key_reader.read(partitions)
         has_released_jobs = any(jobs.conditional.count > jobs.gated.count for jobs in queue.state.occupied.values())
-        if has_released_jobs:  # from the gate
+        # Some jobs have passed the gate and may be unique. Calls that can be merged into them must be read first.
+        if has_released_jobs:
             with handout.noting_failure():
                 await served.intake.read_duplicates()
 
@@ -91,7 +96,7 @@ async def _take_next(served: ServedQueue, topic: TopicMetadata, partitions: list
             if not queue.ready_count(partitions):
                 return
 
-        if topic.format is Format.BATCH and queue.capacity.of_queue() > 0:
+        if topic.format is Format.BATCH and queue.capacity.of_queue() > 0:  # plain topics have no priorities
             try:
                 await served.intake.find_priorities(topic, partitions, handout.count_left)
             except READ_FAILURES as error:
@@ -103,7 +108,7 @@ async def _take_next(served: ServedQueue, topic: TopicMetadata, partitions: list
         if len(handout.taken) > count_before:
             return
 
-        # None of the ready jobs could run after all, but others or unread messages may have some that can.
+        # No job was added. Try again only if jobs were parked, no ready job is left, or keys have to be read first.
         if not handout.has_parked and queue.ready_count(partitions) and not queue.needs_keys(partitions):
             return
 
@@ -142,7 +147,7 @@ async def _take_by_priority(
         ready = [index for index in filter(is_occupied, in_turn) if partitions[index].ready.count]
         if not ready:
             return
-        index = max(ready, key=lambda index: partitions[index].most_urgent()[0])
+        index = max(ready, key=lambda index: partitions[index].most_urgent()[0])  # by highest priority
         if index in used and handout.request.is_kafka:  # its response can have a partition only once
             return
 
@@ -153,7 +158,7 @@ async def _take_by_priority(
         if len(handout.taken) == count_before:
             if count_before and _is_suspect_next(served, index):
                 return  # the next request gets the suspect alone
-            in_turn.remove(index)
+            in_turn.remove(index)  # it has no job that can start
             continue
 
         used.add(index)
@@ -189,7 +194,7 @@ async def _take_from(served: ServedQueue, topic: TopicMetadata, index: int, hand
         else:
             lock = lock_batch(queue, index, handout.request, batching)
         if lock is None:
-            if jobs.ready.count in {0, ready_count}:
+            if jobs.ready.count in {0, ready_count}:  # no job is left, or nothing has changed
                 return
             await asyncio.sleep(0)  # it has blocked or paced jobs, and there may be more
             continue
@@ -220,8 +225,9 @@ async def _take_from(served: ServedQueue, topic: TopicMetadata, index: int, hand
 async def _park(served: ServedQueue, topic: TopicMetadata, lock: Lock, unfit: JobsByKey, handout: Handout) -> int:
     """Undo a lock, and park its `unfit` jobs. Returns how many jobs the caller should lock again at once.
 
-    If parked jobs give up their places, a key's whole backlog may follow them. The lock's other jobs must not wait
-    for that, so only those are locked again.
+    Usually the unfit jobs further ahead are parked too, and 0 is returned. But if parked jobs give up places of a
+    limit, the next jobs of that key become ready, and may all be unfit as well. The lock's other jobs must not wait
+    for such a backlog, so their number is returned.
     """
     fit_count = len(lock.attempts) - sum(map(len, unfit.values()))
     handout.has_parked = True
@@ -244,7 +250,11 @@ def _add_to(
     commit: asyncio.Future[LogMQError | None] | None,
     takes_batches: bool,
 ) -> None:
-    """Add the jobs of a lock to a handout. `commit` is the result of `_commit_if_last`, if that was called."""
+    """Add the jobs of a lock to a handout, and reduce the room that the handout has left.
+
+    `commit` is the result of `_commit_if_last`, if that was called. If the worker also prefetches, this counts the
+    slots that these jobs will keep busy.
+    """
     queue = served.queue
     index = lock.partition
     taken = build_taken(queue, lock, selection, handout.request, is_plain=topic.format is Format.PLAIN)
@@ -269,7 +279,7 @@ def _add_to(
         return
     slow = served.prefetch_rules.slow_jobs(index, selection, prefetch)
     if is_alone:
-        handout.slow_count += prefetch.slots
+        handout.slow_count += prefetch.slots  # as if all slots were busy, so that nothing is prefetched
     elif slow:
         handout.slow_count += 1 if taken.is_batch else len(slow)  # a batch has one slot
 

@@ -1,6 +1,6 @@
 """Parks a backlog of jobs that a worker cannot run, reports their tasks, and fails them if no worker comes.
 
-core/parking.py describes the states.
+A task is *unknown* if the queue has workers, and none of them has that task. core/parking.py describes the states.
 """
 
 import asyncio
@@ -41,9 +41,10 @@ class UnknownTasks:
         self._taken_count = 0
 
     async def park_ahead(self, topic: TopicMetadata, index: int, profile: WorkerProfile, count: int) -> None:
-        """Park a partition's most urgent jobs until `count` are left for a worker, or other jobs have got places.
+        """Read a partition's next ready jobs in growing steps, and park those that a worker cannot run.
 
-        Raises: as `JobReader.select`.
+        This stops when a step has `count` jobs that the worker can run or has nothing to park, or when parked jobs have
+        given up places of a limit. Raises: as `JobReader.select`.
         """
         queue = self._queue
         jobs = queue.state.partitions[index]
@@ -52,7 +53,7 @@ class UnknownTasks:
             _, most_urgent = jobs.most_urgent()
             offsets, _ = most_urgent.front(min(step_count, JOBS_PER_STEP))
             messages = await queue.context.reader.select(topic, index, sorted(offsets), READ_SIZE)
-            queue.topic()  # it may have been replaced while it was read
+            queue.topic()  # raises if the topic was replaced, or the queue closed, during the read
             unfit = queue.parking.unfit_for(profile, index, messages)
             has_freed_places = park(queue, index, unfit)
             await asyncio.sleep(0)
@@ -63,14 +64,19 @@ class UnknownTasks:
             step_count *= 2
 
     def put_off_count(self) -> int:
-        """How many jobs are snoozed with a reason, are parked after a refusal, or have a task that no worker has."""
+        """For reports, how many jobs wait for other code.
+
+        These are the jobs that a worker has snoozed with a reason, that are parked after a refusal, or that are parked
+        because no worker has their task.
+        """
         queue = self._queue
+        # A parking key has a shape only after a refusal.
         lists = [parked for _, key, parked in queue.parking.lists() if key.shape or not queue.workers.can_run(key.task)]
         if not lists:
             return len(queue.state.snooze_reasons)
 
         count = sum([parked.count for parked in lists])
-        for index, offset in queue.state.snooze_reasons:  # some of them are due, and have been parked
+        for index, offset in queue.state.snooze_reasons:  # count those that are not parked by now
             jobs = queue.state.partitions[index]
             if jobs.delayed.get(offset) or jobs.gated.get(offset) or jobs.ready.get(offset):
                 count += 1
@@ -106,7 +112,10 @@ class UnknownTasks:
             self._failing.start()
 
     def _unknown_to_busy_workers(self, task_names: TaskNames, now_s: float) -> list[str]:
-        """The unknown tasks of ready jobs, while all workers are busy. Without a take, such jobs are not parked."""
+        """The unknown tasks among the ready jobs, once all workers have been busy for `_BUSY_S`; otherwise none.
+
+        Only a take parks jobs, and busy workers make no takes. So this has the tasks read in the background instead.
+        """
         queue = self._queue
         workers = queue.workers
         may_lack_tasks = bool(workers.registered) and all(one.request.profile.tasks for one in workers.registered)
@@ -121,7 +130,10 @@ class UnknownTasks:
         return task_names.ready_tasks(self._is_unknown)
 
     def _tell_workers(self, now_s: float, unparked: list[str]) -> None:
-        """Let the workers know which tasks they lack. They hear of it in the answer to their next heartbeat."""
+        """Let the workers know which tasks they all lack. They hear of it in the answer to their next heartbeat.
+
+        `unparked` has further unknown tasks, whose jobs have not been parked.
+        """
         queue = self._queue
         tasks = [task for task, since_s in self._since_s.items() if now_s - since_s >= _RECONNECT_S]
         tasks += [task for task in unparked if task not in self._since_s]
@@ -141,11 +153,15 @@ class UnknownTasks:
         return now_s - self._since_s.get(task, now_s) >= JOB_DEPLOYMENT_WAIT_S and self._is_unknown(task)
 
     async def _fail_overdue(self) -> None:
+        """Fail the parked jobs whose tasks have been unknown for `JOB_DEPLOYMENT_WAIT_S`."""
         async for index, key, parked in in_turns(list(self._queue.parking.lists())):
             await self._fail_some(index, key.task, parked)
 
     async def _fail_some(self, index: int, task: str, parked: RankedList) -> None:
-        """Fail those jobs of a list that have themselves been ready for the whole time."""
+        """If a task is overdue, fail those of its parked jobs that have been ready for `JOB_DEPLOYMENT_WAIT_S`.
+
+        This stops early while too many failed jobs wait for their dead letters.
+        """
         queue = self._queue
         ready_by_ms = self._clock.now_ms() - round(1000 * JOB_DEPLOYMENT_WAIT_S)
         error = f"no worker has the task {task!r}"

@@ -56,7 +56,6 @@ def _contents(state: QueueState) -> dict[str, object]:
 
     unfinished = [id for id in state.errors if state.partitions[id.partition].state_of(id.offset) is not None]
     fields["errors"] = {id: state.errors[id] for id in unfinished}
-    fields["crashes"] = state.crashes.intersection(unfinished)
     fields["blocks"] = {log: list(blocks) for log, blocks in state.blocks.items() if blocks}
     fields["dedup_ids"] = _dedup_ids(state.dedup_ids)
     fields["trees"] = list(map(copy, state.trees.by_number.values()))

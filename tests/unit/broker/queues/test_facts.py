@@ -60,7 +60,7 @@ def test_a_snapshot_has_the_reasons_for_which_a_job_waits() -> None:
     state, job = queue_with_a_job(), JobId(0, 4)
     state.apply(changes.Requeued(7, 0, JOB, True, error="bad", is_crash=True, snooze_reason="later"))
     loaded = reloaded(state)
-    assert (loaded.errors, loaded.crashes, loaded.snooze_reasons) == ({job: "bad"}, {job}, {job: "later"})
+    assert (loaded.errors, loaded.snooze_reasons) == ({job: "bad"}, {job: "later"})
 
 
 def test_facts_follow_a_job_that_fails_and_is_sent_back() -> None:

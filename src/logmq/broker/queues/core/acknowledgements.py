@@ -87,6 +87,8 @@ def _apply(
             _note_refusal(queue, ack)
             if has_left:
                 queue.runs.count_crash(lock, offsets)
+            else:
+                queue.runs.note_survived(lock, offsets)
             now_ms = queue.context.clock.now_ms()
             reason = ack.reason or "released by the worker"
             outcomes.retry(lock, offsets, reason, delay_ms=ack.duration_ms, failed_ms=now_ms, has_stopped=not has_left)
@@ -121,6 +123,8 @@ def _return(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
         _split(queue, lock, offsets, ack)
     if ack.is_snooze or ack.is_interrupted:
         queue.runs.count_return(lock, offsets, ack)
+        if not is_refused:
+            queue.runs.note_survived(lock, offsets)
     queue.outcomes.give_back(lock, offsets, ack.duration_ms, ack.reason, is_refused=is_refused)
 
 

@@ -13,8 +13,7 @@ from logmq.wire.jobs import Batching, TakeRequest
 
 _PACING_WEIGHT = 4
 """Pacing a job takes as long as making this many jobs ready."""
-_SUSPECT_ATTEMPTS = 2
-"""After so many failed attempts, a job is a suspect."""
+_SUSPECT_CRASHES = 2
 
 
 def next_jobs(queue: Queue, index: int, count: int, *, is_batch: bool = False) -> tuple[list[int], list[int]]:
@@ -59,16 +58,15 @@ def next_ordinary_jobs(
     return sorted(offsets)
 
 
-def is_suspect(queue: Queue, index: int, offset: int, attempts: int) -> bool:
-    """Whether a job with this many used attempts may be crashing its workers, and so is handed out alone.
+def is_suspect(queue: Queue, index: int, offset: int, used_attempts: int) -> bool:
+    """Whether a job may be killing its workers, and so has to run alone.
 
-    Failures that were no crashes do not count if the job has made progress since.
+    A lost worker costs all its jobs an attempt, so a single loss counts only if another would fail the job for good.
     """
-    jobs = queue.state.partitions[index]
-    harmless_count = jobs.setbacks.of(offset).harmless if jobs.setbacks.count else 0
-    # If the queue allows only two attempts, one failure is enough, so that the last attempt runs alone.
-    attempts_min = max(1, min(_SUSPECT_ATTEMPTS, queue.settings.attempts_max - 1))
-    return attempts - harmless_count >= attempts_min
+    setbacks = queue.state.partitions[index].setbacks.of(offset)
+    settings = queue.settings
+    is_last_attempt = not settings.never_skips and used_attempts - setbacks.forgiven + 1 >= settings.attempts_max
+    return setbacks.crashes_in_a_row >= (1 if is_last_attempt else _SUSPECT_CRASHES)
 
 
 def _may_have_ranked_jobs(queue: Queue) -> bool:

@@ -12,7 +12,7 @@ from math import ceil, inf
 
 from msgspec import Struct
 
-from logmq.broker.queues.core.choosing import is_suspect, next_jobs
+from logmq.broker.queues.core.choosing import next_jobs
 from logmq.broker.queues.core.locking import lock_chosen
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.messages.selection import Selection
@@ -21,7 +21,7 @@ from logmq.broker.queues.state.values import Lock
 from logmq.config.groups import is_task_queue
 from logmq.limits import JOB_PREFETCHED_WAIT_MAX_MS
 from logmq.wire.job_records import task_in
-from logmq.wire.jobs import JobId, Prefetch, TakeRequest, job_kind
+from logmq.wire.jobs import Prefetch, TakeRequest, job_kind
 
 _PAUSE_S = 1.0
 """For how long after `settle` nothing is prefetched. That covers the time between two steps of a search."""
@@ -157,7 +157,7 @@ class PrefetchRules:
         jobs = queue.state.partitions[index]
         if tried + 1 >= queue.settings.attempts_max:  # this is its last attempt, and a crash would give it another
             return True
-        if tried and (is_suspect(queue, index, offset, tried) or JobId(index, offset) in queue.state.crashes):
+        if tried and jobs.setbacks.of(offset).crashes_in_a_row:
             return True
         if tried and offset in jobs.bookmarks.by_offset:  # it is a long job, however quickly its attempts fail
             return True

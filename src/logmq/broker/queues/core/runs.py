@@ -107,7 +107,7 @@ class Runs:
         failed_count = lock.attempts[offset] - 1
         if failed_count:
             old = jobs.setbacks.of(offset)
-            new = old._replace(overcome=failed_count, harmless=max(0, failed_count - old.crashes))
+            new = old._replace(overcome=failed_count)
             if ack.is_resumable:
                 new = new._replace(forgiven=forgiven_by_progress(lock.attempts[offset]))
             if new != old:
@@ -152,9 +152,22 @@ class Runs:
         counted = Columns()
         for offset in sorted(offsets):
             old = jobs.setbacks.of(offset)
-            new = old._replace(crashes=old.crashes + 1)
+            new = old._replace(crashes=old.crashes + 1, survived=min(old.survived, old.crashes))
             counted.append(*new.entry(offset))
         self._set(lock.partition, setbacks=counted.pack())
+
+    def note_survived(self, lock: Lock, offsets: Iterable[int]) -> None:
+        """Note that the runs of these jobs have ended by themselves, so that earlier crashes no longer count."""
+        jobs = self._state.partitions[lock.partition]
+        if not jobs.setbacks.count:
+            return
+        cleared = Columns()
+        for offset in sorted(offsets):
+            old = jobs.setbacks.of(offset)
+            if old.crashes_in_a_row:
+                cleared.append(*old._replace(survived=old.crashes).entry(offset))
+        if cleared.offsets:
+            self._set(lock.partition, setbacks=cleared.pack())
 
     def note_stuck(self, id: JobId, token: int) -> None:
         """Note that a running job keeps its key only because its thread goes on after the time limit."""

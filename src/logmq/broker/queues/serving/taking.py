@@ -31,7 +31,7 @@ from logmq.broker.queues.state.values import Lock
 from logmq.errors import LogMQError
 from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.storage.waiters import set_outcome
-from logmq.wire.jobs import JobId, credit_used
+from logmq.wire.jobs import credit_used
 
 if TYPE_CHECKING:
     from logmq.broker.queues.serving.served import ServedQueue
@@ -168,7 +168,7 @@ async def _take_by_priority(
 
 
 def _is_suspect_next(served: ServedQueue, index: int) -> bool:
-    """Whether a partition's most urgent ready job has failed so often that it has to be handed out alone."""
+    """Whether a partition's most urgent ready job has to be handed out alone."""
     jobs = served.queue.state.partitions[index]
     if not jobs.ready.count:
         return False
@@ -263,8 +263,7 @@ def _add_to(
     offset = taken.offsets[0]
     used_attempts = taken.attempts[0] - 1
     is_alone = used_attempts > 0 and is_suspect(queue, index, offset, used_attempts)
-    has_lost_worker = is_alone and JobId(index, offset) in queue.state.crashes
-    if has_lost_worker or (takes_batches and queue.batches.failures.is_suspect(index, offset)):
+    if is_alone or (takes_batches and queue.batches.failures.is_suspect(index, offset)):
         is_alone = True
         taken = replace(taken, is_suspect=True)
 

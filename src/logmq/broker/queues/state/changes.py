@@ -73,7 +73,7 @@ class Requeued(_Change, frozen=True, tag=6):
     error: str | None = None
     """Why their last attempt failed, if that is why they wait."""
     is_crash: bool = False
-    """Whether that was an expired lock."""
+    """Whether that was an expired lock. Only releases up to 0.15 read it."""
     snooze_reason: str = ""
     """Why their worker has put them off, if it has said so."""
     is_gated: bool = False
@@ -275,7 +275,7 @@ class ErrorsKept(QueueNote, frozen=True):
 
     errors: list[tuple[JobId, str]]
     crashes: list[JobId]
-    """The jobs whose locks expired."""
+    """Empty, except in the rows of releases up to 0.15, and not read."""
 
 
 class SnoozesKept(QueueNote, frozen=True):

@@ -51,18 +51,23 @@ class Returns(NamedTuple):
 class Setbacks(NamedTuple):
     """How a job's failed attempts relate to its *progress*, which is a change of its bookmark. In a `JobList`:
 
-    value      forgiven (16 bits) | harmless (16 bits) | crashes (16 bits)
+    value      forgiven (16 bits) | survived (16 bits) | crashes (16 bits)
     attempts   overcome
     """
 
     crashes: int = 0
-    """The failed attempts whose locks expired."""
+    """The failed attempts that have lost their worker."""
     overcome: int = 0
     """The failed attempts from before the job's last progress."""
-    harmless: int = 0
-    """The overcome attempts that were no crashes. They do not make the job a suspect."""
+    survived: int = 0
+    """How many of the crashes a later run has outlived. Releases up to 0.15 store a number that may be higher."""
     forgiven: int = 0
     """The overcome attempts that count towards neither the limit nor the back-off, because the job is resumable."""
+
+    @property
+    def crashes_in_a_row(self) -> int:
+        """How many workers the job has lost since its last run that ended by itself."""
+        return max(0, self.crashes - self.survived)
 
     @classmethod
     def of(cls, entry: Entry | None) -> Setbacks:
@@ -71,13 +76,13 @@ class Setbacks(NamedTuple):
             return cls()
         _, value, overcome = entry
         crashes = value & 0xFFFF
-        harmless = (value >> 16) & 0xFFFF
+        survived = (value >> 16) & 0xFFFF
         forgiven = value >> 32
-        return cls(crashes, overcome, harmless, forgiven)
+        return cls(crashes, overcome, survived, forgiven)
 
     def entry(self, offset: int) -> Entry:
         """Pack the fields into an entry of a `JobList`, for the job at this offset."""
-        value = (self.forgiven << 32) | (self.harmless << 16) | min(self.crashes, 0xFFFF)
+        value = (self.forgiven << 32) | (min(self.survived, 0xFFFF) << 16) | min(self.crashes, 0xFFFF)
         return offset, value, self.overcome
 
 

@@ -98,8 +98,6 @@ class QueueState:
         """How many jobs the last requests have retried or cancelled, by their ids."""
         self.errors: dict[JobId, str] = {}
         """Why the last attempt failed, for the jobs that failed most recently."""
-        self.crashes: set[JobId] = set()
-        """The jobs whose last attempt failed because its lock expired."""
         self.snooze_reasons: OrderedDict[JobId, str] = OrderedDict()
         """Why they were put off, for the jobs that were snoozed most recently and have not started since."""
         self.unmoved_results: dict[bytes, JobResult] = {}
@@ -248,7 +246,7 @@ class QueueState:
                 self.trees.apply(change)
             case ErrorsKept():
                 for id, error in change.errors:
-                    self._note_error(id, error, is_crash=id in change.crashes)
+                    self._note_error(id, error)
             case SnoozesKept():
                 for id, reason in change.reasons:
                     self._note_snooze(id, reason)
@@ -288,7 +286,7 @@ class QueueState:
 
         if change.error is not None:
             for offset in columns.offsets[-JOB_ERRORS_KEPT_MAX:]:
-                self._note_error(JobId(change.partition, offset), change.error, is_crash=change.is_crash)
+                self._note_error(JobId(change.partition, offset), change.error)
         if change.snooze_reason:
             for offset in columns.offsets[-JOB_SNOOZE_REASONS_KEPT_MAX:]:
                 self._note_snooze(JobId(change.partition, offset), change.snooze_reason)
@@ -410,18 +408,12 @@ class QueueState:
         self.has_priorities = True
         jobs.rank()
 
-    def _note_error(self, id: JobId, error: str, *, is_crash: bool) -> None:
+    def _note_error(self, id: JobId, error: str) -> None:
         """Remember why a job's last attempt has failed, and forget the oldest error beyond `JOB_ERRORS_KEPT_MAX`."""
         self.errors.pop(id, None)
         self.errors[id] = error
-        if is_crash:
-            self.crashes.add(id)
-        else:
-            self.crashes.discard(id)
         if len(self.errors) > JOB_ERRORS_KEPT_MAX:
-            oldest = next(iter(self.errors))
-            del self.errors[oldest]
-            self.crashes.discard(oldest)
+            del self.errors[next(iter(self.errors))]
 
     def _note_snooze(self, id: JobId, reason: str) -> None:
         """Remember why a job was snoozed, and forget the oldest reason beyond `JOB_SNOOZE_REASONS_KEPT_MAX`."""
@@ -525,7 +517,6 @@ class QueueState:
     def _forget_reasons(self, index: int, start: int) -> None:
         """Forget why the jobs of a partition from the offset `start` on have failed, or were snoozed."""
         self.errors = {id: error for id, error in self.errors.items() if id.partition != index or id.offset < start}
-        self.crashes.intersection_update(self.errors)
         self._forget_snoozes(index, [id.offset for id in self.snooze_reasons if id.offset >= start])
 
 

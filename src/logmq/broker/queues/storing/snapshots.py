@@ -148,8 +148,7 @@ def _details_of(state: QueueState) -> list[Untagged]:
 
     details: list[Untagged] = []
     for start in range(0, len(errors), _ERRORS_PER_ROW):
-        some = errors[start : start + _ERRORS_PER_ROW]
-        details.append(ErrorsKept(number, some, [id for id, _ in some if id in state.crashes]))
+        details.append(ErrorsKept(number, errors[start : start + _ERRORS_PER_ROW], crashes=[]))
     for start in range(0, len(snoozed), _SNOOZE_REASONS_PER_ROW):
         details.append(SnoozesKept(number, snoozed[start : start + _SNOOZE_REASONS_PER_ROW]))
     for start in range(0, len(blocks), _BLOCKS_PER_ROW):

@@ -6,10 +6,13 @@ import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines_slowly, on_one_broker
 from tests.unit.broker.queues.trees.forest import LAST, OTHER, ROOT, SECOND_ROOT, STEP, Forest, call, numbers, uuid
 
+from logmq.broker.queues.gate.parent_watch import ParentWatch
+from logmq.broker.queues.gate.tree_cycles import break_tree_cycles
 from logmq.broker.queues.intake import chunks
 from logmq.broker.queues.trees import trees, unread
 from logmq.errors import UnknownJob
 from logmq.limits import JOB_PARENT_WAIT_MS
+from logmq.runtime.turns import Turns
 from logmq.wire.http.outboxes import Finding, Look, RelayReport
 from logmq.wire.jobs import JobId, JobState, Outcome
 from logmq.wire.trees import TreeCounts
@@ -241,6 +244,25 @@ async def test_a_member_that_waits_for_its_own_tree_fails(rig: Rig, through: str
     errors = [(await forest.job(number)).error for number in (1, STEP)]
     assert sum(["waits for the end of that tree" in error for error in errors]) == 1
     assert len({1, STEP}.intersection(ran)) == 1
+
+
+@pytest.mark.parametrize("count", [20, 200])
+@on_one_broker
+async def test_the_search_for_cycles_visits_each_tree_of_a_chain_once(
+    rig: SingleRig, monkeypatch: pytest.MonkeyPatch, count: int
+) -> None:
+    forest = await Forest.on(rig)
+    await forest.add(1, root=1)
+    for root in range(2, count + 1):
+        await forest.add(root, root=root, after=uuid(root - 1))
+    await asyncio.sleep(5)
+
+    visited = []
+    children_of = ParentWatch.children_of
+    monkeypatch.setattr(ParentWatch, "children_of", lambda *call: visited.append(call) or children_of(*call))
+    gate = rig.broker.queues.coordinators.of(GROUP).gate_of(GROUP)
+    await break_tree_cycles(gate._steps.dependencies, Turns(count * count))
+    assert count - 1 <= len(visited) <= 2 * count
 
 
 @on_one_broker

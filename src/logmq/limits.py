@@ -198,9 +198,6 @@ JOB_PARENTS_WATCHED_MAX = 500_000
 JOB_PARENT_WAIT_MS = 10 * 60_000
 """How long a job waits for a parent that is in no queue, since that may still be in an outbox."""
 
-OPEN_TREES_MAX = 100_000
-"""Trees of a group that have unfinished members, at about 500 bytes each. Further roots wait at the gate."""
-
 FAILED_JOB_PARENTS_KEPT_MS = 14 * 24 * 3_600_000
 """How long a failed job keeps all results of its group from expiring, if those of its parents cannot be copied."""
 

@@ -58,7 +58,6 @@ KEPT = {
         limits._READY_MIN limits._READY_MAX
     """,
     "it is tiny already": "JOB_SEARCHES_MAX _IN_FLIGHT_MAX _TREE_CHECKS_MAX",
-    "the seeds with trees choose it": "OPEN_TREES_MAX",
 }
 """Why limits keep their values, and the ends of their names."""
 KEPT_ENDINGS = tuple(f".{name}" for names in KEPT.values() for name in names.split())

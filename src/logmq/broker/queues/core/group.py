@@ -123,10 +123,6 @@ class GatedJobsView(Protocol):
 class GroupTrees(Protocol):
     """The trees of a group."""
 
-    def room_for_roots(self) -> int:
-        """How many more trees may begin without waiting at the gate."""
-        ...
-
     def follow(self, queue: Queue) -> None:
         """Listen to a queue that has members of trees, or is about to enter some."""
         ...

@@ -8,7 +8,6 @@ gated_jobs.py        tells the tools what the jobs wait for
 conditions.py        the steps through which each job passes; a new condition goes here
 dependencies.py      a job waits for its parents, and for the trees of those that are roots
 parent_watch.py      learns how parents end; verdicts.py says what that means for their children
-roots.py             the root of a tree waits while its group has too many trees
 uniqueness.py        equal calls are merged
 keys_and_places.py   a job waits until it is due, then for its exclusive key, and then for a place in its limit
 exclusion.py         exclusive keys

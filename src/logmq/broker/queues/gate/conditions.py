@@ -4,10 +4,6 @@
     its parents have ended ->  no equal call waits  -> `cleared` -> it is due, has a key and a place -> `Requeued`
     or it ends as they did     or one is a duplicate                or it waits in line
 
-Between the first two steps, the root of a tree waits for room (roots.py).
-
-To *examine* a job is to read its conditions and start it on this way. A *verdict* says how a parent has ended.
-
 The two changes store the decisions. A job that has been cleared needs neither its message nor the records of its
 parents again, also after a restart.
 
@@ -74,7 +70,6 @@ class GateSteps:
         self._on_step = on_step
         self._clock = clock
         self.dependencies = Dependencies(queues, trees, self._examine_again, on_due, clock)
-        self.roots = self.dependencies.roots
         self.uniqueness = Uniqueness(self.read_jobs, self.dependencies, clock)
         self._numbers = numbers
         self.keys_and_places = KeysAndPlaces(numbers, clock)
@@ -149,7 +144,6 @@ class GateSteps:
         """
         self.deadlocks.note_moved_on(source, offsets)
         self.dependencies.remove(source, offsets)
-        self.roots.remove(source, offsets)
         self.dependencies.watch.note_ended(source, offsets, outcome)
         if source.jobs.cleared.count:
             self.uniqueness.remove(source, offsets, outcome)
@@ -162,7 +156,7 @@ class GateSteps:
 
     def due_ms(self) -> int:
         """Return the time at which `advance` next has work: 0 if it has work now, and NEVER if it has none."""
-        if self.has_unexamined_jobs or self._unknown_holders or self._unnamed or self.roots.admissible_count:
+        if self.has_unexamined_jobs or self._unknown_holders or self._unnamed:
             return 0
         return min(self.dependencies.due_ms(), self.keys_and_places.due_ms(), self._recheck_ms)
 
@@ -182,7 +176,6 @@ class GateSteps:
 
         await self._examine_steps(self._unknown_holders, len(self._unknown_holders))
         await self._examine_steps(self._unexamined, _STEPS_PER_ROUND)
-        self._clear([], {})  # with no new jobs, this only clears the roots for which there is room now
         await self._name_limits()
         await self.keys_and_places.start_due()
         self._on_step()
@@ -283,7 +276,6 @@ class GateSteps:
             if not conditions.after:  # `after` names the parents
                 without_parents.append(job)
             elif source.jobs.gated.get(offset):
-                self.roots.note_child(job)
                 await self.dependencies.add(job, conditions.parents(), even_if_failed=conditions.even_if_failed)
             elif source.still_open([offset]):  # it has left the gate, so its parents have ended
                 without_parents.append(job)
@@ -325,7 +317,6 @@ class GateSteps:
 
         The cleared jobs go on to the last step. `originals` is the result of `Uniqueness.originals_for`.
         """
-        jobs = self.roots.admit(jobs, _STEP_COUNT)
         mergeable = self.uniqueness.merge(jobs, originals)
         by_source = defaultdict[Source, dict[int, Job]](dict)
         for job in jobs:

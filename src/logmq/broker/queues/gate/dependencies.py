@@ -18,7 +18,6 @@ from msgspec import Struct
 from logmq.broker.queues.gate import parent_watch
 from logmq.broker.queues.gate.jobs import Job, Source
 from logmq.broker.queues.gate.parent_watch import ParentWatch
-from logmq.broker.queues.gate.roots import Roots
 from logmq.broker.queues.gate.verdicts import Verdict, verdict_on_cycle, verdict_on_found, verdict_on_tree
 from logmq.broker.queues.lookup.parents import Parent, find_parents
 from logmq.broker.queues.serving.served import ServedQueue
@@ -89,7 +88,6 @@ class Dependencies:
         self.watch = ParentWatch[Child](self._note_stand_in, on_due, trees.outbox_checks, clock)
         self.tree_children: dict[str, dict[Child, None]] = {}
         """By root, the children that wait for the end of a tree."""
-        self.roots = Roots(trees, self._waiting_for)
         self.member_count = 0
         """How many of the children are members of trees."""
         self.children: dict[Source, dict[int, Child]] = {}
@@ -172,12 +170,7 @@ class Dependencies:
         Even a tree that seems to have ended is checked again, since a late member may have opened it since.
         """
         self.tree_children.setdefault(root, {})[child] = None
-        self.roots.note_awaited(root, child.job)
         self._trees.endings.confirm(root)
-
-    def _waiting_for(self, root: str) -> list[Job]:
-        """The jobs that run after a root. Those that arrived before it was known still watch it as a single job."""
-        return [child.job for child in (*self.tree_children.get(root, ()), *self.watch.children_of(root))]
 
     def note_trees_ended(self, roots: list[str]) -> None:
         """Queue a verdict for the children that wait for these trees."""

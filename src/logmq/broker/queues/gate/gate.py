@@ -212,10 +212,10 @@ class Gate(QueueGate):
             self._start_if_due()
 
     def note_trees_ended(self, roots: list[str]) -> None:
-        """Release the jobs that wait for these trees, and the roots that wait for room."""
+        """Release the jobs that wait for these trees."""
         dependencies = self._steps.dependencies
         dependencies.note_trees_ended(roots)
-        if dependencies.watch.verdicts or self._steps.roots.admissible_count:
+        if dependencies.watch.verdicts:
             self._rounds.start()
 
     def _start_if_due(self) -> None:

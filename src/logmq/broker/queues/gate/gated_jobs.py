@@ -16,7 +16,6 @@ from logmq.broker.queues.gate.busy_keys import busiest_keys
 from logmq.broker.queues.gate.conditions import GateSteps
 from logmq.broker.queues.gate.jobs import Source
 from logmq.broker.queues.state.job_list import NEVER, DueList, Entry, JobList
-from logmq.limits import OPEN_TREES_MAX
 from logmq.runtime.clock import Clock
 from logmq.wire.jobs import JobId
 
@@ -44,8 +43,6 @@ class GatedJobs(GatedJobsView):
         """In words, the parents, the holder of an exclusive key or the place for which a gated job waits, if any."""
         steps = self._steps()
         source = Source(queue, id.partition)
-        if steps.roots.is_in_line(source, id.offset):
-            return f"the end of another tree, since its group may have only {OPEN_TREES_MAX} unfinished ones"
         if not source.jobs.cleared.get(id.offset):
             return steps.dependencies.waits_for(source, id.offset) or _UNEXAMINED
         if steps.keys_and_places.limits.is_in_line(source, id.offset):

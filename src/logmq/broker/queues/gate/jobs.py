@@ -210,11 +210,6 @@ class Job(Struct, eq=False):
         return JobId(self.source.partition, self.offset)
 
     @property
-    def is_root(self) -> bool:
-        """Whether the job is the root of a tree."""
-        return self.tree is not None and self.tree == self.uuid
-
-    @property
     def has_computed_keys(self) -> bool:
         """Whether a worker has computed the job's keys, so that the gate sees the job later than it was stored."""
         return self.offset in self.source.jobs.computed_headers.by_offset

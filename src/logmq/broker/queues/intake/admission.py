@@ -61,7 +61,7 @@ class Admission:
         index = progress.partition
         now_ms = self._clock.now_ms()
         state = self._state
-        new = NewJobs(self._exclusive_ms.get(index, 0), self._queue.trees.room_for_roots)
+        new = NewJobs(self._exclusive_ms.get(index, 0))
         ids = Deduplication(index, state.dedup_ids, self._queue.settings.dedup_window_ms, state.trees.dedup_ids)
         was_damaged = progress.gaps is not None and not self._state.partitions[index].zones
         earliest_ms = 0 if was_damaged else max(self.arrived_ms.get(index, 0), self.idle_ms)

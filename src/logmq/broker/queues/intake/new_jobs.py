@@ -1,7 +1,6 @@
 """Sorts the messages that a queue has just read into the lists of its state."""
 
 from collections import defaultdict
-from collections.abc import Callable
 from itertools import accumulate, compress
 
 from msgspec.structs import replace
@@ -15,8 +14,7 @@ from logmq.broker.queues.state.values import Failure
 class NewJobs:
     """What one step of reading has found in a partition. Messages are added in the order of their offsets."""
 
-    def __init__(self, exclusive_ms: int, room_for_roots: Callable[[], int]) -> None:
-        """`room_for_roots` returns how many more trees may begin. Further roots go to the gate."""
+    def __init__(self, exclusive_ms: int) -> None:
         self.exclusive_ms = exclusive_ms
         """When the last job with an exclusive key or a limit has arrived. No later job gets ahead of it in a line."""
         self.ready = Columns()
@@ -31,7 +29,6 @@ class NewJobs:
         self.members = defaultdict[str, list[int]](list)
         """Their offsets, by root."""
         self._roots: list[str] = []
-        self._room_for_roots = room_for_roots
         self._priorities = Columns()
 
     def add_run(self, run: Run | RankedRun, arrived_ms: int) -> None:
@@ -84,7 +81,7 @@ class NewJobs:
             if message.is_root:
                 self._roots.append(conditions.tree.root)
 
-        is_gated = conditions.involve_other_jobs or (message.is_root and len(self._roots) > self._room_for_roots())
+        is_gated = conditions.involve_other_jobs
         if is_gated:
             self.gated.append(offset, arrived_ms if conditions.after else NEVER)
         if is_gated or due_ms > now_ms:

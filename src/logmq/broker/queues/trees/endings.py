@@ -134,11 +134,6 @@ class Endings:
         """The first trees for which a check is in progress or due."""
         return [*self._in_check, *islice(self._due, _TREES_PER_STEP)]
 
-    @property
-    def open_count(self) -> int:
-        """How many trees have not ended."""
-        return len(self._active) + len(self._quiet)
-
     def ended_ms(self, root: str) -> int | None:
         """When a tree has ended; None if it is open as far as the last check knows, or is unknown."""
         return None if root in self._unread.counts else self._ledger.ended_ms(root)

@@ -18,7 +18,7 @@ from logmq.broker.queues.trees.unqueued import UnqueuedMembers
 from logmq.broker.queues.trees.unread import UnreadMembers
 from logmq.broker.waiting import KeyedWaiters
 from logmq.errors import LogMQError, UnknownJob
-from logmq.limits import OPEN_TREES_MAX, OUTBOX_REPORT_INTERVAL_S
+from logmq.limits import OUTBOX_REPORT_INTERVAL_S
 from logmq.wire.jobs import JobId
 from logmq.wire.trees import ALL_OUTBOXES, TreeCounts, TreeReport
 
@@ -159,10 +159,6 @@ class Trees:
         await self._expiry.tidy(self._context.clock.now_ms(), is_needed)
         if not self.is_in_use:
             self.since_ms = NEVER
-
-    def room_for_roots(self) -> int:
-        """How many more trees may be open. It is negative while roots wait for room."""
-        return OPEN_TREES_MAX - self.endings.open_count
 
     @property
     def is_in_use(self) -> bool:

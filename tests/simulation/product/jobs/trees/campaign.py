@@ -87,8 +87,6 @@ def _observed(program: Program, history: TreeHistory) -> Iterator[None]:
         stack.enter_context(checking_snapshots(history))
         stack.enter_context(Handouts(history).being_noted())
         stack.enter_context(simulated_threads())
-        if "few open trees" in program.features:
-            stack.enter_context(patch("logmq.broker.queues.trees.trees.OPEN_TREES_MAX", 1))
         yield
 
 

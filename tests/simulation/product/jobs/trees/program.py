@@ -22,7 +22,7 @@ _BROKER_FAULTS = ("restart", "kill broker", "cut power", "lose answers", "freeze
 _CLUSTER_FAULTS = ("kill broker", "refuse writes", "slow store", "cut off broker")
 _WORKER_FAULTS = ("stop worker", "kill worker", "freeze worker", "cut off worker", "drop connections of worker")
 _OUTBOX_TROUBLES = ("refused rows", "stall database")
-_SURROUNDINGS = ("auto", "auto", "backlog", "slow storage", "wrong clocks", "few open trees", "short retention")
+_SURROUNDINGS = ("auto", "auto", "backlog", "slow storage", "wrong clocks", "ordinary", "short retention")
 _FEATURE_COUNTS = {
     _OPTIONS: (1, 2, 4, 11),
     _BEHAVIOURS: (0, 1, 2, 4),

@@ -4,17 +4,17 @@ import asyncio
 
 import pytest
 from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines_slowly, on_one_broker
-from tests.unit.broker.queues.trees.forest import LAST, OTHER, ROOT, SECOND_ROOT, STEP, Forest, call, numbers, uuid
+from tests.unit.broker.queues.trees.forest import LAST, OTHER, ROOT, SECOND_ROOT, STEP, Forest, call, uuid
 
 from logmq.broker.queues.gate.parent_watch import ParentWatch
 from logmq.broker.queues.gate.tree_cycles import break_tree_cycles
 from logmq.broker.queues.intake import chunks
-from logmq.broker.queues.trees import trees, unread
+from logmq.broker.queues.trees import unread
 from logmq.errors import UnknownJob
 from logmq.limits import JOB_PARENT_WAIT_MS
 from logmq.runtime.turns import Turns
 from logmq.wire.http.outboxes import Finding, Look, RelayReport
-from logmq.wire.jobs import JobId, JobState, Outcome
+from logmq.wire.jobs import JobState
 from logmq.wire.trees import TreeCounts
 
 
@@ -272,59 +272,3 @@ async def test_a_last_step_lets_the_members_with_its_message_key_go_first(rig: R
     await forest.add_last_step(topic=TOPIC, key=b"customer")
     await forest.add(1, 2, key=b"customer")
     assert await forest.run() == [ROOT, 1, 2, STEP]
-
-
-@on_one_broker
-async def test_roots_beyond_the_limit_wait_in_order(rig: SingleRig, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(trees, "OPEN_TREES_MAX", 2)
-    forest = await Forest.on(rig)
-    await forest.add(9, root=9, after=uuid(5))
-    for root in range(1, 6):
-        await forest.add(root, root=root)
-    await asyncio.sleep(1)
-    first, second = await forest.take()
-    await forest.add(11, root=1, topic=OTHER)
-    await forest.end([first])
-    await rig.restart()
-
-    assert await forest.take() == []
-    assert "the end of another tree" in (await rig.broker.queues.job(GROUP, TOPIC, JobId(0, 3))).waits_for
-    await forest.end([second], Outcome.REJECT)
-    third = await forest.take()
-    assert numbers(third) == [3]
-    await forest.end(third)
-    assert await forest.run() == [4, 5, 9]
-
-
-@on_one_broker
-async def test_a_root_beyond_the_limit_does_not_block_the_members_behind_its_key(
-    rig: SingleRig, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(trees, "OPEN_TREES_MAX", 1)
-    forest = await Forest.on(rig, queue_key_order=True)
-    await forest.add(ROOT, key=b"customer")
-    await forest.add(SECOND_ROOT, root=SECOND_ROOT, key=b"customer")
-    await forest.add(1, key=b"customer")
-    assert await forest.run() == [ROOT, SECOND_ROOT, 1]
-
-
-@pytest.mark.parametrize("is_step_first", [False, True])
-@on_one_broker
-async def test_a_root_beyond_the_limit_begins_if_its_last_step_is_in_key_order(
-    rig: SingleRig, monkeypatch: pytest.MonkeyPatch, is_step_first: bool
-) -> None:
-    """That step is ahead of a member of the only open tree."""
-    monkeypatch.setattr(trees, "OPEN_TREES_MAX", 1)
-    forest = await Forest.on(rig, queue_key_order=True)
-    await forest.add(ROOT)
-    root = await forest.take()
-    sends = [
-        lambda: forest.add(SECOND_ROOT, root=SECOND_ROOT),
-        lambda: forest.add_last_step(SECOND_ROOT, topic=TOPIC, key=b"customer"),
-    ]
-    for send in reversed(sends) if is_step_first else sends:
-        await send()
-        await asyncio.sleep(1)
-    await forest.add(1, key=b"customer")
-    await forest.end(root)
-    assert await forest.run() == [SECOND_ROOT, STEP, 1]

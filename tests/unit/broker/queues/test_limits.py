@@ -9,6 +9,7 @@ from tests.unit.broker.queues.test_gate import OTHER, call, numbers, prepare, ru
 from tests.unit.broker.queues.test_key_rates import gaps, starts
 
 from logmq.broker.producing.rules import RecordRefused
+from logmq.broker.queues.gate.limits import Limits
 from logmq.broker.queues.lookup.reasons import wait_reason
 from logmq.broker.queues.storing import state_log
 from logmq.records.job_headers import EXCLUSIVE, LIMIT_PLACES
@@ -148,6 +149,23 @@ async def test_a_job_whose_snooze_ends_in_a_paused_queue_leaves_its_place(rig: R
     await rig.send(call(9), topic=OTHER, **ONE)
     assert await rig.take(topic=OTHER, wait_ms=8000) == []
     assert numbers(await rig.take(topic=OTHER, wait_ms=5000)) == [9]
+
+
+@on_one_broker
+async def test_a_paused_queue_causes_no_periodic_walk_through_the_keys(rig: SingleRig, monkeypatch) -> None:
+    await prepare(rig)
+    await rig.send(call(0), topic=OTHER, **{**ONE, "limit": "other"})
+    await rig.broker.queues.set_paused(GROUP, OTHER, is_paused=True)
+    for key in range(20):
+        await rig.send(call(1), call(2), **{**ONE, "limit_key": f"customer {key}"})
+    assert len(await rig.take(wait_ms=1000, lock_ms=60_000)) == 20
+    await asyncio.sleep(3)
+
+    asked = []
+    next_job = Limits._next_job
+    monkeypatch.setattr(Limits, "_next_job", lambda limits, key: asked.append(key) or next_job(limits, key))
+    await asyncio.sleep(5)
+    assert asked == []
 
 
 @pytest.mark.parametrize("limit", [CRM, RATE], ids=["places", "rate"])

@@ -261,7 +261,7 @@ class Gate(QueueGate):
         self._unblocking.look_for_deadlocks()
         partitions = queue.state.partitions.values()
         if not queue.is_served and any(jobs.limit_keys.count and jobs.ready.count for jobs in partitions):
-            self._steps.keys_and_places.review_served_queues()  # a snoozed job keeps its place, and may be ready now
+            self._steps.keys_and_places.review_unserved(queue)
             self._rounds.start()
         await self._unblocking.reclaim(queue)
 

@@ -15,6 +15,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
 from logmq.broker.queues.core.limit_numbers import LimitNumbers
+from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.gate.exclusion import Exclusion
 from logmq.broker.queues.gate.jobs import DueJob, Source, Sources
 from logmq.broker.queues.gate.limits import Limits
@@ -40,6 +41,8 @@ class KeysAndPlaces:
         self._clock = clock
         self._unreviewed: list[int] = []
         """The keys of limits that have to be looked at again, since their numbers or their queues have changed."""
+        self._reviewed: dict[Queue, tuple[int, int]] = {}
+        """For each unserved queue, the numbers of its changes and of its ready jobs at the last review."""
         self._is_passing = False
 
     # -- news ----------------------------------------------------------------------------------------------------------
@@ -86,9 +89,20 @@ class KeysAndPlaces:
         """Have `start_due` look at all lines for places again."""
         self._unreviewed = self.limits.keys_in_demand()
 
-    def review_served_queues(self) -> None:
-        """Have `start_due` check whether jobs can take places from queues that are paused or have no worker."""
-        self._unreviewed = self._unreviewed or self.limits.keys_of_served_queues()
+    def review_unserved(self, queue: Queue) -> None:
+        """Have `start_due` offer the places of an unserved queue's ready jobs to the jobs of served queues.
+
+        A job becomes ready with its place when its snooze ends. Nothing is done if the queue is as at the last call.
+        """
+        fingerprint = (sum(queue.owner.counts.values()), queue.ready_count(None))
+        if self._reviewed.get(queue) == fingerprint:
+            return
+        self._reviewed[queue] = fingerprint
+
+        keys = set[int]()
+        for jobs in queue.state.occupied.values():
+            keys.update(jobs.limit_keys.get_many(jobs.ready.offsets_in(0, NEVER)).values)
+        self._unreviewed += sorted(keys.difference(self._unreviewed))
 
     def note_reordered(self) -> None:
         """Note that key order holds up fewer jobs than before."""

@@ -158,13 +158,14 @@ async def test_a_paused_queue_causes_no_periodic_walk_through_the_keys(rig: Sing
     await rig.broker.queues.set_paused(GROUP, OTHER, is_paused=True)
     for key in range(20):
         await rig.send(call(1), call(2), **{**ONE, "limit_key": f"customer {key}"})
-    assert len(await rig.take(wait_ms=1000, lock_ms=60_000)) == 20
-    await asyncio.sleep(3)
+    await asyncio.sleep(1)
+    assert len(await rig.take(100, wait_ms=1000, lock_ms=60_000)) == 20
+    assert await rig.take(wait_ms=3000) == []
 
     asked = []
     next_job = Limits._next_job
     monkeypatch.setattr(Limits, "_next_job", lambda limits, key: asked.append(key) or next_job(limits, key))
-    await asyncio.sleep(5)
+    assert await rig.take(wait_ms=5000) == []
     assert asked == []
 
 

@@ -10,7 +10,7 @@ from logmq.wire.jobs import Ack, Outcome, Taken, TakeRequest
 LOCK_MS = 1_000
 ENDS = {
     "error": {"outcome": Outcome.RETRY, "duration_ms": 0},
-    "snooze": {"outcome": Outcome.RETURN, "duration_ms": 1, "is_snooze": True},
+    "snooze": {"outcome": Outcome.RETURN, "duration_ms": 1},
     "interruption": {"outcome": Outcome.RETURN, "is_interrupted": True},
     "unstarted": {"outcome": Outcome.RETURN},
 }
@@ -25,7 +25,7 @@ async def take(rig: Rig) -> Taken:
 async def run(rig: Rig, *ends: str, attempts_max: int = 10) -> None:
     """Let the runs of a job end in these ways, and then send two more jobs."""
     await rig.create()
-    await rig.configure(share_delivery_count_limit=attempts_max, queue_retry_backoff_ms=0)
+    await rig.configure(share_delivery_count_limit=attempts_max, queue_backoff_ms=0)
     await rig.send(b"a")
     for end in ends:
         taken = await take(rig)

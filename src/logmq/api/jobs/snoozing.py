@@ -7,19 +7,25 @@ from typing import TYPE_CHECKING, Any
 
 from logmq.api.arguments.values import Duration, duration_ms
 from logmq.limits import JOB_DELAY_MAX_MS
-from logmq.values.arguments import check_seconds
+from logmq.values.arguments import check_seconds, seconds_of
 
 if TYPE_CHECKING:
     from logmq.api.jobs.handles import HeldJob
+
+_OVERDUE_DELAY_S = 1
+"""Not 0, since a job whose deadline stays in the past would run without a pause."""
 
 
 class Snooze(Exception):
     """Raise this to run the current job again after `delay` (seconds or a `timedelta`), without using an attempt.
 
     It works in a task, in a declared handler, and in a function that is given to `work`. A batch comes back whole.
+    A negative delay, as from `deadline - now()`, counts as one second.
     """
 
     def __init__(self, delay: Duration) -> None:
+        if seconds_of(delay, "delay") < 0:
+            delay = _OVERDUE_DELAY_S
         duration_ms(delay, "delay", 0, JOB_DELAY_MAX_MS)
         super().__init__(delay)
         self.delay = delay

@@ -10,14 +10,14 @@ from logmq.broker.producing import batches as producing
 from logmq.broker.producing.contents import Content
 from logmq.broker.producing.rules import RecordRefused
 from logmq.broker.queues.intake import chunks
-from logmq.errors import InvalidJobHeader, JobFinished, UnknownJob, WrongJobState
+from logmq.errors import InvalidJobHeader, InvalidJobRequest, JobFinished, UnknownJob, WrongJobState
 from logmq.model import TopicPartition
 from logmq.records import batches
 from logmq.records.batches import Compression
 from logmq.records.job_headers import DEDUP_ID, DELAY, DUE, read_job_headers
 from logmq.records.records import BatchRecord, decode, encode
 from logmq.storage.engine import Append
-from logmq.wire.jobs import JobId, Outcome
+from logmq.wire.jobs import JobId, JobState, Outcome
 
 PARTITION = TopicPartition(TOPIC, 0)
 MALFORMED = [
@@ -228,3 +228,12 @@ async def test_a_job_that_has_become_due_is_cancelled_as_ready(rig: Rig, state: 
     assert await rig.broker.queues.cancel(GROUP, TOPIC, None, [state]) == 1
     await rig.restart()
     assert await rig.counts() == left
+
+
+@on_one_broker
+async def test_a_list_that_a_broker_forwards_for_a_client_of_0_14_is_refused(rig: Rig) -> None:
+    """For that client, the delayed jobs include the waiting ones."""
+    await rig.create()
+    await rig.broker.queues.open(GROUP, TOPIC)
+    with pytest.raises(InvalidJobRequest, match="PROTOCOL_MISMATCH"):
+        await rig.broker.queues.jobs.__self__._jobs(GROUP, TOPIC, JobState.DELAYED, None, 10, None)

@@ -1,7 +1,7 @@
 """Locks the next jobs of a partition for a worker: single jobs, batches, and the jobs that are sent from memory.
 
-The `attempts` of a lock have the number of each job's attempt, which is 1 for the first. A *suspect* is a job that has
-failed so often that it may be crashing its workers.
+The `attempts` of a lock have the number of each job's attempt, which is 1 for the first.
+A *suspect* is a job that may be crashing its workers, since it has lost some in a row.
 """
 
 from msgspec.structs import replace

@@ -158,8 +158,8 @@ class UuidLookup:
         found = {uuid: Trace(served, id, uuid) for uuid, id in buried.items()}
 
         unmoved = [one.end for one in served.queue.state.unmoved_results.values() if one.end and one.end.letters]
-        formerly_dead = [JobId(end.partition, offset) for end in unmoved for offset in end.offsets]
-        for id, end in (await unmoved_ends(served, formerly_dead)).items():
+        formerly_failed = [JobId(end.partition, offset) for end in unmoved for offset in end.offsets]
+        for id, end in (await unmoved_ends(served, formerly_failed)).items():
             uuid = None if end.record is None else end.record.uuid
             if uuid is not None and uuid in uuids:
                 found.setdefault(uuid, Trace(served, id, uuid))

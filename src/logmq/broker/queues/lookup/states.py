@@ -55,7 +55,7 @@ def report_of(
     if state is None:
         return finished_report(id, message, end, is_cancelled=id in queue.cancelled)
     if state is JobState.FAILED:
-        return _with_runs(queue, _dead_report(queue, id, message, end))
+        return _with_runs(queue, _failed_report(queue, id, message, end))
     if state is JobState.RUNNING:
         return _with_runs(queue, _running_report(queue, id, message))
 
@@ -135,7 +135,7 @@ def _running_report(queue: Queue, id: JobId, message: BatchRecord | None) -> Job
     )
 
 
-def _dead_report(queue: Queue, id: JobId, message: BatchRecord | None, end: StoredEnd | None) -> JobReport:
+def _failed_report(queue: Queue, id: JobId, message: BatchRecord | None, end: StoredEnd | None) -> JobReport:
     """A failed job. Once the job has a dead letter, only its record says when and why it has failed."""
     jobs = queue.state.partitions[id.partition]
     record = end.record if end is not None and end.outcome == "failed" else None

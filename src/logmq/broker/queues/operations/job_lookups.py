@@ -16,7 +16,7 @@ from logmq.broker.queues.tools.waiting import ended_jobs, wait_for_job
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
 from logmq.config.groups import is_task_queue
-from logmq.errors import UnknownGroup, UnknownJob, UnknownQueue, UnknownTopic
+from logmq.errors import InvalidJobRequest, UnknownGroup, UnknownJob, UnknownQueue, UnknownTopic
 from logmq.limits import JOBS_LISTED_MAX
 from logmq.runtime.transit import Share
 from logmq.runtime.turns import in_turns
@@ -32,6 +32,7 @@ from logmq.wire.jobs import (
     ParentReports,
     check_range,
 )
+from logmq.wire.protocol import CLIENT_TOO_OLD
 
 _UUIDS_PER_STEP = 1_000
 
@@ -83,7 +84,9 @@ class JobLookups:
     ) -> list[JobReport]:
         """On the group's coordinator, list up to `count_max` jobs in a state that follow the id `after`."""
         served = self.coordinators.of(group).find(group, topic)
-        (listed_state,) = states_from_wire([state], are_waiting)
+        listed_state, *others = states_from_wire([state], are_waiting)
+        if others:  # a broker of 0.15 asks for both delayed and waiting jobs only for a client of 0.14
+            raise InvalidJobRequest(CLIENT_TOO_OLD)
         return await list_jobs(served, listed_state, after, count_max)
 
     async def job(

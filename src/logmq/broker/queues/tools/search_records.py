@@ -273,7 +273,7 @@ class Ended(SearchedLog):
         held_as = state_of(self.served, end.id)
         if held_as is None and self._wanted.skips_records:
             return None
-        if held_as is not None and not self._is_old_dead_job(record.outcome, held_as, message):
+        if held_as is not None and not self._is_old_failed_job(record.outcome, held_as, message):
             return None
         queue, topic = self._names
         return FoundJob(
@@ -291,7 +291,7 @@ class Ended(SearchedLog):
             ended=record,
         )
 
-    def _is_old_dead_job(self, outcome: str, held_as: JobState, message: BatchRecord | None) -> bool:
+    def _is_old_failed_job(self, outcome: str, held_as: JobState, message: BatchRecord | None) -> bool:
         """Whether a failed job was enqueued before the range of time. `Unfinished` finds all others in the queue."""
         enqueued_ms = 0 if message is None else max(0, message.timestamp_ms)
         return held_as is JobState.FAILED and outcome == "failed" and enqueued_ms < (self._wanted.since_ms or 0)

@@ -56,7 +56,7 @@ class Unfinished(SearchedLog):
             candidates = await self._prefiltered(known[::-1])
             known = [offset for offset in candidates if self._has_wanted_failure(offset)]
             if self._wanted.words:
-                errors = await self._errors_of_dead(known)
+                errors = await self._errors_of_buried(known)
             messages = self._messages_of([JobId(self.number, offset) for offset in known])
 
         found: list[tuple[Place, FoundJob]] = []
@@ -141,7 +141,7 @@ class Unfinished(SearchedLog):
         kind, time_ms = failure
         return self._wanted.has_failure((kind.cause.id, kind.chain.id), kind.release, time_ms)
 
-    async def _errors_of_dead(self, offsets: list[int]) -> dict[int, str]:
+    async def _errors_of_buried(self, offsets: list[int]) -> dict[int, str]:
         """The errors in the dead letters of these jobs, by offset. Jobs without a dead letter are left out."""
         errors: dict[int, str] = {}
         offsets = sorted(offsets)

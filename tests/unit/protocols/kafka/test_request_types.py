@@ -4,7 +4,7 @@ import ast
 import inspect
 from collections.abc import Iterator
 from importlib import import_module
-from typing import Any, get_args
+from typing import Any, TypeAliasType, get_args
 
 import pytest
 
@@ -28,7 +28,8 @@ def test_each_type_is_the_oldest_and_the_newest_supported_version() -> None:
         alias = getattr(requests, api.title)
         schemas = [request_schema(api.key, version) for version in range(api.min_version, api.max_version + 1)]
         of_kio = [schema for schema in schemas if schema.__module__.startswith("kio.")]
-        assert set(get_args(alias) or [alias]) == {of_kio[0], of_kio[-1]}, api.name
+        classes = get_args(alias.__value__) if isinstance(alias, TypeAliasType) else [alias]
+        assert set(classes) == {of_kio[0], of_kio[-1]}, api.name
 
 
 @pytest.mark.parametrize("module", sorted({api.handler.split(".")[0] for api in DECODED}))

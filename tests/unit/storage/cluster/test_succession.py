@@ -63,7 +63,7 @@ def test_a_start_outlasts_missing_answers(seed: int) -> None:
         world = World()
         link = Link(world, Random(seed), Faults(lost_reply=0.3, delay_max_s=0))
         node, leadership, _ = await _Joining(
-            link, LinkObjects(link), Config(), ("10.0.0.1", 8080), RollbackGuard(link)
+            link, LinkObjects(link), Config(), ("10.0.0.1", 8080), RollbackGuard(link), check=None
         ).join(None, Life())
         assert [key for key in world.values if key.startswith(BROKERS)] == [BROKERS + leadership.incarnation]
         assert node.node_id == 1
@@ -77,7 +77,7 @@ def test_a_start_does_not_wait_for_ever() -> None:
     async def start() -> None:
         link = Link(World(), Random(1), Faults(lost_request=1))
         with pytest.raises(ServiceTimeout, match="the request was lost"):
-            await _Joining(link, LinkObjects(link), Config(), ("10.0.0.1", 8080), RollbackGuard(link)).join(
+            await _Joining(link, LinkObjects(link), Config(), ("10.0.0.1", 8080), RollbackGuard(link), check=None).join(
                 None, Life()
             )
 

@@ -12,6 +12,7 @@ from typing import Any
 
 import logmq
 from logmq.api.repeating import RepeatableSend
+from logmq.api.topic import Topic  # now, so that a parent loads it once for all its children
 from logmq.celery.bindings import TEMPORARY, Binding, Bindings, queues_for
 from logmq.celery.durable import DurableQueues
 from logmq.celery.errors import acts_for_task, setting
@@ -33,7 +34,7 @@ _FLUSH_WAIT_S = 2.0
 _BUFFERED_SIZE_MAX = 64 * 1024
 """A larger transient message is sent alone, since a buffer drops all that follows a message that is refused."""
 
-type _Route = tuple[logmq.Topic[bytes], str | None]
+type _Route = tuple[Topic[bytes], str | None]
 """A topic, and the key of the record. Only temporary queues need the routing key there."""
 
 _occasion: ContextVar[bytes | None] = ContextVar("logmq.celery.occasion", default=None)

@@ -18,4 +18,7 @@
     duplicate_keeper.py   keeps the records of duplicates for as long as their originals are known
 
 Until a queue is served, it has no listeners, and the modules here write to the state log themselves.
+
+*Meta* is the broker's store of metadata. Its *registry* has an *entry* for each queue, apart from the queue's state in
+the state log. `logs.alone` is True on a single broker.
 """

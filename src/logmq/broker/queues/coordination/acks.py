@@ -27,6 +27,7 @@ class Acks:
         failing: list[ServedQueue] = []
         errors = self.apply(group, worker, acks, failing)
 
+        # While tasks keep arriving, acknowledgements can be stored in the commit of the next task, which saves one.
         if acks and not (failing or any(errors)):
             last = acks[-1]
             senders = self._directory.queues[group, last.topic].senders
@@ -61,10 +62,14 @@ class Acks:
         return errors
 
     def _apply_together(self, group: str, worker: str, alike: list[Ack]) -> bool:
-        """Apply the acknowledgements of one lock as a single one. False if none has been applied."""
+        """Apply acknowledgements with the same lock and outcome as a single one, and return whether that has worked.
+
+        If not, none has been applied, and the caller applies them one by one.
+        """
         merged = _merged(alike)
         if merged is None:
             return False
+        # An acknowledgement with a result names exactly one job.
         results = {ack.offsets[0]: ack.json for ack in alike if ack.json is not None}
         if 0 < len(results) < len(alike):  # only some have results
             return False
@@ -73,7 +78,11 @@ class Acks:
     def _apply(
         self, group: str, worker: str, ack: Ack, failing: list[ServedQueue], results: Mapping[int, bytes] | None = None
     ) -> LogMQError | None:
-        """Apply all of an acknowledgement or none. If it makes dead letters, its queue is added to `failing`."""
+        """Apply all of an acknowledgement or none of it, and return its error or None.
+
+        If it makes dead letters, its queue is added to `failing`. `results` has the results of merged acknowledgements,
+        by offset.
+        """
         try:
             served = self._directory.find(group, ack.topic)
             served.queue.advance()

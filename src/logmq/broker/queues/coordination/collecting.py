@@ -1,4 +1,7 @@
-"""Collects the ready jobs of several queues for one take, and stores their locks where that is necessary."""
+"""Collects the ready jobs of several queues for one take, and stores their locks where that is necessary.
+
+A `Handout` has the jobs that one take has collected so far.
+"""
 
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -37,6 +40,7 @@ async def take_ready(
         if request.prefetch is not None:
             handout.turn_to_prefetch(request.prefetch)
             needs_commit |= await _collect(queues, handout, partial(prefetch_jobs, prefetch=request.prefetch))
+        # The error of one queue is raised only if no other queue had jobs.
         if handout.failure is not None and not handout.taken:
             raise handout.failure
 
@@ -66,17 +70,17 @@ async def _refresh_empty(queues: list[ServedQueue], handout: Handout, logs: Topi
     with handout.noting_failure():
         try:
             await logs.refresh_bounds([one for served in empty for one in served.queue.topic().partitions()])
-        except PartitionUnreadable:  # it has spoiled the request for the others
+        except PartitionUnreadable:  # one partition has failed the whole call, so each queue has to ask for itself
             handout.refreshed = ()
 
 
 async def _collect(
     queues: list[ServedQueue], handout: Handout, take: Callable[[ServedQueue, Handout], Awaitable[None]]
 ) -> bool:
-    """Fill a handout, first from the queue that has waited longest. Returns whether the jobs need a commit.
+    """Fill a handout by calling `take` for each queue, first for the queue that was served longest ago.
 
-    With keys in order, the end of a key's previous job must be durable before the next job starts. So must be whatever
-    has released a job from the gate.
+    Returns whether the jobs may be sent only after a commit. With key order, the end of a key's previous job must be
+    durable before the next job starts. The same goes for whatever has released a job from the gate.
     """
     if len(queues) > 1:
         queues = sorted(queues, key=_SERVED_TURN)

@@ -30,7 +30,7 @@ class Directory:
         self.groups: dict[str, QueueGroup] = {}
         self.duplicate_keepers: dict[ServedQueue, DuplicateKeeper] = {}
         self.polls: set[Poll] = set()
-        """The polls whose requests are waiting. A repeated one is in no queue's `take_count`."""
+        """The takes that are waiting for jobs. One that resumes a kept poll is in no queue's `take_count`."""
         self.cancellation_waiters = KeyedWaiters[str, None]()
         """By group, the workers that wait to hear of cancelled jobs."""
         self.is_loaded = False
@@ -62,6 +62,7 @@ class Directory:
 
         queues = self._by_group.get(group, [])
         if len(queues) != len(entries):
+            # The list is not cached, or it lacks a queue that is registered.
             queues = [self.queues[group, one] for one in sorted(entries) if (group, one) in self.queues]
             if queues:
                 self._by_group[group] = queues
@@ -75,6 +76,7 @@ class Directory:
         return self.groups[name]
 
     def _loaded_of_group(self, group: str) -> list[ServedQueue]:
+        """The queues of a group as its gate and its trees see them: none until all queues have been loaded."""
         return self.of_group(group) if self.is_loaded else []
 
     def trees_of(self, group: str) -> Trees:

@@ -66,7 +66,7 @@ class DuplicateKeeper:
         self._passing = queue.background_work("copying the records of duplicates", self._pass)
 
     def tidy(self, needed_from_ms: int) -> None:
-        """Start a pass if one is due. Any end from `needed_from_ms` on is unexpired, or a child may need it."""
+        """Start a pass if one is due. The records before `needed_from_ms` have expired, and no child needs them."""
         if self._range.is_empty or self._passing.is_running or needed_from_ms <= 0 or not self._queue.may_hold:
             return
         now_ms = self._queue.context.clock.now_ms()
@@ -76,7 +76,7 @@ class DuplicateKeeper:
             self._passing.start()
 
     async def _pass(self) -> None:
-        """Move the range of duplicates on, and report a problem while that fails."""
+        """Move the start of the range of duplicates forward, and report a problem while that fails."""
         try:
             await self._move_on()
         except LogMQError as error:
@@ -86,7 +86,10 @@ class DuplicateKeeper:
             self._queue.problems.pop(_PROBLEM, None)
 
     async def _move_on(self) -> None:
-        """Let the range start at the first duplicate that has not expired, or at damage that may hide one."""
+        """Move the start of the range to the first duplicate that has not expired, or to damage that may hide one.
+
+        The expired duplicates on the way are copied to the end of the topic if they are still needed.
+        """
         start = passed = self._range.start
         expired: dict[int, StoredEnd] = {}
         async with aclosing(self._batches(start)) as stored:
@@ -105,10 +108,11 @@ class DuplicateKeeper:
             await self._let_go(start, passed, expired)
 
     async def _let_go(self, start: int, end: int, duplicates: dict[int, StoredEnd]) -> None:
-        """Take the offsets `[start, end)`, which have these duplicates, out of the range."""
+        """Copy the `duplicates` that are still needed, and take their offsets `[start, end)` out of the range."""
         await self._copy_needed(duplicates)
         if self._range.start == start:  # it has another start if the topic was deleted meanwhile
             self._range.start = end
+            # A move of no results only stores the new start.
             self._queue.apply(ResultsMoved(self._queue.state.number, [], end))
 
     async def _batches(self, offset: int) -> AsyncGenerator[_Batch]:

@@ -53,7 +53,11 @@ class Entries:
     async def register(
         self, state: QueueState, *, kafka_only: bool, awaits_topic: bool = False, is_limited: bool = False
     ) -> None:
-        """Store the entry of a queue. `is_limited` is only for a new entry."""
+        """Store the entry of a queue, with the version, the pause and the first offsets from the queue's state.
+
+        `kafka_only` says that only Kafka clients have used the queue, and `awaits_topic` that the files of its topic
+        are missing. `is_limited` limits the queue's holds on retention, and counts only for a new entry.
+        """
         old = self._registry.of_group(state.group).get(state.topic) or Registration(0, 0, is_limited=is_limited)
         starts = {index: jobs.start_offset() for index, jobs in state.partitions.items()}
         copied_version = 0 if state.settings is None else state.settings.version
@@ -75,7 +79,10 @@ class Entries:
                 await self._registry.update(group, topic, is_limited=False)
 
     async def remember_secrets(self, served: ServedQueue, announced: frozenset[tuple[str, str]]) -> None:
-        """Add the secret parameters that a worker announces to a queue's entry. After an error, the next take does."""
+        """Add the secret parameters that a worker announces, as pairs of a task and a name, to a queue's entry.
+
+        If they cannot be stored, the next take tries again. If there are too many, the queue reports a problem instead.
+        """
         group = served.queue.state.group
         topic = served.queue.state.topic
         entry = self._registry.of_group(group).get(topic)
@@ -96,7 +103,7 @@ class Entries:
     # -- the copy of the settings --------------------------------------------------------------------------------------
 
     async def update(self, served: ServedQueue) -> None:
-        """Bring the copy of the settings and the owned topics up to date. Raises: DiskFull, Unavailable."""
+        """Store which topics a queue owns, and copy the settings to its state. Raises: DiskFull, Unavailable."""
         state = served.queue.state
         async with self.changing:
             entry = self._registry.of_group(state.group).get(state.topic)

@@ -30,6 +30,7 @@ class QueueGroup:
         return [served.queue for served in self._queues() if served.queue.closed is None]
 
     def _note_trees_ended(self, roots: list[str]) -> None:
+        """Tell the gate, which does not exist yet when the trees are created with this callback."""
         self.gate.note_trees_ended(roots)
 
     def stop(self) -> None:

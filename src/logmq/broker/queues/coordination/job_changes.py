@@ -62,6 +62,7 @@ class JobChanges:
             try:
                 return await self._retry(served, choice, is_fresh=is_fresh)
             except JobFinished:
+                # A finished job may be a merged call, whose original is then retried instead.
                 target, originals = await duplicates.jobs_to_retry(
                     self._queues_of(group), served, choice.ids or [], held_as(choice.states), other_topics
                 )
@@ -95,6 +96,7 @@ class JobChanges:
     async def retry_tree(self, group: str, root: str, request_id: str) -> int:
         """Retry the failed members of a tree, and the jobs that have failed with it. Returns their number."""
         trees = self._directory.trees_of(group)
+        # This raises UnknownJob if there is no such tree.
         await trees.report(root)
 
         async def change() -> int:
@@ -106,6 +108,7 @@ class JobChanges:
                     await served.dead_letters.forget_deleted()
                 return await retry_tree(queues, root)
 
+        # A tree has no queue of its own, so the group's first queue remembers the request.
         return await self._once(self._directory.of_group(group)[0], request_id, change)
 
     async def cancel(self, group: str, topic: str, choice: JobChoice, *, request_id: str = "") -> int:
@@ -119,6 +122,7 @@ class JobChanges:
         try:
             return await self._once(served, request_id, change)
         except JobFinished:
+            # For a duplicate, this raises a better error, which names the original.
             await duplicates.refuse_to_cancel(self._queues_of(group), served, choice.ids or [])
             raise
         finally:
@@ -149,7 +153,10 @@ class JobChanges:
         return Cancellations(jobs, sum([hash((job.token, job.offset)) for job in jobs]) % (1 << 63))
 
     async def _once(self, served: ServedQueue, request_id: str, change: Callable[[], Awaitable[int]]) -> int:
-        """Change jobs and store their number, unless an earlier request with this id has done so."""
+        """Call `change` and return its number of jobs, or return the stored number if this request was answered before.
+
+        A request with an empty id is never remembered. Durability: when it returns.
+        """
         state = served.queue.state
         async with served.requests_lock:  # a repeated request may arrive while the first is in progress
             if (count := state.results.get(request_id)) is None:

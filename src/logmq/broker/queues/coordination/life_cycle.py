@@ -2,6 +2,9 @@
 
 A queue is stored in the log before it is registered, and unregistered before it is removed from the log. The queue of
 a deleted topic leaves the log first, since only its entry proves that the topic was deleted.
+
+A queue is *stale* if its topic has been deleted. A queue that only Kafka clients have used is `kafka_only`, and has
+Kafka's defaults until another client opens it.
 """
 
 from collections.abc import Collection, Mapping
@@ -66,6 +69,7 @@ class LifeCycle:
 
         Unlike with `open`, a queue that exists keeps its defaults.
         """
+        # Passing `is_kafka` for an existing queue leaves its `kafka_only` as it is.
         return await self.open(group, topic, is_kafka=is_kafka or topic in self._registry.of_group(group))
 
     async def _open(self, group: str, name: str, *, is_kafka: bool) -> ServedQueue:
@@ -86,6 +90,7 @@ class LifeCycle:
             return served
 
     async def _create(self, group: str, name: str, *, is_kafka: bool) -> ServedQueue:
+        """Store, register and serve a new queue. The caller must hold `Entries.changing`."""
         context = self._context
         await self._check_can_create(group)
         if not self._logs.alone:  # the group's settings may have been changed a moment ago, at another broker
@@ -121,6 +126,7 @@ class LifeCycle:
 
         async def start_of(partition: TopicPartition) -> int:
             bounds = self._logs.records.bounds(partition)
+            # A negative offset stands for the end: the start is `latest`, or no message is as new as its time.
             offset = -1
             if settings.start == "earliest":
                 offset = bounds.log_start_offset
@@ -142,6 +148,7 @@ class LifeCycle:
         if copy is not None:
             self._log.change(SettingsCopied(state.number, copy))
 
+        # With authentication, a new queue's holds on retention are limited until `Entries.lift_limit` is called.
         is_limited = self._context.config.authentication == "required"
         try:
             await self._log.flush()
@@ -205,6 +212,7 @@ class LifeCycle:
         async with self._entries.changing:
             chosen = self._directory.of_group(group, topic)
             if topic is not None and not chosen:
+                # This raises if there is no such queue. It finds a queue that is still served, but has lost its entry.
                 chosen = [self._directory.find(group, topic)]
             for served in chosen:
                 self._check_idle(served)
@@ -248,6 +256,7 @@ class LifeCycle:
             await self._unregister(served)
 
     async def _unregister(self, served: ServedQueue) -> None:
+        """Delete a queue's entry, and remove the queue from the directory."""
         state = served.queue.state
         await self._registry.set(state.group, state.topic, None)
         self._directory.remove(served)

@@ -74,8 +74,11 @@ class Loading:
             with suppress(LogMQError):  # then the entry is newer than the stored state, which repeats jobs
                 await self._log.flush()
 
+        # An entry has the topic id 0 while the files of the topic are missing.
         topic_id = 0 if recovery.awaits_topic else state.topic_id
         if entry is None or entry.version != state.version or entry.topic_id != topic_id:
+            # The queue keeps Kafka's defaults only if its entry or its copy of the settings says so, and neither denies
+            # it.
             known = [one.kafka_only for one in (entry, state.settings) if one is not None]
             kafka_only = bool(known) and all(known)
             await self._entries.register(state, kafka_only=kafka_only, awaits_topic=recovery.awaits_topic)

@@ -2,6 +2,8 @@
 
 Such a row may be a child of a job whose record has expired meanwhile. So the group releases no results until its relays
 have caught up.
+
+An *outbox* is a table in an application's database, whose rows are jobs. A *relay* sends those rows to the broker.
 """
 
 import asyncio

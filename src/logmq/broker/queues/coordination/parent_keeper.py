@@ -18,6 +18,9 @@ as long as a child names its root.
 
 Nothing is stored about passes. After a restart, or while passes fail, the release points are derived from the oldest
 child again, which covers the copies too.
+
+The *release point* of a results topic is the offset before which retention may delete. An *end* is the last record of a
+job, with its result.
 """
 
 import asyncio
@@ -87,9 +90,9 @@ class ParentKeeper:
         self._following.start()
 
     def is_for(self, queues: Sequence[ServedQueue]) -> bool:
-        """Whether these are its queues, and none has had its offsets or its retention of results set.
+        """Whether these are the keeper's queues, and none has got new offsets or another retention of results.
 
-        New offsets may bring children back, and a longer retention results.
+        New offsets may bring children back, and a longer retention may bring expired results back.
         """
         return _versions_of(queues) == self._versions
 
@@ -107,6 +110,7 @@ class ParentKeeper:
     def needed_from_ms(self, served: ServedQueue) -> int:
         """The time before which the results of a queue have expired, and no child needs them."""
         if not served.queue.may_hold:
+            # This queue may not keep results beyond their retention, not even for children.
             return served.results.expired_ms()
         unexpired_ms = self._oldest_need_ms() - served.queue.settings.result_retention_ms
         return max(unexpired_ms, self._copied_before_ms.get(served, 0))
@@ -119,7 +123,9 @@ class ParentKeeper:
         """Whether a child may need the outcome of a tree that has ended at this time, and has expired."""
         retention_ms = max([served.queue.settings.result_retention_ms for served in self._queues])
         if ended_ms < self._oldest_child_ms - retention_ms:
+            # The tree had expired before the oldest child arrived.
             return False
+        # The last pass has found out which of the trees that had expired by then are awaited. Any later tree may be.
         return root in self._awaited_roots or ended_ms >= min(self._copied_before_ms.values(), default=0)
 
     def released_before_ms(self, served: ServedQueue) -> int:
@@ -129,13 +135,18 @@ class ParentKeeper:
         return self.needed_from_ms(served)
 
     async def refresh(self, served: ServedQueue) -> None:
-        """Ask where the partitions of a queue end, since a full one does not follow them. Raises: Unavailable."""
+        """Ask where the partitions of a queue with ready or blocked jobs end. Raises: Unavailable.
+
+        A queue that has enough jobs stops following its topic, and would not notice new messages, which may be
+        children.
+        """
         if any(jobs.ready.count or jobs.blocked.count for jobs in served.queue.state.partitions.values()):
             await served.intake.refresh()
 
     def tidy(self) -> None:
         """Note the oldest child, and start a pass if one is due. To be called every second or so."""
         if not self._unread:
+            # The group is waiting for its outboxes.
             return
         now_ms = self._clock.now_ms()
         self._note_oldest_child(now_ms)
@@ -147,7 +158,10 @@ class ParentKeeper:
             self._passing.start()
 
     async def _follow_outboxes(self, since_s: float) -> None:
-        """Let `tidy` look for children only while no child may be stuck in an outbox."""
+        """Switch between waiting for the group's outboxes to catch up, and watching for one of them to fall behind.
+
+        `_unread` is empty during the wait, which stops `tidy`. The first wait counts from `since_s`, on the lock clock.
+        """
         while True:
             self._may_have_late_children = await wait_until_relayed(self._context, self._group, since_s)
             await self._learn_ends()
@@ -173,10 +187,12 @@ class ParentKeeper:
     def _note_oldest_child(self, now_ms: int) -> None:
         """Note when the group's oldest child has arrived, whether it is unfinished, failed or still unread."""
         partitions = [jobs for served in self._queues for jobs in served.queue.state.partitions.values()]
+        # NEVER means that there is no such child.
         unfinished_ms = min([jobs.conditional.first_arrival_ms() for jobs in partitions], default=NEVER)
         failed_ms = min([jobs.dead_conditional.first_arrival_ms() for jobs in partitions], default=NEVER)
         unread_ms = min([unread.oldest_ms() for unread in self._unread.values()])
 
+        # `unread_ms` is 0 until every queue has read all that its topic had when the outboxes had caught up.
         has_read_outboxes = unread_ms > 0
         if has_read_outboxes and unfinished_ms == failed_ms == NEVER:
             self._may_have_late_children = False
@@ -184,6 +200,7 @@ class ParentKeeper:
             unfinished_ms = NEVER if unfinished_ms == NEVER else 0
             failed_ms = NEVER if failed_ms == NEVER else 0
         if self._has_failed_for_long:
+            # Passes keep failing, so failed children hold results back only for a limited time.
             failed_ms = max(failed_ms, now_ms - FAILED_JOB_PARENTS_KEPT_MS)
 
         self._oldest_child_ms = min(unfinished_ms, failed_ms, unread_ms)
@@ -217,12 +234,14 @@ class ParentKeeper:
         self._queues[0].queue.problems.pop(_PROBLEM, None)
 
         # A parent that has not been read may turn out to be the duplicate of any job that has ended.
+        # So the pass counts only if all parents have ended, or if no unread message can be a duplicate.
         if have_all_ended or not any(unread.may_have_duplicates for unread in self._unread.values()):
             self._copied_before_ms = expired_before_ms
             self._awaited_roots = awaited_roots
             self._may_have_late_children = False
 
     def _note_failure(self, error: LogMQError) -> None:
+        """Note that a pass has failed and for how long passes have been failing, and report the problem."""
         now_ms = self._clock.now_ms()
         self._failing_since_ms = min(self._failing_since_ms, now_ms)
         self._has_failed_for_long = now_ms - self._failing_since_ms >= FAILED_JOB_PARENTS_KEPT_MS
@@ -285,11 +304,13 @@ async def _parents_of_jobs(served: ServedQueue, index: int) -> AsyncIterator[lis
         last_offset, _ = arrivals[-1]
         start = last_offset + 1
 
+        # A gated job without parents has the time of arrival NEVER.
         offsets = [offset for offset, arrived_ms in arrivals if arrived_ms != NEVER]
         async for offset, message in served.dead_letters.each_message(index, offsets):
             if message is not None:
                 yield read_conditions(message.headers, 0).parents()
             elif any(one.get(offset) for one in lists):
+                # The child is still there, but its parents cannot be told without its message.
                 raise Damaged(str(TopicPartition(served.queue.state.topic, index)), offset, offset + 1)
         await asyncio.sleep(0)
 

@@ -1,6 +1,9 @@
 """Fits the stored state of a queue to Meta and to its topic, whose files may be lost or from another moment.
 
-The rule is that of G10: in doubt, jobs are repeated rather than skipped, and the queue reports it.
+In doubt, jobs are repeated rather than skipped, and the queue reports it (G10 in docs/reference/guarantees.md).
+
+An *anchor* is the offset and the checksum of a message or batch that the queue has read. It shows whether the topic
+still has the same data there.
 """
 
 from collections.abc import Collection, Mapping
@@ -23,7 +26,10 @@ _log = logger(__name__)
 async def restore_settings(
     context: QueueContext, states: Collection[QueueState], registered: Mapping[tuple[str, str], Registration]
 ) -> set[str]:
-    """Give groups the settings back that Meta has lost, and return their names. Raises: DiskFull, Unavailable."""
+    """Give groups the settings back that Meta has lost, and return their names. Raises: DiskFull, Unavailable.
+
+    A group's settings are lost if one of its queues has a copy of them that is newer than all of the group's entries.
+    """
     versions: dict[str, int] = {}  # for each group, the highest version of its settings so far
     for (group, _), registration in registered.items():
         versions[group] = max(versions.get(group, 0), registration.settings_version)
@@ -53,14 +59,17 @@ class Recovery:
         self.awaits_topic = False
         """Whether the topic is missing although it is not known to be deleted."""
         self.unread_ends: dict[int, int] = {}
-        """For `Queue.unread_ends`."""
+        """For `Queue.unread_ends`: by partition, its end at the load, if the queue had not read that far."""
         self._state = state
         self._log = log
         self._context = context
         self._logs = context.logs
 
     async def run(self, registration: Registration | None, version: int) -> None:
-        """Make the state fit. It gets this `version` if a cursor has to move back."""
+        """Fit the state to its topic, and note the problems. The state gets this `version` if a cursor moves back.
+
+        `registration` is the queue's entry in Meta, or None if Meta has none.
+        """
         state = self._state
         # Meta has known the topic if it has the queue. Then a topic that is gone was deleted.
         is_known = not self._logs.alone or (registration is not None and registration.topic_id == state.topic_id)
@@ -88,7 +97,11 @@ class Recovery:
             self.problems["topic"] = "meta.sqlite was lost or replaced; the queue continues with the topic's files"
 
     async def _check_partition(self, topic: TopicMetadata, index: int, version: int, *, has_new_id: bool) -> None:
-        """Move the cursor back to before the first message that may not be the one that the queue has read there."""
+        """Move the cursor back to before the first message that may not be the one that the queue has read there.
+
+        `has_new_id` says that the topic has another id than the state remembers, because Meta was lost or replaced. A
+        partition that the topic no longer has is removed from the state.
+        """
         jobs = self._state.partitions[index]
         is_missing = index >= topic.partition_count
         bounds = Bounds(0, 0, 0, 0) if is_missing else self._logs.records.bounds(TopicPartition(topic.name, index))
@@ -98,6 +111,7 @@ class Recovery:
         # The files of a cluster cannot be mixed up, and reading would make its failovers slower.
         anchors = [one for one in jobs.anchors if start <= one.offset < end and self._logs.alone]
         matches = {one.offset: await self._matches(topic, index, one) for one in anchors}
+        # The first anchor that differs, or the end if none does. `confirmed` has the matching anchors before it.
         differs_at = min([offset for offset, match in matches.items() if match is False], default=end)
         confirmed = [offset for offset, match in matches.items() if match and offset < differs_at]
 
@@ -130,7 +144,7 @@ class Recovery:
             self._log.rewrite()
 
     async def _matches(self, topic: TopicMetadata, index: int, anchor: Anchor) -> bool | None:
-        """Whether the topic still has the same message there; None if that cannot be told."""
+        """Whether the topic still has the same data at an anchor; None if that cannot be told."""
         try:
             window = await self._context.reader.read(topic, index, anchor.offset, 1, uncommitted=True)
         except LogMQError:

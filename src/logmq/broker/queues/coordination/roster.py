@@ -6,6 +6,9 @@
 
 The streams of workers stay registered with a queue that is *asleep*, but they neither wait there nor ask it for
 jobs. When the queue wakes up, they wait there again. A *resting* queue also skips most of its periodic work.
+
+A queue is *drained* if it has no unread, ready, parked or gated job.
+A *stream* is a worker's connection on which jobs are pushed.
 """
 
 from collections import defaultdict
@@ -57,6 +60,7 @@ class Roster:
     def remove(self, served: ServedQueue) -> None:
         """Forget a queue that is being deleted."""
         state = served.queue.state
+        # Waking the queue first makes sure that it is among both the active and the awake queues.
         served.queue.owner.note_activity()
         del self._active[served]
         self._drop_awake(state.group, state.topic)
@@ -89,7 +93,9 @@ class Roster:
 
     def _wake_up(self, served: ServedQueue) -> None:
         """Mark a sleeping queue as awake, and let its workers wait there again."""
-        if served in self._resting:  # which limits how old a producer's clock can make the next message seem
+        if served in self._resting:
+            # The queue had read everything at the last periodic round. That limits how old a producer's clock can make
+            # the next message seem.
             served.intake.admission.idle_ms = self._round_ms
         self.add(served)
         served.recall_workers()
@@ -103,6 +109,7 @@ class Roster:
         """
         if served.queue.is_asleep and served.is_empty:
             length_s = min(_REST_MAX_S, max(1.0, served.results.release_step_ms / 1000))
+            # Rounding up to a multiple of the length gives the group's queues the same end.
             end_s = (self._context.clock.monotonic() // length_s + 1) * length_s
             self._first_end_s = min(self._first_end_s, end_s)
             self._resting[served] = _Rest(end_s, served.queue.topic())
@@ -132,6 +139,7 @@ class Roster:
         return now_s >= rest.end_s or self._context.logs.topics.by_name.get(rest.topic.name) is not rest.topic
 
     def _end_rests(self, queues: list[ServedQueue]) -> None:
+        """Make these resting queues active again. They stay asleep."""
         for served in queues:
             del self._resting[served]
             self._active[served] = None

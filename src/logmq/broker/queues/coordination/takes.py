@@ -2,6 +2,10 @@
 
 A worker that has lost its connection never receives the answer to its take. The jobs of such a take go back at once,
 instead of waiting for their locks to expire.
+
+Such a take is *unanswered*, and the worker *gives it up* by naming its id in a later take. A *poll* is a take that
+waits for jobs. A poll that has ended empty may be *kept* at its queues, so that the worker's next request can resume
+it. A *stream* is a worker's connection on which jobs are pushed.
 """
 
 import asyncio
@@ -88,6 +92,7 @@ class Takes:
                 await self._open_queues(group, request, queues)
                 taken = await take_ready(queues, request, self._log, self._logs)
                 if taken is None:
+                    # Storage has stalled until a job expired, and the jobs were given back to be taken again.
                     continue
                 self._roster.note_take(queues)
                 if taken or loop.time() >= deadline:
@@ -139,6 +144,7 @@ class Takes:
             self._directory.polls.remove(poll)
 
         if poll.is_between_polls:
+            # The poll has timed out but still waits at its queues, where the worker's next request can resume it.
             self._kept_polls.keep(group, poll)
         elif poll.is_over:
             poll.wake_others()

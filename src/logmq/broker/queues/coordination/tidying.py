@@ -45,7 +45,9 @@ class Tidying:
     ) -> None:
         """Tidy one queue, and first its group unless `keepers` has that group already. Raises: LogMQError.
 
-        The queue is looked up again after each wait, since it may have been deleted meanwhile.
+        `keepers` collects the groups of this round, each with its `ParentKeeper` if it has results. With `is_thorough`,
+        the less frequent work is done even if it is not due. The queue is looked up again after each wait, since it may
+        have been deleted meanwhile.
         """
         directory = self._directory
         await self._life_cycle.forget_if_stale(group, topic)

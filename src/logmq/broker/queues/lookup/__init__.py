@@ -12,4 +12,7 @@
 
 A job can end, or be retried, while a lookup reads. So a lookup makes its reports only after its last read, and reads
 again for a job that has ended meanwhile.
+
+A state of None means that a job is *finished*, and has left its queue. A job has *ended* if it is finished or failed. A
+call of `queue.topic()` whose result is not used raises an error if the queue was closed during a wait.
 """

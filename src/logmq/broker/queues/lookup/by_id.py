@@ -59,6 +59,7 @@ async def read_job(served: ServedQueue, id: JobId) -> tuple[BatchRecord | None, 
     bounds = queue.context.logs.records.bounds(TopicPartition(topic.name, index))
     if offset >= bounds.high_watermark:
         raise _unknown(queue, id)
+    # The queue does not hold this job, so the job is finished or unread, or the offset is not that of a job.
     is_finished = state_of(served, id) is None
     message = await message_of(served, id)
     is_readable = offset >= bounds.log_start_offset and served.damage.around(index, offset) is None
@@ -115,6 +116,7 @@ async def _end_of(
     queue = served.queue
     if state not in ENDED_STATES:
         return None
+    # Without records, there is nothing to find: a failed job has no result either.
     if state is JobState.FAILED and not queue.settings.keeps_records:
         return None
     try:
@@ -127,6 +129,7 @@ async def _end_of(
 
 async def _is_hidden(queue: Queue, id: JobId, bounds: Bounds) -> bool:
     """Whether a record is the marker of a transaction, or belongs to an aborted one that the group does not see."""
+    # The read leaves out aborted batches, unless it is uncommitted. Only such a read gets past an open transaction.
     uncommitted = queue.settings.reads_uncommitted or id.offset >= bounds.last_stable_offset
     try:
         window = await queue.context.reader.read(queue.topic(), id.partition, id.offset, 1, uncommitted=uncommitted)

@@ -5,6 +5,8 @@ The first of these that has a uuid gives the id of its job:
     the records in the results topic  ->  the messages of jobs without a record there  ->  the dead letters
 
 A record gives no more than the id unless it is final, since its job may have gone on.
+
+A *trace* is what the lookup knows about one job. A trace is *stale* if its job has ended since its record was read.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
@@ -51,7 +53,7 @@ class Trace:
         return end.record.finished_ms
 
     def note(self, end: StoredEnd | None) -> None:
-        """Take a later record, if there is one."""
+        """Make `end` the job's last record, unless it is None or has only a result."""
         if end is not None and end.record is not None:
             self.end = end
             self.task = self.task or end.record.task
@@ -94,6 +96,7 @@ class UuidLookup:
                     lacking.remove(uuid)
                 elif uuid not in found or (trace.handed_on_ms or 0) >= (found[uuid].handed_on_ms or 0):
                     found[uuid] = trace  # unless a later step finds its successor
+        # Before a job counts as unknown, make sure that no queue has forgotten it by moving away.
         if lacking:
             self._check_still_served()
         return found
@@ -117,6 +120,7 @@ class UuidLookup:
         """Find jobs by their newest records in the results topic."""
         found = {}
         for uuid, newest in (await self._stored_ends(served, uuids)).items():
+            # A record is copied only after it has expired.
             has_expired = newest.copied_ms is not None or newest.time_ms <= served.results.expired_ms()
             if has_expired and not self._with_outdated:
                 continue
@@ -124,6 +128,7 @@ class UuidLookup:
             trace = Trace(served, end.id, uuid)
             trace.note(end)
             if is_final(served.queue, end):
+                # A job with a final record is finished, which is the state None.
                 trace.checked_state = None
             elif end.version != served.queue.state.version:
                 trace.is_displaced = await _is_displaced(served, end)
@@ -157,6 +162,8 @@ class UuidLookup:
         buried = await served.uuids.buried.find(uuids)
         found = {uuid: Trace(served, id, uuid) for uuid, id in buried.items()}
 
+        # A job that was buried and has just finished is in no list of letters any more, but its unmoved record has
+        # them.
         unmoved = [one.end for one in served.queue.state.unmoved_results.values() if one.end and one.end.letters]
         formerly_failed = [JobId(end.partition, offset) for end in unmoved for offset in end.offsets]
         for id, end in (await unmoved_ends(served, formerly_failed)).items():
@@ -192,6 +199,7 @@ class UuidLookup:
             trace.checked_state = state_of(served, trace.id)
         unmoved = await unmoved_ends(served, [trace.id for trace in traces])
 
+        # By uuid, the traces whose last records may have reached the results topic since the lookup began.
         unseen: dict[str, list[Trace]] = {}
         for trace in traces:
             end = unmoved.get(trace.id)
@@ -208,6 +216,7 @@ class UuidLookup:
                         trace.note(end)
 
     async def _read_end_by_id(self, trace: Trace) -> None:
+        """Give the trace of a job without a uuid its last record. Damage is noted instead of being raised."""
         try:
             end = await last_end(trace.served, trace.id, None)
             trace.note(end or await trace.served.results.find_duplicate(trace.id, None))
@@ -215,6 +224,7 @@ class UuidLookup:
             self.damage.append(error)
 
     async def _stored_ends(self, served: ServedQueue, uuids: Collection[str]) -> dict[str, StoredEnd]:
+        """By uuid, the newest record of each of these jobs in a queue's results topic. Damage is noted, not raised."""
         return await stored_ends(served, uuids, self.damage, with_results=self._with_results)
 
     def _has_moved(self, served: ServedQueue) -> bool:

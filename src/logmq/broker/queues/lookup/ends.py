@@ -17,6 +17,7 @@ from logmq.wire.jobs import JobId
 
 async def last_end(served: ServedQueue, id: JobId, message: BatchRecord | None) -> StoredEnd | None:
     """How the job with this message has ended, unless that is unknown or has expired. Raises: Damaged, Unavailable."""
+    # `results.find` misses an unmoved record from an earlier version of the queue, since its key has that version.
     unmoved = _unmoved_before_seek(served.queue.state).get(id)
     end = await served.results.find(id, message)
     if unmoved is None or (end is not None and end.version == served.queue.state.version):
@@ -39,6 +40,7 @@ async def stored_ends(
                 messages = await anext(blocks, None)
             if messages is None:
                 return {}
+            # The messages of a block are the newest first.
             end = stored_end_of(messages[0])
             if end is not None and is_final(served.queue, end):
                 return {uuid: end}
@@ -63,7 +65,10 @@ async def unmoved_ends(served: ServedQueue, ids: list[JobId]) -> dict[JobId, Sto
 
 
 def _unmoved_before_seek(state: QueueState) -> dict[JobId, JobResult]:
-    """The unmoved records whose keys have an earlier version of the queue. They are the oldest, and usually none."""
+    """By job, the unmoved records from an earlier version of the queue, as after a seek. Usually there are none.
+
+    They are the oldest unmoved records, so the search ends at the first key with the current version.
+    """
     version = b"@%d" % state.version
     earlier = {}
     for result in state.unmoved_results.values():

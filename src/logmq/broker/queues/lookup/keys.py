@@ -15,6 +15,7 @@ def keys_of_job(queue: Queue, id: JobId, message: BatchRecord | None) -> JobKeys
         return JobKeys()
     computed = queue.state.partitions[id.partition].computed_headers.of(id.offset)
     try:
+        # The due time 0 affects only the job's expiry, which is not needed here.
         return keys_of(identity_of(message).task, read_conditions((*computed, *message.headers), 0))
     except InvalidJobHeader:
         return JobKeys()

@@ -3,6 +3,9 @@
 So the record of a duplicate still counts after it has expired. coordination/duplicate_keeper.py keeps it in its topic.
 Likewise, the record of a root counts for as long as its tree is known, and coordination/parent_keeper.py keeps it.
 The coroutines take all queues of a group, and raise Unavailable and UnknownTopic.
+
+The *original* of a duplicate is the job that does its work. A *reference* names that job, and a job is *known* while
+its queue holds it or its record has not expired.
 """
 
 from collections.abc import Collection, Sequence
@@ -42,7 +45,7 @@ class Original(NamedTuple):
     job: JobReport
 
     def outlives(self, time_ms: int) -> bool:
-        """Whether its queue still holds it, or it has ended after this time."""
+        """Whether the job's queue still holds the job, or the job has ended after `time_ms`."""
         end = self.trace.end
         return self.job.state is not None or (end is not None and end.time_ms > time_ms)
 

@@ -80,10 +80,12 @@ async def find_parents(queues: Sequence[ServedQueue], uuids: Collection[str], *,
             if original is not None:
                 chains[uuid].append(original)
             else:
+                # A duplicate counts as unknown once its original is.
                 del chains[uuid]
 
 
 def _parent(chain: list[Trace]) -> Parent:
+    """The parent for a chain from the job that a child names to the job that does the work, which may be the same."""
     named, original = chain[0], chain[-1]
     return Parent(original.served, named.task or original.task, original.report())
 
@@ -102,6 +104,7 @@ async def parents_of(served: ServedQueue, id: JobId) -> list[str]:
     if message is None:
         raise UnknownJob(f"the message of job {id} of topic {served.queue.state.topic} can no longer be read")
     with suppress(InvalidJobHeader):
+        # The due time 0 affects only the job's expiry, which is not needed here.
         return read_conditions(message.headers, 0).parents()
     return []
 
@@ -130,6 +133,10 @@ async def report_parents(queues: Sequence[ServedQueue], uuids: list[str], *, wit
 
 
 def _report(uuid: str, parent: Parent | None, with_results: bool) -> ParentReport:
+    """The report on one parent, which has only the uuid if the parent is unknown.
+
+    If the parent was skipped as the duplicate of a job with another task, that job's result is left out.
+    """
     if parent is None:
         return ParentReport(uuid)
     ended = parent.job.ended

@@ -28,6 +28,7 @@ def wait_reason(queue: Queue, job: JobReport) -> str:
 
 
 def _why_delayed(job: JobReport) -> str:
+    """Say what a delayed or waiting job waits for: other jobs, or its due time."""
     if job.waits_for:
         return f"it waits for {job.waits_for}"
     assert job.time_ms is not None
@@ -39,7 +40,7 @@ def _why_delayed(job: JobReport) -> str:
 
 
 def _lasting_obstacles(queue: Queue, job: JobReport, task: str | None) -> list[str]:
-    """The obstacles that somebody has to remove."""
+    """What keeps a ready job from starting until somebody acts: a pause, or the lack of a suitable worker."""
     obstacles = ["its queue is paused"] if queue.state.is_paused else []
     workers = queue.workers.by_name().values()
     fit = [worker for worker in workers if _can_run(queue, worker, job.id, task)]

@@ -46,7 +46,7 @@ def has_unmoved_result(served: ServedQueue, id: JobId) -> bool:
 def report_of(
     served: ServedQueue, id: JobId, message: BatchRecord | None = None, end: StoredEnd | None = None
 ) -> JobReport:
-    """A job as it is now. Its last record `end` counts only if it has ended, since a failed job can be retried.
+    """The report on a job now. Its last record `end` counts only if it has ended, since a failed job can be retried.
 
     Without its message, a job that the queue has not read is taken to be ready.
     """
@@ -72,7 +72,7 @@ def report_of(
 def finished_report(
     id: JobId, message: BatchRecord | None, end: StoredEnd | None, *, is_cancelled: bool = False
 ) -> JobReport:
-    """A job that has left its queue. `is_cancelled` says whether the queue remembers that it was cancelled."""
+    """The report on a finished job. `is_cancelled` says whether the queue remembers that the job was cancelled."""
     if end is not None and end.outcome == "cancelled":
         return JobReport(id, state=None, attempts=0, time_ms=None, record=message, is_cancelled=True, ended=end.record)
     if is_cancelled or end is None or end.has_next_attempt:  # its end has left no record
@@ -83,7 +83,7 @@ def finished_report(
 def waiting_report(
     queue: Queue, id: JobId, state: JobState, time_ms: int, attempts: int, message: BatchRecord | None = None
 ) -> JobReport:
-    """A ready or delayed job, with the time and the attempts that its list has."""
+    """The report on a ready, delayed or gated job. `time_ms` and `attempts` are from its entry in a list of jobs."""
     is_gated = queue.state.partitions[id.partition].gated.get(id.offset) is not None
     job = JobReport(
         id,
@@ -109,16 +109,18 @@ def _with_runs(queue: Queue, job: JobReport) -> JobReport:
 
 
 def _snooze_reason(queue: Queue, id: JobId) -> str:
-    """The reason for which a job is snoozing. For a parked job, it is what the worker would have said."""
+    """The reason for which a job is snoozing, or "". For a parked job, it says which code the workers lack."""
     key = queue.parking.find(id)
     if key is None:
         return queue.state.snooze_reasons.get(id, "")
+    # With a shape, a worker had the task but has refused the arguments. Otherwise the task itself is missing.
     if key.shape:
         return queue.parking.refusals.reason_for(id, key)
     return waiting_for_code(missing_task(key.task))
 
 
 def _running_report(queue: Queue, id: JobId, message: BatchRecord | None) -> JobReport:
+    """The report on a running job, from its lock."""
     clock = queue.context.lock_clock
     lock = queue.state.partitions[id.partition].running[id.offset]
     return JobReport(
@@ -145,6 +147,7 @@ def _failed_report(queue: Queue, id: JobId, message: BatchRecord | None, end: St
             id, JobState.FAILED, failure.attempts, failure.time_ms, message, error=failure.reason, ended=record
         )
 
+    # The job is buried, so one of the lists of letters has it.
     entries = [letters.get(id.offset) for letters in jobs.buried.values()]
     _, _, attempts = next(filter(None, entries))
     if record is None:
@@ -160,6 +163,7 @@ def _unread_report(id: JobId, message: BatchRecord | None, now_ms: int) -> JobRe
             due_ms, _, _ = read_job_headers(message.headers, message.timestamp_ms)
             if due_ms is not None and due_ms > now_ms:
                 return replace(job, state=JobState.DELAYED, time_ms=due_ms)
+            # The due time 0 affects only the job's expiry, which is not needed here.
             if read_conditions(message.headers, 0).after:
                 return replace(job, state=JobState.DELAYED, waits_for="the queue to get to it, and then its parents")
     return job

@@ -18,4 +18,7 @@ settings.py        the settings in force for each queue
 local_queues.py    finds the queues that this broker coordinates
 preconditions.py   what an operation checks first
 ack_checks.py      checks the arguments of acknowledgements
+
+A method with `@routed` runs on the coordinator of the group in its first argument, whichever broker it is called on.
+`logs.alone` is True on a single broker, which has no router.
 """

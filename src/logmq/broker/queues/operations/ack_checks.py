@@ -62,6 +62,7 @@ def with_invalid(errors: list[LogMQError | None], invalid: dict[int, LogMQError]
 
 
 def _check_duration(ack: Ack, duration_ms: int) -> None:
+    """Check the lock time of an EXTEND, or the delay of any other outcome. Raises: InvalidJobRequest."""
     if ack.outcome is Outcome.EXTEND:
         check_range("the lock time in milliseconds", duration_ms, JOB_LOCK_MIN_MS, JOB_LOCK_MAX_MS)
     else:

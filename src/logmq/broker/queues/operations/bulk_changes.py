@@ -98,7 +98,7 @@ class BulkChanges:
         is_retry: bool = False,
         progress: ChangeProgress | None = None,
     ) -> ChangedJobs:
-        """Count the jobs that `change` would change, and return the preview for it.
+        """Count the jobs that `change` would retry or cancel, and return the preview for it.
 
         With `other_states`, the matches in those and in the wanted states are also counted by state, in the same pass.
         """
@@ -106,6 +106,7 @@ class BulkChanges:
         time_ms = await self._time_ms(group)
         states = sorted({*wanted.states, *other_states})
         counted = replace(wanted, states=states, skips_records=True, failed_by_ms=time_ms)
+        # `skips_records` leaves out the finished jobs, which cannot be changed.
         cursor = await self._first_cursor(group, topics, counted, progress)
 
         by_state = Counter[str]()
@@ -158,6 +159,7 @@ class BulkChanges:
         progress.is_finding = False
 
         states = wanted.job_states()
+        # Only the matches of a cancellation have dependencies. Cancelling a job can make a later match ready.
         if matches.have_dependencies:
             states = changeable_states(states, is_retry=False)
         try:
@@ -191,6 +193,7 @@ class BulkChanges:
         """A cursor that points to where the logs of these queues end now, however many logs there are."""
         cursor = ""
         for topic in topics:
+            # A page of no jobs examines nothing, so its `next` has the end of each log. Cursors can be concatenated.
             page = await self._search.select(group, [topic], wanted, cursor="", count_max=0, with_reasons=False)
             cursor += page.next or ""
             progress.step_count += 1
@@ -207,7 +210,8 @@ class BulkChanges:
     async def _fingerprint(self, group: str, topics: Sequence[str], wanted: JobSelection) -> str | None:
         """A text that stays the same for as long as a second search could find only jobs that the first has found.
 
-        None if there is no such text.
+        Returns None if the search is for running jobs, or a queue has gated jobs. Jobs can then begin to match without
+        changing the fingerprint of their queue.
         """
         if wanted.has_state("running"):
             return None
@@ -233,7 +237,10 @@ class BulkChanges:
         *,
         is_retry: bool,
     ) -> Matches:
-        """Find the jobs to change. Raises: InvalidJobRequest if they are more than a dry run has seen."""
+        """Find the jobs to change. `seen` is the preview of a dry run, whose cursor and time then limit the search.
+
+        Raises: InvalidJobRequest if more jobs match than the dry run has counted.
+        """
         if seen is None:
             wanted = replace(wanted, skips_records=True, failed_by_ms=None)
             cursor = await self._first_cursor(group, topics, wanted, progress)
@@ -248,6 +255,7 @@ class BulkChanges:
                 progress.found_count += len(jobs)
                 progress.step_count += 1
                 if is_retry:
+                    # The jobs that may have failed with a parent count as children, and so are retried last.
                     matches.add(jobs, _failed_unstarted(jobs))
                 else:
                     await self._add_cancelled(matches, group, topic, jobs)
@@ -311,5 +319,6 @@ def _fingerprint_of(served: ServedQueue) -> str | None:
     if any(jobs.gated.count for jobs in partitions):
         return None
     counts = [queue.owner.counts[kind] for kind in (Requeued, Failed, Buried)]
+    # A delayed job becomes ready without a change, but the next due time is then another.
     due_ms = min([jobs.delayed.wake_ms() for jobs in partitions], default=NEVER)
     return f"{queue.state.topic} {queue.state.version} {served.loaded_ms} {counts} {due_ms}"

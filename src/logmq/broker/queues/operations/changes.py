@@ -1,4 +1,8 @@
-"""Creates, pauses, moves and deletes queues, and retries or cancels the jobs of one queue."""
+"""Creates, pauses, moves and deletes queues, and retries or cancels the jobs of one queue.
+
+`is_kafka` says that a request comes from a Kafka client. A group that only such clients use has Kafka's defaults.
+Between brokers, the states `delayed` and `waiting` are both sent as `DELAYED`, and `are_waiting` tells them apart.
+"""
 
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
@@ -58,7 +62,11 @@ class QueueChanges:
 
     @routed("queues.lift_limit")
     async def lift_limit(self, group: str, topic: str) -> None:
-        """Let a queue hold its topic back for as long as it needs. Durability: when it returns. Raises: DiskFull."""
+        """Let a queue hold back the retention of its topic for as long as it needs.
+
+        That time is limited while only clients that may merely read the topic have used the queue. Durability: when it
+        returns. Raises: DiskFull.
+        """
         await self.coordinators.of(group).entries.lift_limit(group, topic)
 
     async def start_at_loss(self, group: str, topic: TopicMetadata) -> None:
@@ -73,6 +81,7 @@ class QueueChanges:
 
         offsets = {}
         for index in range(topic.partition_count):
+            # Where the partition ended in the last epoch before the loss.
             end = epochs.end_of(epochs.loss.epoch - 1, topic, index)
             if end is not None:
                 offsets[index] = end.offset
@@ -134,6 +143,7 @@ class QueueChanges:
         await self._preconditions.check_exists(group)
         await self._delete(group, topic)
         if not self._logs.alone:
+            # The coordinator may be another broker, so this broker has yet to learn what was deleted.
             await self._logs.topics.refresh()
             await self._registry.reload()
 

@@ -19,9 +19,10 @@ from logmq.wire.http.tasks import FailureList, FailuresQuery, TaskHistory
 
 
 class TasksWithJobs(NamedTuple):
-    """Tasks with their queued jobs, by topic.
+    """The tasks of some queues, each with its number of ready and delayed jobs, by topic.
 
-    Unless `is_complete`, the time was too short. With `is_cut_short`, a backlog was too long. Another call reads on.
+    `is_complete` is False if the time has run out before all jobs were examined. `is_cut_short` is True if a backlog
+    had more jobs than one round examines. In both cases, another call continues the work.
     """
 
     by_topic: dict[str, dict[str, QueuedJobs]]
@@ -49,14 +50,18 @@ class FailureReports:
         since_ms: int,
         attempts: bool = False,
     ) -> FailureList:
-        """The failed jobs or attempts of a group's queues for `topics`, grouped by their causes."""
+        """The failed jobs or attempts of a group's queues for `topics`, grouped by their causes.
+
+        `task` and `release` are filters, unless they are None. With `attempts`, all failed attempts count, and not only
+        the failed jobs.
+        """
         queues = existing_queues(self.coordinators.of(group), group, topics)
         if attempts:
             await count_latest(queues)
         for served in queues:
             await bring_up_to_date(served, reads_ahead=False)
             await served.results.update_failures()
-            await served.results.summaries.count_oldest()  # for the oldest release, which may have no failures
+            await served.results.summaries.count_oldest()  # this finds the oldest release, even if it has no failures
         query = FailuresQuery(group, task=task, release=release, since_ms=since_ms, attempts=attempts)
         found = await list_failures(queues, query, self._clock.now_ms())
 

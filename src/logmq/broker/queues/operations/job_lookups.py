@@ -118,6 +118,7 @@ class JobLookups:
         with Share(self._context.logs.transit.answers) as share:
             job = await wait_for_job(served, id, wait_ms, share, with_history=with_history)
             has_no_record = job.state is None and job.ended is None and job.outcome is None
+            # The record of a root or a duplicate may still count after it has expired.
             if has_no_record:
                 queues = coordinator.gate_of(group).queues()
                 job = await with_kept_record(queues, served, job, with_history=with_history)

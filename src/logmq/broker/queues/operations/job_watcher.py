@@ -10,6 +10,9 @@ The lookup of a client's only job waits for its end, which saves the poll and th
 
 Lookups and polls go to the queue's coordinator, wherever that is. After any other error the watch is dropped, and the
 client learns the reason by asking over HTTP.
+
+A *watch* is one job that the client waits for, and *news* is a report that the client has not taken yet. A watch is
+*unread* while it waits for a lookup, and *unpolled* while it waits for the next poll of its queue.
 """
 
 import asyncio
@@ -226,6 +229,7 @@ class JobWatcher:
         The jobs that have ended are then looked up for their reports, and the others are polled again.
         """
         unpolled = self._unpolled[queue]
+        # With many polls under way, wait a moment so that more watches share this poll.
         if self._poll_count >= _PROMPT_POLLS_MAX and len(unpolled) < _POLL_JOBS_MAX:
             await asyncio.sleep(_GATHER_S)
         watches = unpolled[:_POLL_JOBS_MAX]
@@ -259,11 +263,14 @@ class JobWatcher:
     async def _await_queue(self, queue: _QueueName) -> None:
         """Check a missing or unavailable queue repeatedly until it answers, and then look up its deferred watches."""
         while self._deferred[queue]:
+            # The pause grows with the number of missing queues, which limits the checks of all of them together.
             await asyncio.sleep(max(_QUEUE_CHECK_S, len(self._deferred) / _QUEUE_CHECKS_PER_S))
             try:
+                # A poll for no jobs and without a wait only tells whether the queue answers.
                 await self._queues.ended_jobs(*queue, [], 0)
             except LogMQError as error:
                 if isinstance(error, _TRANSIENT_ERRORS):
                     continue
+            # After a lasting error, the lookups get that error too, and drop their watches.
             break
         self._look_up_soon(self._deferred.pop(queue).values())

@@ -1,4 +1,7 @@
-"""The jobs that a search has found for a retry or a cancellation, and the order in which they are changed."""
+"""The jobs that a search has found for a retry or a cancellation, and the order in which they are changed.
+
+A *child* here is a match that may wait for a parent, or that may have failed because its parent has.
+"""
 
 import asyncio
 from array import array
@@ -42,9 +45,11 @@ class _MatchList:
         return map(self._at, reversed(range(0, len(self._numbers), 3)))
 
     def __reversed__(self) -> Iterator[_Match]:
+        """The newest first."""
         return map(self._at, range(0, len(self._numbers), 3))
 
     def _at(self, position: int) -> _Match:
+        """The job whose three numbers begin at this position."""
         time_ms, index, offset = self._numbers[position : position + 3]
         return _Match(time_ms, self._are_children, self.topic, JobId(index, offset))
 
@@ -67,7 +72,7 @@ class Matches:
         self._others.append(_MatchList(topic, are_children=False))
 
     def add(self, jobs: Iterable[FoundJob], child_ids: Container[str]) -> None:
-        """Add a page of jobs, the newest first."""
+        """Add a page of jobs, the newest first, to the search that has begun last. `child_ids` names the children."""
         for job in jobs:
             lists = self._children if job.id in child_ids else self._others
             lists[-1].add(job)
@@ -115,7 +120,8 @@ def _oldest_first(
 def _newest_first(matches: list[_MatchList], count_max: int) -> Iterator[tuple[str, list[JobId]]]:
     """The steps for jobs that may wait for each other. In this order, cancelling a job starts no other match.
 
-    Each step costs a commit, so the queues take turns only where a child may have its parent in another.
+    The newest jobs come first. Each step costs a commit, so the jobs of each queue are collected into large steps. A
+    step ends early only if it has a child and a job of another queue follows, since that job may be the parent.
     """
     pending: dict[str, list[JobId]] = {}
     topic_with_child = None  # its pending jobs have to be changed before the next job of another queue

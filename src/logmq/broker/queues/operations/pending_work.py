@@ -1,4 +1,7 @@
-"""The disk space that the unfinished jobs of all queues will need when they end (decision 41)."""
+"""The disk space that the unfinished jobs of all queues will need when they end (decision 41).
+
+A *namespace* is the name of a group with task queues. Its workers have topics named `<namespace>.<kind>`.
+"""
 
 from collections.abc import Collection
 from contextlib import suppress
@@ -40,6 +43,11 @@ class OutcomeTopics:
         return any(self._is_set_up(namespace, kind) for kind in OUTCOME_KINDS if kind != "declared")
 
     def __contains__(self, name: object) -> bool:
+        """Whether workers keep their results or bookkeeping in this topic.
+
+        An operator may have altered the settings by which such a topic is known. So in a namespace that Celery or
+        Django uses, any compacted topic with one of the names counts, unless it has another purpose.
+        """
         topic = self._topics.by_name.get(str(name))
         if topic is None or topic.name not in self._names:
             return False
@@ -88,6 +96,7 @@ class PendingWorkEstimate:
         return PendingWork(size, self._in_topic, self._outcome_topics)
 
     def _find_outcome_topics(self) -> OutcomeTopics:
+        """The outcome topics of all groups with a task queue, except for queues that only readers have used."""
         registry = self._context.registry
         topics = OutcomeTopics(self._context.logs.topics)
         for group in registry:

@@ -82,6 +82,7 @@ class Queues:
         self._tidying = BackgroundWork("the periodic work of queues", self._tidy_forever, store.metrics.problems)
         self._is_stopped = False
         self._registry.on_change(self._start_tidying)
+        # Only a single broker keeps a copy of a group's settings in the state of its queues.
         if router is None:
             services.group_settings.on_altered(self._copy_settings)
         self._create_operations(context)
@@ -156,10 +157,10 @@ class Queues:
         await self.coordinators.close()
 
     async def _read_log(self, partition: TopicPartition) -> StateLog:
-        """Read the state of a partition's queues. In a cluster, wait for rows that cannot be read.
+        """Read the state of a partition's queues. If some rows are unreadable (`log.gap`), a cluster waits for them.
 
-        Queues that continue from an earlier state repeat jobs. A single broker continues nevertheless (G10), since its
-        files do not come back while it runs.
+        Queues that continue without those rows repeat jobs. They do so only if an operator has accepted the loss, or on
+        a single broker, whose files do not come back while it runs (G10 in docs/reference/guarantees.md).
         """
         while True:
             log = StateLog(self._store, partition, self._context.config.connection_queue_size_bytes)

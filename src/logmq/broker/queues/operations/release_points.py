@@ -1,4 +1,8 @@
-"""Collects from all brokers how far their queues have released some topics, so that retention can delete records."""
+"""Collects from all brokers how far their queues have released some topics, so that retention can delete records.
+
+A queue's *release point* in a partition is the offset before which the queue needs nothing. A *hold* keeps retention
+from deleting records beyond that point.
+"""
 
 from logmq.broker.queues.coordination.coordinator import QueueCoordinator
 from logmq.broker.queues.core.context import QueueContext

@@ -63,7 +63,9 @@ class JobSearch:
 
         deadline_s = self._clock.monotonic() + JOB_SEARCH_TIME_S
         places = places_in(cursor) if cursor else None
-        is_start_of_change = wanted.skips_records and count_max <= 0  # a change divides this cursor into parts
+        # A bulk change first asks for no jobs, only for a cursor. It may cover any number of logs, since the change
+        # divides that cursor into parts.
+        is_start_of_change = wanted.skips_records and count_max <= 0
         logs = await _open_logs(queues, wanted, places, is_limited=not is_start_of_change)
         async with self._searching:
             found = await self._merge(logs, count_max, deadline_s)
@@ -78,6 +80,7 @@ class JobSearch:
         rest = [log for log in logs if not log.is_exhausted]
         if not rest:
             return FoundJobs(jobs, None)
+        # The time back to which all logs have been searched. 0 and NEVER mean that a log cannot tell.
         reached_ms = max([log.time_ms for log in rest])
         return FoundJobs(jobs, cursor_of(rest), reached_ms if 0 < reached_ms < NEVER else None)
 
@@ -113,7 +116,11 @@ class JobSearch:
 
 
 async def _prepare(queues: list[ServedQueue], wanted: JobSelection, *, is_first_page: bool) -> None:
-    """Let the queues learn the causes of their failures, and settle their prefetched jobs, if the search needs that."""
+    """Get the queues ready for a search, as far as that search needs it.
+
+    A filter on failures needs their causes. A bulk change of ready jobs has to wait until workers have given their
+    prefetched jobs back, or it would miss those.
+    """
     if wanted.needs_failures:
         for served in queues:
             if is_first_page or not served.results.summaries.failed.has_matched_queue:
@@ -130,7 +137,10 @@ async def _prepare(queues: list[ServedQueue], wanted: JobSelection, *, is_first_
 async def _open_logs(
     queues: list[ServedQueue], wanted: JobSelection, places: dict[int, Place] | None, *, is_limited: bool
 ) -> list[SearchedLog]:
-    """Open the logs in the `places` of a cursor, or with None all logs. Raises: InvalidJobRequest, for too many."""
+    """Open the logs that the `places` of a cursor name. With None, bring the queues up to date and open all logs.
+
+    Raises: InvalidJobRequest, if `is_limited` and there are more than `JOB_SEARCH_LOGS_MAX` logs.
+    """
     if places is None:
         await asyncio.gather(*map(bring_up_to_date, queues))
     logs = [log for served in queues for log in _logs_of(served, wanted)]
@@ -161,6 +171,7 @@ def _logs_of(served: ServedQueue, wanted: JobSelection) -> list[SearchedLog]:
 
 
 def _has_records(served: ServedQueue) -> bool:
+    """Whether a queue has unmoved records or a results topic."""
     return bool(served.queue.state.unmoved_results) or served.results.index() is not None
 
 

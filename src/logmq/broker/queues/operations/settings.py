@@ -38,10 +38,12 @@ class SettingsCache:
         has_tasks = is_task_queue(group, topic)
         kafka_only = self._registry.is_kafka_only(group)
         settings = queue_settings(values, self._config, kafka_only=kafka_only)
+        # By default, a task queue keeps records, but only of the messages that call tasks.
         if settings.records == "auto" and has_tasks and not kafka_only:
             settings = replace(settings, records="true", records_only_tasks=True)
 
         if self._registry.of_group(group):
+            # The queues without settings of their own share one object.
             if values == of_group:
                 settings = self._shared.setdefault((group, has_tasks), settings)
             self._by_queue[group, topic] = settings

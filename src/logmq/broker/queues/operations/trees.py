@@ -36,8 +36,10 @@ class TreeOperations:
 
     @routed("queues.tree")
     async def _report(self, group: str, root: str, wait_ms: int) -> TreeReport:
+        """On the group's coordinator, wait up to `wait_ms` for a tree to end, and report what is stored."""
         coordinator = self.coordinators.of(group)
         report = await coordinator.trees_of(group).report(root, wait_ms)
+        # The report on an open tree is not urgent, and may wait for a commit that is made anyway.
         await coordinator.log.flush(may_wait=report.outcome is None)
         return report
 
@@ -48,6 +50,7 @@ class TreeOperations:
 
     @routed("queues.cancel_tree")
     async def _cancel(self, group: str, root: str) -> TreeReport:
+        """On the group's coordinator, mark a tree as cancelled, and return its report once that is stored."""
         coordinator = self.coordinators.of(group)
         report = await coordinator.trees_of(group).cancel(root)
         await coordinator.log.flush()
@@ -64,4 +67,5 @@ class TreeOperations:
 
     @routed("queues.retry_tree", once=True)
     async def _retry(self, group: str, root: str, request_id: str) -> int:
+        """On the group's coordinator, retry the failed jobs of a tree, and return their number."""
         return await self.coordinators.of(group).jobs.retry_tree(group, root, request_id)

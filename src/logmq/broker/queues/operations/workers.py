@@ -1,4 +1,8 @@
-"""The operations of workers: taking jobs and acknowledging them. They work on any broker of a cluster."""
+"""The operations of workers: taking jobs and acknowledging them. They work on any broker of a cluster.
+
+A *receipt* is the token of the lock under which a worker has got its jobs. A take is *unanswered* if its response has
+not reached the worker, who names that take in the next one so that its jobs are given back.
+"""
 
 import asyncio
 from collections.abc import Callable, Collection, Coroutine, Sequence
@@ -86,6 +90,7 @@ class WorkerOperations:
             await self._preconditions.prepare(group, topics)
 
         take = self._take if self.coordinators.router is None else self._take_in_cluster
+        # A long wait is made of several takes, each of which waits for one slice.
         while request.wait_ms > WAIT_SLICE_MS:
             began_s = self._context.clock.monotonic()
             slice_end = asyncio.get_running_loop().time() + WAIT_SLICE_MS / 1000
@@ -113,9 +118,9 @@ class WorkerOperations:
         return False
 
     def unknown_tasks(self, group: str, request: TakeRequest) -> tuple[tuple[str, str], ...]:
-        """The topics and tasks of parked jobs that neither the worker of a take nor any other has.
+        """The topics and tasks of the parked jobs whose tasks neither the worker of a take nor any other worker has.
 
-        There are none unless this broker has the group's queues.
+        The result is empty unless this broker has the group's queues.
         """
         found = []
         with suppress(LogMQError):
@@ -158,15 +163,18 @@ class WorkerOperations:
         return self.returning.start(returning)
 
     async def _return_if_possible(self, group: str, topics: list[str], request_id: int) -> None:
+        """Give back the jobs of an abandoned take, unless the coordinator cannot be reached."""
         with suppress(LogMQError):  # then the locks expire
             await self._return_unanswered(group, topics, request_id)
 
     @routed("queues.return_unanswered")
     async def _return_unanswered(self, group: str, topics: list[str], request_id: int) -> None:
+        """On the group's coordinator, give back the jobs of the take with this id."""
         self.coordinators.of(group).takes.abandon_take(group, set(topics), request_id)
 
     @routed("queues.take", once=True)
     async def _take(self, group: str, request: TakeRequest) -> list[Taken]:
+        """On the group's coordinator, lock and read jobs for a worker."""
         return await self.coordinators.of(group).takes.take(group, request)
 
     async def acknowledge(self, group: str, worker: str, acks: Sequence[Ack]) -> list[LogMQError | None]:
@@ -189,12 +197,15 @@ class WorkerOperations:
             if not (self.coordinators.is_open and self._registry.of_group(group)):
                 await self._preconditions.check_exists(group)
         except UnknownGroup as error:
+            # With receipts, the group has existed and was lost or deleted, so the worker is told that its locks are
+            # lost.
             if not acks or not all(map(_has_receipt, acks)):
                 raise
             return [_refusal(ack, error) for ack in acks]
         try:
             failures = await self._acknowledge(group, worker, checked)
         except Unavailable:
+            # Another coordinator may take over in a cluster. Only receipts make it safe to repeat the request there.
             if self._logs.alone or not all(map(_has_receipt, acks)):
                 raise
             return await self._acknowledge_again(group, worker, checked)
@@ -222,6 +233,7 @@ class WorkerOperations:
         Raises: InvalidJobRequest; NotCoordinator, unless this broker has the group's queues.
         """
         coordinator = self.coordinators.of(group)
+        # The queues in which these acknowledgements make dead letters. `apply` adds them.
         failing: list[ServedQueue] = []
         checked, invalid = check_acks(acks)
         errors = coordinator.acks.apply(group, "", checked, failing)
@@ -282,6 +294,7 @@ class WorkerOperations:
 
     @routed("queues.acknowledge", once=True)
     async def _acknowledge(self, group: str, worker: str, acks: list[Ack]) -> list[EncodedError | None]:
+        """On the group's coordinator, apply and store acknowledgements. Returns the encoded error of each, or None."""
         errors = await self.coordinators.of(group).acks.acknowledge(group, worker, acks)
         return [None if error is None else failure_of(error) for error in errors]
 
@@ -297,6 +310,7 @@ class WorkerOperations:
 
     @routed("queues.report_runs", once=True)
     async def _report_runs(self, group: str, report: RunReport) -> None:
+        """On the group's coordinator, give a report to the queue of each of its topics, unless that queue is gone."""
         coordinator = self.coordinators.of(group)
         for topic in dict.fromkeys([run.topic for run in report.runs]):
             with suppress(UnknownQueue, UnknownTopic):
@@ -329,6 +343,7 @@ class WorkerOperations:
     async def _release_worker(
         self, group: str, worker: str, outcome: Outcome, partitions: list[TopicPartition] | None
     ) -> None:
+        """On the group's coordinator, end a worker's locks in these partitions, or with None in all."""
         chosen = None if partitions is None else set(partitions)
         for one in self.coordinators.of(group).of_group(group):
             release_worker(one.queue, worker, outcome, chosen)

@@ -13,4 +13,11 @@ uuids.py            finds a job by its uuid
 buried_uuids.py     the same for jobs of which only a dead letter is left
 job_index.py        finds the messages of a job in a log
 key_ranges.py       rules out most blocks of that index
+
+A job's *result* is the value that it has returned. A *record* says how an attempt or a job has ended, and an *end*
+(`StoredEnd`) has a record, a result, or both. Both are first kept in the queue's state, where they are *unmoved*. A
+*move* takes some of them to the results topic.
+
+Celery may acknowledge a job before running it, and *report* the run afterwards. The record of such an acknowledgement
+has the outcome `acknowledged`, and is *provisional* until the report replaces it.
 """

@@ -2,6 +2,9 @@
 
 Each attempt is counted in one cell of the queue's summary: that of its minute during the last hour, and later that of
 its half hour. Charts, rates, totals and metrics are all sums of such cells.
+
+A cell's *slot* says what the cell counts: a task, a release of the workers' code and, for failed attempts, a *chain* of
+exceptions. An *advancing* job is one that has saved progress in its current attempt or in the one before.
 """
 
 import asyncio
@@ -33,7 +36,7 @@ _RECENT_MS = 5 * MINUTE_MS
 _RATE_SPAN_MIN_MS = 10_000
 _SAMPLE_COUNT = 20
 _FAILURES_MIN = 5
-"""A task is judged by as few of the recent minutes as have this sample, and fails only with so many failures."""
+"""A task is judged by its newest minutes that add up to the sample, and fails only with at least so many failures."""
 _CHAINS_SHARE = 0.8
 """Once this share of the cells is used, new ones do not tell causes apart, which leaves the rest to the tasks."""
 _CELLS_PER_TURN = 500
@@ -56,7 +59,7 @@ class _Minute(Struct, gc=False):
     failure_count: int = 0
     last_failure_ms: int = 0
     has_only_retries: bool = True
-    """Whether each failed attempt has left its job in the queue for another. Celery's make new jobs."""
+    """Whether the job of each failed attempt has stayed in the queue to be retried. Celery retries with new jobs."""
 
     def add(self, cell: Cell) -> None:
         """Add the attempts in one of the task's cells."""
@@ -101,7 +104,11 @@ class Activity:
     # -- counting ------------------------------------------------------------------------------------------------------
 
     def cells_of(self, ends: Sequence[StoredEnd], chain_ids: Sequence[str | None]) -> Cells:
-        """Sum up attempts and jobs that have ended. Those of neither a task nor a handler are left out."""
+        """Sum up ended attempts and jobs into new cells, one for each interval and slot.
+
+        `chain_ids` has the chain of exceptions of each end, or None. The attempts of an event handler count under the
+        handler's name. An end with neither a task nor a handler is left out.
+        """
         hour_ago_ms = self._clock.now_ms() - HOUR_MS
         handler = self._summary.handler
         alike = defaultdict[tuple[int, str, str | None, str | None], list[StoredEnd]](list)
@@ -124,7 +131,7 @@ class Activity:
         return cells
 
     def _name_of(self, task: str) -> str:
-        """The name under which a task is counted. Producers choose them, so those beyond a limit share one."""
+        """The name under which a task is counted: its own, or `OTHER_TASKS` once there are too many names."""
         if task in self._names:
             return task
         is_queue_full = OTHER_TASKS in self._names or len(self._names) >= QUEUE_TASK_NAMES_MAX
@@ -140,7 +147,7 @@ class Activity:
         """Count the latest attempts. Returns the new values for the summary, which the caller must apply at once."""
         for _, slot, cell in cells:
             total = cell.plus(self._since_load.get(slot.task))
-            if total.outcomes.get("acknowledged", 0) < 0:  # it was acknowledged before the queue was loaded
+            if total.outcomes.get("acknowledged", 0) < 0:  # a report replaces an acknowledgement from before the load
                 self._add_before_load(slot.task, Cell({"acknowledged": total.outcomes["acknowledged"]}))
                 total = replace(total, outcomes=total.outcomes | {"acknowledged": 0})
             self._since_load[slot.task] = total
@@ -162,7 +169,8 @@ class Activity:
     def _merged(self, cells: Cells, freed_count: int = 0) -> Cells:
         """What the cells of the summary become when these are added, after `freed_count` others are deleted.
 
-        Workers choose the releases and the errors, so near the limit on cells, new slots are joined with others.
+        Workers choose the releases and the errors, so the number of cells is limited. Near that limit, a new slot loses
+        its chain. At the limit, the slot also loses its task and its release.
         """
         intervals = self._summary.intervals
         count = sum(map(len, intervals.values())) - freed_count
@@ -197,7 +205,10 @@ class Activity:
                 await self._move_cells(start_ms, None if has_expired else half_hour_ms)
 
     async def _move_cells(self, start_ms: int, target_ms: int | None) -> None:
-        """Add the cells of one interval to another, or drop them. A queue that closes meanwhile has none left."""
+        """Add the cells of the interval at `start_ms` to the interval at `target_ms`, or with None drop them.
+
+        The loop also ends if the queue is closed meanwhile, since a closed queue has no cells.
+        """
         while cells := self._summary.intervals.get(start_ms):
             some = list(islice(cells.items(), _CELLS_PER_TURN))
             moved = [] if target_ms is None else [(target_ms, slot, cell) for slot, cell in some]
@@ -208,7 +219,10 @@ class Activity:
     # -- reading -------------------------------------------------------------------------------------------------------
 
     async def intervals(self, task: str | None = None) -> AsyncIterator[tuple[int, dict[Slot, Cell]]]:
-        """The start of each interval with the cells of one task, or of all, as they were when it began to read."""
+        """Yield the start of each interval, with its cells of the last 24 hours for one task, or with None for all.
+
+        The cells come from a copy of the summary, so later attempts do not change them.
+        """
         day_ago_ms = self.start_ms()
         async for start_ms, cells in in_turns(copy(self._summary).intervals.items(), _INTERVALS_PER_TURN):
             current = {slot: cell for slot, cell in cells.items() if cell.last_ms > day_ago_ms}
@@ -225,6 +239,7 @@ class Activity:
         recent = self._recent()
         report = {}
         async for task in in_turns(dict.fromkeys([*self._before_load, *self._since_load]), _TASKS_PER_TURN):
+            # Adding nothing just merges the task's earlier cells into one.
             self._add_before_load(task)
             (before_load,) = self._before_load[task]
             total = before_load.plus(self._since_load.get(task))
@@ -243,11 +258,15 @@ class Activity:
                     attempt_count += minute.attempt_count
                     failure_count += minute.failure_count
             if _mostly_fail(failure_count, attempt_count) and not self._has_recovered(minutes):
+                # Failures can outnumber attempts: a run may be reported when its acknowledgement is no longer recent.
                 failing.append(FailingTask(task, max(attempt_count, failure_count), failure_count))
         return failing
 
     def broken_tasks(self, failing: Sequence[FailingTask]) -> list[BrokenTask]:
-        """The `failing_tasks` whose failures are not just the retries of a few jobs, or of advancing ones."""
+        """Select the `failing` tasks for which most of the latest jobs neither are done nor advance.
+
+        `failing_tasks` counts attempts, so a few jobs that are retried often can put a task there. This counts jobs.
+        """
         if not failing:
             return []
         by_task: dict[str, Cells] = {one.task: [] for one in failing}
@@ -265,9 +284,10 @@ class Activity:
         return broken
 
     def _has_recovered(self, minutes: list[_Minute]) -> bool:
-        """Whether a task's last attempt has succeeded, and its failures were only retries that are over now.
+        """Whether a task's last attempt has succeeded, its failures were only retries, and no job is retrying now.
 
-        A rare task may never have enough successes to outweigh the retries that led to them.
+        `minutes` are the task's recent minutes, the newest first. Without this check, a rare task might never have
+        enough successes to outweigh the retries that led to them.
         """
         if any(jobs.retrying_kinds.count for jobs in self._queue.state.partitions.values()):
             return False
@@ -293,6 +313,7 @@ class Activity:
     def _counters(self, total: Cell, recent: list[_Minute]) -> TaskCounters:
         """A task's counters for a report: the counts in `total`, and the rates in its recent minutes."""
         now_ms = self._clock.now_ms()
+        # The rates are for the last five minutes, or for less if the queue has not been counting for that long.
         since_ms = min([max(self._loaded_ms, now_ms - _RECENT_MS), *[one.first_ms for one in recent]])
         minutes = max(_RATE_SPAN_MIN_MS, now_ms - since_ms) / MINUTE_MS
         failure_count = sum([one.failure_count for one in recent])
@@ -313,12 +334,13 @@ class Activity:
 
 
 def _judge_jobs(task: str, cells: Cells, advancing: list[AdvancingJob]) -> BrokenTask | None:
-    """Whether most of the jobs that have started last neither are done nor advance. The newest cells come first.
+    """Return a `BrokenTask` if most of a task's latest jobs neither are done nor advance. The newest cells come first.
 
     Jobs count by the time of their first attempt. The sample goes back from the newest job until it has `_SAMPLE_COUNT`
     jobs. After `_RECENT_MS` it ends as soon as it has `_FAILURES_MIN` jobs, so that a rare task can be judged too.
     """
     job_count = done_count = 0
+    # `_RECENT_MS` before the newest interval with a job; 0 until that interval is found.
     since_ms = 0
     for start_ms, entries in groupby(cells, key=itemgetter(0)):
         is_enough_for_rare_task = job_count >= _FAILURES_MIN and start_ms < since_ms
@@ -350,11 +372,16 @@ def _mostly_fail(failure_count: int, count: int) -> bool:
 
 
 def _cell_of(all_ends: list[StoredEnd], *, has_waits: bool) -> Cell:
-    """Sum up some ended attempts into one cell of the summary: their outcomes, running times and waiting times."""
+    """Sum up some ended attempts into one cell of the summary: their outcomes, running times and waiting times.
+
+    Records of lost prefetched jobs and of failed batches are no attempts, and are counted separately. `has_waits` says
+    whether to count the waiting times.
+    """
     ends = all_ends
     failed_batch_count = 0
     reported = []
     keys = b"".join(map(attrgetter("key"), all_ends))  # usually no key has a mark, and this saves looking at each
+    # The mark of a failed batch ends with `PREFETCHED` too.
     if PREFETCHED in keys:
         ends = [end for end in all_ends if not end.key.endswith(PREFETCHED)]
         failed_batch_count = sum([end.key.endswith(FAILED_BATCH) for end in all_ends])
@@ -363,6 +390,7 @@ def _cell_of(all_ends: list[StoredEnd], *, has_waits: bool) -> Cell:
 
     records = list(filter(None, map(attrgetter("record"), ends)))
     outcomes = Counter[str](map(attrgetter("outcome"), records))
+    # Each report replaces an acknowledgement that was counted earlier.
     if reported:
         outcomes["acknowledged"] -= len(reported)
 

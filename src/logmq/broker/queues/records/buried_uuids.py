@@ -1,6 +1,8 @@
-"""Finds buried and revived jobs by their uuids. They outlive their messages and records, but not their dead letters.
+"""Finds buried and revived jobs by their uuids, which may be left only in their dead letters.
 
 The letters are read once, when a lookup first needs them, or beforehand if there are many. Nothing is stored.
+
+A letter is *lost* if it is missing from its topic although nobody has deleted it. A lost letter may come back.
 """
 
 import asyncio
@@ -79,6 +81,7 @@ class BuriedUuids:
     def tidy(self) -> None:
         """Index what would otherwise delay the next lookup. To be called every second or so."""
         self._drop_if_outdated()
+        # Until the index has been completed once, all letters count as unread.
         unread_count, _ = self._letter_counts()
         if self._index is not None and self._index.has_all_earlier:
             unread_count = self._index.latecomer_count
@@ -92,7 +95,7 @@ class BuriedUuids:
                 await self._complete_index()
 
     def _drop_if_outdated(self) -> None:
-        """Drop the index if most of its jobs are finished, or if it may be wrong."""
+        """Drop the index if most of its jobs are finished, lost letters may be back, or the queue has a new version."""
         if (index := self._index) is None:
             return
         count, lost_count = self._letter_counts()
@@ -138,6 +141,7 @@ class BuriedUuids:
             while offsets := self._next_jobs(partition, index.cursors[partition]):
                 await self._add(index, partition, offsets)
                 index.cursors[partition] = offsets[-1] + 1
+            # From now on, this partition's new letters are found only as latecomers.
             index.cursors[partition] = NEVER
 
             latecomers = index.latecomers[partition]
@@ -157,13 +161,15 @@ class BuriedUuids:
     async def _add(self, index: _Index, partition: int, offsets: list[int]) -> None:
         """Read the letters of these jobs of a partition, and add their uuids to the index."""
         lists = letter_lists(self._state.partitions[partition])
-        wanted = [(destination, jobs.get_many(offsets)) for destination, jobs in lists]  # a read may see them move
+        # The entries are copied first, since jobs may move between the lists during a read.
+        wanted = [(destination, jobs.get_many(offsets)) for destination, jobs in lists]
         for destination, jobs in wanted:
             places = dict(zip(jobs.offsets, jobs.values, strict=True))
             letters = await self._letters.read(partition, destination, places)
             for offset, letter in letters.items():
                 if (uuid := identity_of(letter).uuid) is not None:
                     index.row_count += index.rows.add((*_halves(uuid), partition, offset))
+        # Work in the background pauses between its steps, unless a lookup is waiting for it.
         await asyncio.sleep(0 if self._lookup_count else _PAUSE_S)
 
 

@@ -9,7 +9,7 @@ class DuplicateRange:
     def __init__(self, start: int) -> None:
         """Begin at the stored `start`. The end is not stored, so any later record may be that of a duplicate."""
         self.start = start
-        self.end = NEVER
+        self.end = NEVER  # until `note_first_end`
 
     @property
     def is_empty(self) -> bool:
@@ -23,7 +23,8 @@ class DuplicateRange:
             self.end = offset
 
     def note_batch(self, offset: int, count: int, *, has_duplicates: bool) -> None:
-        """Note messages that were just appended."""
+        """Note that `count` messages were just appended at `offset`, and extend the range if any is a duplicate's."""
+        # The offsets go back only if the topic was deleted and created again.
         is_new_topic = offset < self.start
         if self.is_empty or is_new_topic:
             self.start = offset if has_duplicates else offset + count

@@ -3,6 +3,10 @@
 They are stored in the queue's state, which forgets them when the job moves on. They come from the job's record, or
 else from its dead letter. A job can also fail without staying in its queue, as Celery's do. It then counts as long as
 its record.
+
+A failure's *cause* is its task, exception and place in the code. Its *chain* also has the exceptions that led to that
+exception. A *kind* is one chain in one release of the workers' code, and each job stores only the number of its kind. A
+job's *fate* is `retrying`, `dead` if the queue holds the job as failed, or `finished` if the job has left the queue.
 """
 
 import asyncio
@@ -93,9 +97,10 @@ class FailedJobs:
     # -- records -------------------------------------------------------------------------------------------------------
 
     def add(self, ends: Sequence[StoredEnd], *, are_earlier: bool = False) -> list[str | None]:
-        """Note the failures among records, which may be repeated. Returns the id of the chain that each has, if any.
+        """Note the failures among these records. Returns the chain's id for each record, or None if it is no failure.
 
-        With `are_earlier`, later records may have replaced them.
+        Adding a record twice does no harm. With `are_earlier`, the records may be older than those already added, and a
+        job whose known failure is later keeps that failure.
         """
         failures = {}
         for position, end in enumerate(ends):
@@ -118,12 +123,16 @@ class FailedJobs:
         index, offset = end.id
         if end.outcome == "retried":
             return "retrying" if self._partitions[index].is_retrying(offset) else None
+        # A job leaves its queue if it was acknowledged before its run, or if the queue has no dead-letter topic.
         if end.is_reported or self._dead_letters.topic_name() is None:
             return "finished"
         return "dead" if self._failure_of(index, offset) else None
 
     def _put(self, failures: Iterable[_Failure]) -> list[str]:
-        """Store failures with one change, and return the ids of their chains."""
+        """Store the kinds of these failures with one change, and return the id of each failure's chain.
+
+        The job of a failure gets that kind, unless the job has moved on.
+        """
         kinds: dict[int, Kind] = {}
         entries = defaultdict[tuple[int, Fate], dict[int, LastFailure]](dict)
         chain_ids = []
@@ -152,7 +161,11 @@ class FailedJobs:
         return self._numbers[key]
 
     def _within_limits(self, failure: _Failure) -> tuple[Cause, Chain, str | None]:
-        """What is kept of a failure. Its chain is given up first, then its cause, its task and its release."""
+        """The cause, the chain and the release under which a failure is stored.
+
+        The number of kinds is limited. A failure that would need a new kind loses detail as the limit is approached and
+        passed: first its chain, then its cause, then its task, and last its release.
+        """
         task, release = failure.task, failure.release
         cause, chain = _parsed(task, failure.error)
         if (chain.id, release) in self._numbers:
@@ -172,14 +185,14 @@ class FailedJobs:
         return cause, chain, None
 
     def _used_share(self, task: str | None, release: str | None) -> float:
-        """How much is used of the limit that one more kind would reach first."""
+        """The used share of the limit on kinds for this task and release, or of the queue's limit if that is higher."""
         of_task = self._kind_counts[task, release] / TASK_FAILURE_KINDS_MAX
         return max(of_task, len(self._numbers) / QUEUE_FAILURE_KINDS_MAX)
 
     # -- the queue's state ---------------------------------------------------------------------------------------------
 
     async def match_queue(self) -> None:
-        """Look up the failed jobs that have had no record. Raises: Unavailable."""
+        """Give a kind to each failed job that has got none from a record. Raises: Unavailable."""
         async for index, unknown in self._unexplained():
             for start in range(0, len(unknown), _DESCRIBED_PER_TURN):
                 await self._describe(index, unknown[start : start + _DESCRIBED_PER_TURN])
@@ -187,9 +200,10 @@ class FailedJobs:
         self.has_matched_queue = True
 
     async def _unexplained(self) -> AsyncIterator[tuple[int, list[int]]]:
-        """Yield the failed jobs without a kind in steps, each with the index of their partition.
+        """Yield the failed jobs without a kind in steps, each step as the index of a partition and offsets.
 
-        A job whose letter was unreadable has the time 0, and counts as such a job once after each load.
+        A job whose letter was unreadable has a kind with the time 0. The first search after a load yields such jobs
+        too, so that their letters are tried once more.
         """
         time_min_ms = 0 if self.has_matched_queue else 1
         for index, state in list(self._partitions.items()):
@@ -226,6 +240,7 @@ class FailedJobs:
             if has_moved_on or is_explained:  # either can happen during the reads
                 continue
 
+            # These values stay if the job's letter cannot be read. `_unexplained` knows such a job by the time 0.
             error, time_ms = "", 0
             if offset in state.failed:
                 _, error, time_ms = state.failed[offset]
@@ -244,7 +259,7 @@ class FailedJobs:
         return [entry for entry in entries if entry is not None]
 
     async def tidy(self, expired_ms: int) -> None:
-        """Forget the finished jobs that no longer count, and the old kinds that no job has."""
+        """Forget the finished jobs that have failed at or before `expired_ms`, and the old kinds that no job has."""
         used: set[int] = set()
         for index, state in list(self._partitions.items()):
             async for failures in _in_steps(state.finished_kinds):
@@ -279,7 +294,10 @@ class FailedJobs:
     # -- counting ------------------------------------------------------------------------------------------------------
 
     async def tallies(self, since_ms: int, expired_ms: int) -> AsyncIterator[Tally]:
-        """The jobs whose last attempts have failed from a time on. A kind can have several tallies."""
+        """Count the jobs whose last attempts have failed from `since_ms` on, by kind. A kind can have several tallies.
+
+        A finished job counts only if it has failed after `expired_ms`, and the queue does not hold it as failed too.
+        """
         for index, state in list(self._partitions.items()):
             for fate, jobs in state.failure_kinds.items():
                 async for failures in _in_steps(jobs):

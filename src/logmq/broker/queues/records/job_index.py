@@ -7,6 +7,9 @@ block (key_ranges.py). Both grow with time, which rules out most blocks. For the
 
 A table can always be made again from its block. Those of a results topic are also stored in it, since jobs that were
 delayed or retried widen its ranges, and a lookup may then need many tables.
+
+A job's *key* here is its uuid or its id. The newest block is *open*: it is only in memory, and still grows. Once it is
+full, it is *closed*, and its ranges are added to the queue's state.
 """
 
 import asyncio
@@ -62,10 +65,12 @@ def _id_hashes(ids: Sequence[JobId | None]) -> bytes:
 
 
 def _uuid_ranges(block: Block) -> KeyRanges:
+    """Where the uuids of a closed block are."""
     return KeyRanges(block.uuids, block.uuid_gaps)
 
 
 def _id_ranges(block: Block) -> KeyRanges:
+    """Where the ids of a closed block are."""
     return KeyRanges(block.ids, block.id_gaps)
 
 
@@ -102,7 +107,10 @@ class _OpenBlock:
 
 
 def _offsets_in(table: bytes, key: str | JobId) -> Iterator[int]:
-    """The offsets of the messages that may have this key, the newest first."""
+    """The offsets of the messages in a block's table that may have this key, the newest first.
+
+    The bytes of the column for uuids or for ids are searched backwards for the key's hash.
+    """
     column_size = len(table) // _ROW_SIZE * _HASH.size
     if isinstance(key, str):
         column_start = 0
@@ -146,7 +154,7 @@ class JobIndex:
         self._open = _OpenBlock(self._cursor)
 
     def _blocks(self) -> list[Block]:
-        """The closed blocks of the log, as the list that the queue's state has; none if they are outdated."""
+        """The log's closed blocks, as the very list in the queue's state; empty if they are from another generation."""
         blocks = self._queue.state.blocks.get(self.log.number, [])
         return blocks if blocks and blocks[-1].generation == self.log.generation else []
 
@@ -182,6 +190,7 @@ class JobIndex:
             self._fit_to(bounds.log_start_offset, end)
             start = max(start, bounds.log_start_offset)
             if start > self._cursor:
+                # Skip the messages that nobody will search for, or that retention has deleted.
                 self._cursor = start
                 self._open = _OpenBlock(start)
 
@@ -209,18 +218,24 @@ class JobIndex:
             self._open = _OpenBlock(self._cursor)
 
     async def _follow(self) -> bool:
-        """Read the next messages. Returns whether there were any."""
+        """Add the messages after the cursor to the open block, as many as one read has. Returns whether it moved on."""
         cursor = self._cursor
         try:
             self._cursor = await self._read_into(self._open, cursor, NEVER)
-        except Damaged as error:  # a block without a table is read for each lookup, until its files are put back
+        except Damaged as error:
+            # The unreadable range becomes a block that may have any key. So each lookup tries to read that block, and
+            # finds its messages once the files are put back.
             await self._close_block()
             self._cursor = max(cursor + 1, error.next_offset)
             self._store_block(_EVERYTHING, _EVERYTHING)
         return self._cursor > cursor
 
     async def _read_into(self, block: _OpenBlock, offset: int, end: int) -> int:
-        """Add the messages of one chunk. Returns the offset after them. Raises: Damaged, Unavailable."""
+        """Add the messages of one read from `offset` on to a block, except those from `end` on.
+
+        Returns the offset at which to continue. Deleted messages and batches that cannot be decoded are skipped.
+        Raises: Damaged, Unavailable.
+        """
         await asyncio.sleep(0)
         try:
             chunk = await read(self._logs, self._partition, offset, READ_SIZE)
@@ -245,7 +260,7 @@ class JobIndex:
 
         uuids, ids = block.ranges()
         self._store_block(uuids, ids, table_offset)
-        if table_offset == self._cursor:  # the table need not be read
+        if table_offset == self._cursor:  # the next message is the table itself, which need not be read
             self._cursor += 1
 
     def _store_block(self, uuids: KeyRanges, ids: KeyRanges, table_offset: int | None = None) -> None:
@@ -294,6 +309,7 @@ class JobIndex:
 
     def _likely_blocks(self, key: str | JobId, start: int) -> list[Block]:
         """The closed blocks that may have a key and end after `start`, by where their range around the key ends."""
+        # The lowest end comes first. Ranks grow with time, so that block's keys end the soonest after this key.
         ranks = [rank_of(key)]
         ranges_of = _uuid_ranges if isinstance(key, str) else _id_ranges
         candidates = []
@@ -367,6 +383,7 @@ class JobIndex:
         """The message at an offset; None if it has been deleted. Raises: Damaged, Unavailable."""
         await self._logs.make_visible(self._partition, offset)
         try:
+            # The size 1 asks for just the batch that has this offset.
             chunk = await read(self._logs, self._partition, offset, 1)
             page = await page_of(self.log.topic, chunk, offset, count_max=1, size_max=READ_SIZE)
         except OffsetOutOfRange, UnreadableBatch:

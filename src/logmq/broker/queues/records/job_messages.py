@@ -45,12 +45,12 @@ class JobMessages:
 
         They come from the jobs' messages. If a message is gone, its dead letter or an earlier record is used instead.
         """
-        if (
-            self._topic.only_counts
-        ):  # the summary has the handler's name, so events that were handled need not be read again
+        # Events that were handled are only counted, under their handler's name, so their messages are not needed.
+        if self._topic.only_counts:
             results = [one for one in results if one.end is not None and one.end.outcome != "done"]
         ids = jobs_of(*results)
 
+        # First use what is in memory, from `keep_copies` and from `expect_report`.
         copies = self._queue.records.copies
         messages: dict[Place, Enqueued] = {}
         for id in copies.keys() & ids:
@@ -73,6 +73,7 @@ class JobMessages:
                 continue
             if end.letters:
                 await self._add_letters(end, messages)
+            # A worker's report of a run is about exactly one job.
             if end.reported_finish_ms is not None:
                 await self._add_acknowledged(JobId(end.partition, end.offsets[0]), messages)
         return messages

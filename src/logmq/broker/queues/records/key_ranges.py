@@ -51,6 +51,7 @@ class KeyRanges(NamedTuple):
 
     def ranges_with(self, ranks: Sequence[int]) -> Iterator[Range]:
         """The ranges between the gaps that have any of these ascending ranks."""
+        # Two bounds have the same position in `ranks` if no rank is between them.
         if bisect_left(ranks, self.outer.start) == bisect_left(ranks, self.outer.end):
             return
 
@@ -64,6 +65,7 @@ class KeyRanges(NamedTuple):
 
 def _useful_gaps(ranks: list[int]) -> list[Range]:
     """The gaps between these ascending ranks that are the most likely to rule the block out."""
+    # Among all stretches with an eighth of the ranks, the narrowest shows where the usual keys are.
     part_length = len(ranks) // _PART_COUNT
     spans = [last - first for first, last in zip(ranks, ranks[part_length:], strict=False)]
     densest = ranks[spans.index(min(spans))]

@@ -102,6 +102,7 @@ class ResultMover:
         """Start to move results to their topic if any are waiting, and count the memory that they use meanwhile."""
         if self._state.unmoved_results and self._queue.closed is None:
             self._moving.start()
+            # The reservation is raised only once the results have outgrown it by more than a small amount.
             if self._state.unmoved_size > self._share.size + TRANSIT_SMALL_SIZE:
                 self._share.hold(self._state.unmoved_size)
 
@@ -146,6 +147,7 @@ class ResultMover:
         # A result that a newer one has replaced meanwhile must not take that one with it.
         moved = [result for result in chosen if self._state.unmoved_results.get(result.key) is result]
         self._forget(moved, counts)
+        # `JobMessages.keep_copies` has kept these for the records that could not be moved.
         if not has_more:
             self._queue.records.copies.clear()
         self.move_count += 1
@@ -159,7 +161,10 @@ class ResultMover:
         return max(quota_pause_s, 0 if has_more else _GATHER_S)
 
     async def _append(self, batches: list[list[StoredEnd]]) -> Range:
-        """Append batches of results to the results topic, and return their offsets."""
+        """Append batches of results to the results topic, and return the range of their offsets.
+
+        The index, the range of duplicates and the listeners are told of them.
+        """
         topic = await self._topic.open()
         partition = TopicPartition(topic.name, 0)
         batches_per_turn = ceil(len(batches) / _TURNS_PER_PHASE)
@@ -187,13 +192,17 @@ class ResultMover:
         for result in self._state.unmoved_results.values():
             chosen.append(result)
             size += result.size
+            # A result without a record has no `end`. Jobs that were cancelled together share one `end`.
             count += 1 if result.end is None else len(result.end.offsets)
             if size >= _MOVE_SIZE or count >= _MOVE_COUNT:
                 break
         return chosen
 
     async def _batches_of(self, results: list[JobResult]) -> list[list[StoredEnd]]:
-        """Complete results with what the messages of their jobs say, and divide the wanted ones into batches."""
+        """Complete results with what the messages of their jobs say, and divide the wanted ones into batches.
+
+        For a provisional record, the message is also remembered until the job's run is reported.
+        """
         batches: list[list[StoredEnd]] = []
         size = 0
         count_per_turn = max(BATCH_COUNT, len(results) // _TURNS_PER_PHASE)
@@ -225,7 +234,10 @@ class ResultMover:
         self._queue.wake()
 
     def _give_up_records(self) -> None:
-        """Drop the oldest records without results, before they would keep the queue from handing out jobs."""
+        """After a failed move, drop the oldest records without results if too much is unmoved, and report that.
+
+        A queue hands out no jobs while it has `JOB_RESULTS_UNMOVED_SIZE` unmoved bytes. This aims at half of that.
+        """
         excess = self._state.unmoved_size - JOB_RESULTS_UNMOVED_SIZE // 2
         dropped = []
         for result in self._state.unmoved_results.values():

@@ -3,6 +3,9 @@
 A record is first in the queue's state, where it is *unmoved*, and a moment later in the results topic
 (result_mover.py). So a lookup searches both. A record that is still needed when it expires is copied to the end of the
 topic.
+
+A queue gets a new *version* after a seek or a loss of data. An id may then stand for another job than before, so each
+record has the version under which it was made.
 """
 
 from collections.abc import AsyncIterator, Callable, Collection, Iterable
@@ -104,11 +107,13 @@ class Results:
                     found.append(one)
         if not found:
             return None
+        # No record is final, so the one that was stored last counts, unless its job has gone on to another attempt.
         last = max(found, key=attrgetter("offset")).end
         return None if last.has_next_attempt else last
 
     async def _completed(self, unmoved: JobResult, id: JobId, message: BatchRecord | None) -> StoredEnd | None:
         """Complete a job's unmoved record with what its message says. Returns None if the record may not be shown."""
+        # The record of a duplicate also needs the uuid in the message of its original.
         needs_original = unmoved.end is not None and unmoved.end.original is not None
         messages: Messages
         if message is None or needs_original:
@@ -141,6 +146,7 @@ class Results:
                     ends += [end for end in stored if self.belongs_to(end, message)]
                     if any(end.is_final(self._state.version) for end in ends):
                         break
+        # The newest version of the queue counts, and within that version a final record.
         return max(ends, key=lambda end: (end.version, end.is_final(end.version)), default=None)
 
     def _unmoved_end(self, id: JobId) -> JobResult | None:
@@ -161,6 +167,7 @@ class Results:
 
     async def history(self, id: JobId, message: BatchRecord | None) -> list[JobRecord]:
         """The records of a job that have not expired, the oldest first. Raises: as `find`."""
+        # The keys of failed attempts have a "#", as storing/stored_ends.py shows.
         prefix = self._state.result_key(id) + b"#"
         unmoved = [one for key, one in self._state.unmoved_results.items() if key.startswith(prefix)]
         if (last := self._unmoved_end(id)) is not None:
@@ -169,6 +176,7 @@ class Results:
         stored = sorted([one async for one in self._topic.stored_ends(id)], key=attrgetter("offset"))
 
         ends = [one.end for one in stored] + self._shown_ends(unmoved, messages)
+        # Leave out each acknowledgement whose run has been reported since.
         replaced = {end.replaced_key for end in ends if end.is_reported}
         ends = [end for end in ends if not (end.is_provisional and end.key in replaced)]
         records = [end.record for end in ends if end.record is not None and self.belongs_to(end, message)]
@@ -234,6 +242,7 @@ class Results:
         if end.record is None or end.record.enqueued_ms is None:
             return False
         if message is None:
+            # The message has been deleted, so nothing contradicts the record.
             return True
         return (end.record.enqueued_ms, end.record.uuid) == (message.timestamp_ms, identity_of(message).uuid)
 
@@ -243,7 +252,10 @@ class Results:
         return None if topic is None else self._topic.index_of(topic)
 
     async def update_failures(self) -> None:
-        """Let `summaries.failed` have exactly the jobs that are retrying or failed now. Raises: Unavailable."""
+        """Bring `summaries.failed` up to date with the jobs that are retrying or failed now. Raises: Unavailable.
+
+        It adds the uncounted records in the topic, then the unmoved records, and last the failed jobs without records.
+        """
         failed = self.summaries.failed
         async with failed.lock:
             await self.summaries.read_failures()
@@ -300,15 +312,14 @@ class Results:
         return {uuid: one.end for uuid, one in found.items()}
 
     async def copy_duplicates(self, ends: dict[int, StoredEnd]) -> None:
-        """Copy the records at these offsets, except those that a later copy or record has replaced.
+        """Append these records again, except those that a later copy or record has replaced.
 
-        Durability and errors: as for `copy_forward`.
+        `ends` has the records by their offsets in the results topic. Durability and errors: as for `copy_forward`.
         """
         uuids = {end.record.uuid for end in ends.values() if end.record and end.record.uuid}
         async with self._mover.lock:
-            found = await self._topic.last_stored(
-                uuids, [], with_results=False
-            )  # damage can only cause a needless copy
+            # Unreadable ranges are ignored, since they can only cause a needless copy.
+            found = await self._topic.last_stored(uuids, [], with_results=False)
             last_offsets = {one.end.keys(): one.offset for one in found.values()}
             offsets = [offset for offset, end in ends.items() if last_offsets.get(end.keys(), offset) <= offset]
             await self._copy_all(offsets)
@@ -322,6 +333,7 @@ class Results:
     async def _copy_batch(self, offsets: list[int]) -> int:
         """Append copies of the first records at these offsets, as many as fit into a batch, and return their number."""
         context = self._queue.context
+        # A results topic has only the partition 0.
         selection = await context.reader.select(self._logs.topics.get(self._topic.name), 0, offsets, BATCH_SIZE)
         unreadable = [offset for offset in selection.missing if not selection.is_deleted(offset)]
         if unreadable:
@@ -336,7 +348,10 @@ class Results:
         return len(messages)
 
     async def tidy_summary(self) -> None:
-        """Let a queue forget the causes of old failures even if it has nothing to move."""
+        """Drop what no longer counts from the summary, at most once an hour, unless a move is under way.
+
+        Each move does this too, so this call matters for a queue that has nothing to move.
+        """
         if not self._mover.lock.locked():
             async with self._mover.lock:
                 await self.summaries.tidy(HOUR_MS)

@@ -129,7 +129,10 @@ class ResultsTopic:
     async def last_stored(
         self, uuids: Collection[str], damage: list[Damaged], *, with_results: bool
     ) -> dict[str, FoundEnd]:
-        """By uuid, the newest record that the results topic has for each of these jobs, with its offset."""
+        """By uuid, the newest record that the results topic has for each of these jobs, with its offset.
+
+        Expired records and copies count too. Unreadable ranges are added to `damage`.
+        """
         try:
             index = self.index_of(await self._logs.topics.find(self.name))
         except UnknownTopic:
@@ -162,15 +165,16 @@ class ResultsTopic:
 
     @property
     def only_counts(self) -> bool:
-        """Whether the queue makes records only for its summary."""
+        """Whether the queue is that of an event handler and keeps no records, so that they are only counted."""
         return self._state.summary.handler is not None and not self._queue.settings.keeps_records
 
     def is_only_counted(self, end: StoredEnd) -> bool:
-        """Whether a record has no result, and is stored only so that its job is counted."""
+        """Whether a record was made only for the summary, and so is neither stored in the topic nor shown."""
         return end.result is None and self.only_counts
 
     def is_wanted(self, end: StoredEnd) -> bool:
         """False for the record of a message that calls no task and has no result, if the queue records only tasks."""
         if end.result is not None or end.record is None or end.record.task is not None:
             return True
+        # Without that time, the message may have been unreadable, and so may have called a task.
         return end.record.enqueued_ms is None or not self._queue.settings.records_only_tasks

@@ -69,7 +69,10 @@ class Summaries:
     # -- later records -------------------------------------------------------------------------------------------------
 
     async def find_end(self) -> int:
-        """Where the topic ended when the queue was loaded. Call this before each move."""
+        """The offset at which the results topic ended when the queue was loaded; 0 if there was no such topic.
+
+        Only the first call looks it up, so call this before a move appends anything.
+        """
         if self._end is None:
             try:
                 await self._logs.topics.find(self._partition.topic)
@@ -82,7 +85,10 @@ class Summaries:
         return self._end
 
     async def note_gap(self) -> None:
-        """Note which records an earlier release has left uncounted. Store this before a move adds to the topic."""
+        """If an earlier release may have stored records without counting them, note their offsets as a gap.
+
+        That change has to be stored before a move adds to the topic.
+        """
         if not self._summary.coverage.is_outdated:
             return
         end = await self.find_end()
@@ -91,7 +97,10 @@ class Summaries:
             self._queue.update_summary(SummaryUpdate(coverage=Coverage(end, tuple(gaps))))
 
     async def add(self, moved: list[list[StoredEnd]], stored: Range | None) -> SummaryUpdate:
-        """Count the batches of a move, which has `stored` some offsets. The caller must apply the result at once."""
+        """Count the batches of a move, and return the update of the summary, which the caller must apply at once.
+
+        `stored` has the offsets that the move has appended to the topic; None if it has appended nothing.
+        """
         cells = []
         async for batch in in_turns(moved, 2):
             chain_ids = self.failed.add(batch)
@@ -119,7 +128,7 @@ class Summaries:
     # -- earlier records -----------------------------------------------------------------------------------------------
 
     async def read_failures(self) -> None:
-        """Add the earlier failures. The caller holds the lock of `failed`."""
+        """Read the records of failed jobs in the gaps, and add them to `failed`, whose lock the caller holds."""
         await self.note_gap()
         for gap in self._summary.coverage.gaps:
             unread = Range(max(gap.start, self._failures_end), gap.end)
@@ -129,14 +138,16 @@ class Summaries:
                     self._failures_end = offset
 
     async def count_oldest(self) -> None:
-        """Count the first of the earlier records."""
+        """Count one step of the records in the gaps, the oldest first."""
+        # With a deadline that has passed, the counting stops after its first step.
         await self.count_until(-inf)
 
     async def count_until(self, deadline_s: float) -> None:
         """Go on counting the earlier records, until they are all counted or a monotonic time has come."""
         if self.is_counting:
             async with self.failed.lock:
-                await self.read_failures()  # which may be older than a day, and could not be found afterwards
+                # Failures come first. Counting skips the records older than a day, and then removes their gap.
+                await self.read_failures()
                 await self._count_gaps(deadline_s)
         if not self.is_counting:
             self._next_move = set()
@@ -146,6 +157,7 @@ class Summaries:
         """Count the records in the gaps, until none is left or a monotonic time has come."""
         for gap in self._summary.coverage.gaps:
             start_ms = max(self.activity.start_ms(), self.expired_ms())
+            # Every record contains the empty marker.
             async with aclosing(self._read(gap, marker=b"", start_ms=start_ms)) as steps:
                 async for ends, offset in steps:
                     self._count_earlier(ends, offset)
@@ -153,7 +165,11 @@ class Summaries:
                         return
 
     def _count_earlier(self, ends: list[StoredEnd], offset: int) -> None:
-        """Count the records of a gap before an offset. A move may have been repeated."""
+        """Count some records of a gap, and remove all offsets before `offset` from the gaps.
+
+        A move that was repeated after a crash has stored its records twice. So a record is skipped if it was seen a
+        moment ago, or if the first move after the load counts it.
+        """
         self._seen = self._seen or [set(), set()]
         older, newer = self._seen
         new = []
@@ -173,7 +189,11 @@ class Summaries:
         self._queue.update_summary(SummaryUpdate(cells=cells, coverage=replace(coverage, gaps=tuple(gaps))))
 
     async def _read(self, offsets: Range, marker: bytes, start_ms: int) -> AsyncGenerator[_Step]:
-        """Yield the records after `start_ms` that contain the bytes `marker`, except deleted and damaged ones."""
+        """Yield the records in a range that contain the bytes `marker` and are newer than `start_ms`, in steps.
+
+        Deleted and damaged records are skipped. The last step has no records and the end of the range, so that the
+        caller gets past the whole range in any case.
+        """
         offset, end = offsets
         if offset >= end:
             return
@@ -192,7 +212,7 @@ class Summaries:
         yield [], end
 
     async def _read_chunk(self, offset: int) -> tuple[bytes, int]:
-        """Some batches, and the offset at which to continue."""
+        """Read some batches, and return them with the next offset. Deleted or damaged data is skipped."""
         try:
             chunk = await read(self._logs, self._partition, offset, READ_SIZE)
         except OffsetOutOfRange as error:
@@ -203,7 +223,7 @@ class Summaries:
 
 
 def _steps_in(data: bytes, offsets: Range, marker: bytes) -> Iterator[_Step]:
-    """The records with these bytes in some batches, as many at a time as one turn should decode."""
+    """Yield the records that contain `marker` in the batches `data`, as many at a time as one turn should decode."""
     ends: list[StoredEnd] = []
     reached = offsets.start
     for position, header in batches.headers(data):
@@ -228,6 +248,7 @@ def messages_with(marker: bytes, header: BatchHeader, batch: bytes) -> list[Batc
 
     messages = []
     with suppress(MalformedRecord):
+        # The last of these positions is the end of the last record.
         starts = record_positions(body, header.record_count)
         while 0 <= found_at < starts[-1]:
             record_start = starts[bisect_right(starts, found_at) - 1]

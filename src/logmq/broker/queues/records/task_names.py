@@ -3,6 +3,8 @@
 A queue does not know what its jobs call, so it reads their messages when somebody asks, and each message only once.
 A name stays for as long as the queue is loaded, as the counts of the task's jobs do once they have ended.
 The ids of each task's newest jobs are kept as well, to count those that have yet to start.
+
+The messages are read in *rounds*. A round goes up to where the partitions ended when it began, and may take many calls.
 """
 
 import asyncio
@@ -88,6 +90,7 @@ class TaskNames:
             end = records.bounds(partition).last_stable_offset
             jobs = queue.state.partitions[partition.index]
             is_new = partition.index in self._ends or end > self._last_ends.get(partition.index, 0)
+            # Only ready jobs and unread messages are worth reading in the background.
             if is_new and (jobs.ready.count or jobs.cursor < end):
                 self._reading.start()
 
@@ -162,6 +165,7 @@ class TaskNames:
         self._cursors[index] = max(tasks, default=offsets[-1]) + 1
         self._left_count -= len(tasks)
         await asyncio.sleep(0)
+        # There may be more if the read has not covered all offsets, or if the offsets were cut off at one step.
         return len(tasks) < len(offsets) or len(offsets) == _JOBS_PER_TURN
 
     def _note(self, task: str, id: JobId) -> None:

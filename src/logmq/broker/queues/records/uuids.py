@@ -60,11 +60,12 @@ class Uuids:
                 if uuid is not None and uuid in uuids:
                     found.setdefault(uuid, (JobId(partition, message.offset), task))
             if index.is_replaced:
+                # The queue has got another version during the reads, so the offsets that were found may be wrong.
                 return await self.find_unrecorded(uuids, damage)
         return found
 
     def _starts(self) -> dict[int, int]:
-        """For each partition, the first job that has no record in the results topic yet."""
+        """For each partition, the offset of the first job that has no record in the results topic yet."""
         starts = dict.fromkeys(range(self._queue.topic().partition_count), 0)
         return starts | self._queue.state.unrecorded_starts()
 
@@ -95,13 +96,17 @@ class Uuids:
         with suppress(NotLeader):  # this broker has not learned yet where the results topic ends
             of_results = self._results.index()
             if of_results is not None and of_results.lag() > _LAG_MAX:
+                # The results topic is indexed first, from its beginning.
                 behind.insert(0, (of_results, 0))
         if behind:
             self._behind = behind
             self._indexing.start()
 
     def _lasting_backlog(self) -> list[tuple[JobIndex, int]]:
-        """The indexes of the topic that have been far behind for a while, each with its first unfinished job."""
+        """The indexes of the topic that are far behind, each with the offset from which it is needed.
+
+        The list is empty until some index has been behind for `_BACKLOG_AGE_S`. Each call notes since when that is so.
+        """
         starts = self._starts().items()
         logs = [(self._index_of(partition), start) for partition, start in starts if self._is_long(partition, start)]
         behind = [(index, start) for index, start in logs if index.lag(start) > _LAG_MAX]

@@ -20,4 +20,7 @@ needle.py             the literal for which the prefilter looks
 failures.py           groups failed jobs by their causes
 task_history.py       sums up attempts for charts
 arguments.py          the arguments of a job as text
+
+In this package, `index` is the number of a partition. A call of `queue.topic()` whose result is not used raises an
+error if the queue was closed, or its topic deleted, during a wait.
 """

@@ -34,6 +34,8 @@ async def bring_up_to_date(served: ServedQueue, *, reads_ahead: bool = True, syn
 
     A caller that has called `sync_topics` passes `syncs=False`, or each busy queue would sync again. So does a
     caller that asks only about jobs which are visible.
+
+    Without `reads_ahead`, the queue reads no new messages. Nothing is done while the files of its topic are missing.
     """
     if served.queue.awaits_topic:
         return
@@ -55,9 +57,10 @@ async def bring_up_to_date(served: ServedQueue, *, reads_ahead: bool = True, syn
 
 
 async def count_latest(queues: Sequence[ServedQueue]) -> None:
-    """Let the activity of queues have the jobs that have just ended, and as many earlier ones as a moment allows.
+    """Bring the activity of these queues up to date before it is reported. Raises: Unavailable.
 
-    Raises: Unavailable.
+    This waits a moment for the records of the jobs that have just ended. Then it spends up to `JOB_SEARCH_TIME_S` on
+    the records that an earlier release has stored without counting them.
     """
     await asyncio.gather(*[served.results.wait_for_move() for served in queues])
     if queues:
@@ -81,7 +84,7 @@ def lists_of(served: ServedQueue, index: int, states: Collection[JobState]) -> l
 
 
 def unstable_jobs(served: ServedQueue, index: int) -> UnstableJobs:
-    """The jobs of a partition that are behind an open transaction."""
+    """The jobs of a partition that are behind an open transaction; an empty `UnstableJobs` if there are none."""
     if served.queue.awaits_topic:
         return UnstableJobs(0)
     return served.intake.unstable.jobs(index) or UnstableJobs(0)

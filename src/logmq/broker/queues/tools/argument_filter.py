@@ -36,7 +36,10 @@ class ArgumentFilter(NamedTuple):
             return cls(name.split("."), value)
 
     def matches(self, message: BatchRecord, announced: SecretParameters) -> bool:
-        """Whether a job has this argument. Neither a secret nor its mask ever matches."""
+        """Whether a job has this argument with this value. Neither a secret nor its mask ever matches.
+
+        `announced` has the parameters that workers have declared to be secret.
+        """
         shown = masked(message, announced)
         if shown is not message and MASK in str(self.value):
             return False
@@ -53,6 +56,7 @@ class ArgumentFilter(NamedTuple):
 def _arguments_of(message: BatchRecord) -> object:
     """A call's arguments, each under its name and under its position. Any other message is returned as parsed JSON."""
     data = message.value or b""
+    # Celery has the task in the headers, and the arguments as the first two of three items in the value.
     if message.headers and call_in(message.headers) is not None:
         args, kwargs, _ = json.loads(with_plain_uuids(data.decode()))
         return {**_by_position(args), **kwargs}
@@ -70,6 +74,7 @@ def _arguments_of(message: BatchRecord) -> object:
 
 
 def _by_position(args: list[object]) -> dict[str, object]:
+    """Positional arguments under the keys "0", "1" and so on."""
     return {str(position): value for position, value in enumerate(args)}
 
 

@@ -34,6 +34,7 @@ _decode_call = msgspec.json.Decoder(_Call).decode
 
 def arguments_of(message: BatchRecord, announced: SecretParameters) -> list[str]:
     """The text of each argument, with secrets masked. A message that is not a call has its value as the only one."""
+    # Celery describes the arguments in the headers.
     described = arguments_in(message.headers)
     if described is not None:
         return described
@@ -61,6 +62,7 @@ def unshortened_arguments(message: BatchRecord | None) -> list[str]:
 
 
 def _texts_of(args: list[Raw], kwargs: dict[str, Raw]) -> list[str]:
+    """The text of each argument, up to a limit on their number. A keyword argument is written as `name=value`."""
     positional = islice(args, JOB_ARGUMENTS_SEARCHED_MAX)
     by_name = islice(kwargs.items(), JOB_ARGUMENTS_SEARCHED_MAX)
     return [*map(_readable, positional), *[f"{name}={_readable(one)}" for name, one in by_name]]
@@ -77,7 +79,7 @@ def _shortened(text: str, length_max: int) -> str:
 
 
 def _readable(data: bytes | Raw) -> str:
-    """JSON with the letters spelled out that a program has escaped, and without the marks of unset fields."""
+    """The start of some JSON as text, with escapes replaced by their letters, and without the marks of unset fields."""
     text = hide_marks(str(memoryview(data)[:JOB_ARGUMENT_SEARCHED_SIZE], errors="replace"))
     return _ESCAPES.sub(_spelled_out, text) if "\\" in text else text
 

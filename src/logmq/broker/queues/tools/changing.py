@@ -38,7 +38,7 @@ class JobChoice(NamedTuple):
 
     @property
     def is_only_failed(self) -> bool:
-        """Whether `failed` is the only state. Such jobs have all been read."""
+        """Whether `failed` is the only state. No such job can be in the unread backlog."""
         return set(self.states) == {"failed"}
 
 
@@ -71,6 +71,7 @@ def _may_be_unread(served: ServedQueue, choice: JobChoice) -> bool:
 
 
 def _start_afresh(served: ServedQueue, index: int, offsets: list[int]) -> None:
+    """Let delayed and failed jobs be due now, without their bookmarks."""
     served.queue.runs.drop_bookmarks(index, offsets)
     make_ready(served, index, offsets)
 
@@ -89,6 +90,7 @@ def make_ready(served: ServedQueue, index: int, offsets: list[int]) -> None:
             if due_ms > now_ms:  # a job that is due already keeps its place behind its key
                 gated.append(offset, now_ms, attempts)
         elif offset in jobs.failed:
+            # A job with conditions has to pass the gate again. Both lists get it with no attempts used.
             target = gated if jobs.conditional.get(offset) else ready
             target.append(offset, now_ms)
         else:
@@ -96,6 +98,7 @@ def make_ready(served: ServedQueue, index: int, offsets: list[int]) -> None:
             if used_attempts is not None:
                 ready.append(offset, now_ms, used_attempts)
 
+    # These jobs have no dead letters yet, so they are not revived. This fact tells the gate that they were retried.
     failed = [offset for offset in gated.offsets if offset in jobs.failed]
     if failed:
         queue.apply(FactsSet(queue.state.number, index, {"early_retries": pack_run(failed, now_ms)}))
@@ -110,12 +113,14 @@ def _revive(queue: Queue, index: int, offsets: list[int], now_ms: int) -> None:
     for destination, buried in list(queue.state.partitions[index].buried.items()):
         revived = Columns.of(filter(None, map(buried.get, offsets)))
         if revived.offsets:
+            # The True is `is_revived`.
             queue.apply(Buried(queue.state.number, index, destination, revived.pack(), True, now_ms))
 
 
 async def cancel(served: ServedQueue, choice: JobChoice) -> int:
     """Drop jobs; running ones when their attempts end. Returns their number. Raises: as `retry`."""
     ids = choice.ids
+    # Wait for workers to give their prefetched jobs back, or those jobs would be missed.
     if "ready" in choice.states and (ids is None or choice.skips_others):
         await served.prefetch_rules.settle()
     await bring_up_to_date(served)
@@ -124,6 +129,7 @@ async def cancel(served: ServedQueue, choice: JobChoice) -> int:
     is_everything = ids is None and {"ready", "delayed", "waiting"}.issubset(choice.states)
     if is_everything and not _records_all_cancellations(served):
         count = await _purge(served)
+    # After a purge, this still cancels the jobs that are left, such as the failed jobs.
     count += await _change(served, _Request(_CANCELLED, _drop, choice))
 
     if choice.skips_others and ids and count < len(ids):  # an earlier step may have cancelled their parents
@@ -132,7 +138,10 @@ async def cancel(served: ServedQueue, choice: JobChoice) -> int:
 
 
 def _records_all_cancellations(served: ServedQueue) -> bool:
-    """Whether the ready and delayed jobs get records if all are cancelled, for which the backlog has to be read."""
+    """Whether cancelling all ready and delayed jobs should leave a record of each, which requires reading them all.
+
+    If not, the jobs are purged instead. That is so if the queue keeps no records, has gaps, or has too many jobs.
+    """
     queue = served.queue
     if not queue.settings.keeps_records:
         return False
@@ -147,12 +156,13 @@ def _records_all_cancellations(served: ServedQueue) -> bool:
 
 
 def _drop(served: ServedQueue, index: int, offsets: list[int]) -> None:
+    """Cancel the jobs at these offsets, including any that are behind an open transaction."""
     served.queue.outcomes.cancel(index, offsets)
     served.intake.unstable.drop(index, offsets)
 
 
 async def _purge(served: ServedQueue) -> int:
-    """Drop all ready and delayed jobs without naming each, and without decoding the backlog."""
+    """Drop all ready and delayed jobs without naming each, skip the unread backlog, and return the number of jobs."""
     queue = served.queue
     intake = served.intake
     async with intake.lock:
@@ -173,7 +183,10 @@ async def _purge(served: ServedQueue) -> int:
 
 
 async def _drop_revived(served: ServedQueue) -> int:
-    """Drop the jobs that were retried after failing. They need records, or that of their failure would be the last."""
+    """Cancel the revived jobs that are ready or delayed, and return their number.
+
+    A purge leaves no records, so the last record of such a job would still say that it has failed.
+    """
     count = 0
     for index, jobs in list(served.queue.state.partitions.items()):
         for revived in list(jobs.revived.values()):
@@ -201,6 +214,7 @@ def _last_offsets(served: ServedQueue, request: _Request) -> dict[int, int]:
 
     if request.choice.is_only_failed:
         return {}
+    # Without priorities, a retry of all delayed jobs covers only those that the queue has read.
     if request.action == _RETRIED and not served.queue.state.has_priorities:
         return {}
     for index in indexes:
@@ -236,6 +250,7 @@ async def _change(served: ServedQueue, request: _Request) -> int:
             if any(intake.can_read(index, offset) for index, offset in last_offsets.items()):
                 continue  # a transaction has ended meanwhile, and the jobs behind it have yet to be read
 
+            # A request without ids names no jobs.
             for index, offsets in _named(served, request).items():
                 request.change(served, index, offsets)
                 count += len(offsets)
@@ -271,6 +286,7 @@ def _are_all_in(served: ServedQueue, index: int, offsets: list[int], states: Col
     if jobs is None:
         return False
     for state, job_list in (JobState.READY, jobs.ready), (JobState.DELAYED, jobs.delayed):
+        # The offsets ascend, so this asks whether they are exactly the list's next jobs.
         if state in states and job_list.offsets_in(offsets[0], NEVER, len(offsets)) == offsets:
             return True
     return False
@@ -308,7 +324,10 @@ def _check_named(served: ServedQueue, id: JobId, states: Collection[JobState], a
 
 
 def _unstable_state(unstable: UnstableJobs, offset: int, job: str, action: str) -> JobState:
-    """The state of a job that the queue has not read. Raises: UnknownJob, WrongJobState."""
+    """The state of a job that the queue has not read. Raises: UnknownJob, WrongJobState.
+
+    `job` and `action` are the texts for the errors. A job behind an open transaction can be cancelled, but not retried.
+    """
     if any(one.state_of(offset) for one in unstable.undecided.values()):
         raise WrongJobState(job, "part of an open transaction", action)
     state = unstable.state_of(offset)

@@ -48,9 +48,11 @@ class ChosenJobs:
         """By partition, the messages that the queue had not read when jobs were last chosen."""
 
     async def steps(self) -> AsyncIterator[tuple[int, list[int]]]:
-        """Partitions and ascending offsets. A later call has only jobs that the queue has read since.
+        """Choose the jobs, and yield them in steps, each as a partition and ascending offsets.
 
-        It needs the locks of the queue's intake and dead letters. Raises: UnknownTopic, Unavailable.
+        A retry gets the oldest jobs of each partition first, and a cancellation the newest of all partitions. A later
+        call yields only jobs that the queue has read since. The caller must hold the locks of the queue's intake and
+        dead letters. Raises: UnknownTopic, Unavailable.
         """
         queue = self._served.queue
         partitions = [await self._choose(index) for index in range(queue.topic().partition_count)]
@@ -71,7 +73,9 @@ class ChosenJobs:
     async def _choose(self, index: int) -> Iterator[tuple[int, int, int]]:
         """The jobs of a partition in the order of their change, each as a time, the partition and its offset.
 
-        The times ascend with the offsets. Across partitions, a gated job has a later one than those that it waits for.
+        The times serve only to merge the partitions for a cancellation, so that a gated job is cancelled before the
+        jobs that it waits for. A job's time is the latest at which it, or an earlier job of its partition, began to
+        wait at the gate, or else 0. This also notes what is still unread, for the next call of `steps`.
         """
         jobs = self._served.queue.state.partitions[index]
         offsets = array("q")
@@ -97,6 +101,7 @@ class ChosenJobs:
         """Yield the offsets of a partition's jobs in the chosen states, in steps. The queue may change between them."""
         jobs = self._served.queue.state.partitions[index]
         count = self._step_count
+        # The first choice covers all offsets, and a later one only those that were unread before.
         for start, end in self._unread.get(index, [Range(0, NEVER)]):
             position = start
             stop = min(end, jobs.cursor) if self._is_retry else end
@@ -109,6 +114,7 @@ class ChosenJobs:
                 yield some
                 position = some[-1] + 1
 
+            # The lists have only the failed jobs with dead letters.
             if "failed" in self._states:
                 failed = sorted([offset for offset in jobs.failed if start <= offset < end])
                 for first in range(0, len(failed), count):
@@ -130,7 +136,10 @@ class ChosenJobs:
         return [offset for offset in offsets if offset in waiting or offset not in delayed]
 
     def _still_changeable(self, index: int, offsets: list[int]) -> list[int]:
-        """The given jobs that are still in a state in which they can be changed."""
+        """The given jobs that are still in a state in which they can be changed.
+
+        For a cancellation, those that have been cancelled meanwhile are added to `cancelled_with_parents_count`.
+        """
         state = self._served.queue.state
         states = changeable_states(self._held_as, is_retry=self._is_retry)
         lists = lists_of(self._served, index, states)
@@ -154,4 +163,5 @@ def _gated_since_ms(jobs: PartitionState, offsets: list[int], now_ms: int) -> di
     """For each of these jobs that waits for its parents or for a key, the time since which it has waited."""
     gated = jobs.gated.get_many(offsets)
     arrivals = jobs.conditional.get_many(gated.offsets.tolist())
+    # A child's time of arrival replaces its due time. A job without parents has the arrival NEVER, which is left out.
     return {offset: time_ms for offset, time_ms, _ in chain(gated.entries(), arrivals.entries()) if time_ms <= now_ms}

@@ -2,6 +2,8 @@
 
 Retrying a merged call retries the job that does its work. Any other request stays refused, and names that job.
 The coroutines take all queues of the group, and also raise Damaged, Unavailable and UnknownTopic.
+
+A *merged call* is a job that has ended as a duplicate because another job had its unique key.
 """
 
 from collections.abc import Collection, Sequence
@@ -25,13 +27,14 @@ class _Duplicate(NamedTuple):
     """If not, it was skipped for its deduplication id."""
 
     def refusal(self, remark: str) -> JobFinished:
+        """The error that refuses to change this duplicate. It names the original, and ends with `remark`."""
         trace = self.original.trace
         relation = "merged into" if self.is_merged else "skipped as a duplicate of"
         return JobFinished(self.job, f"it was {relation} job {trace.uuid or trace.id}{remark}")
 
 
 async def refuse_to_cancel(queues: Sequence[ServedQueue], served: ServedQueue, ids: list[JobId]) -> None:
-    """Raise JobFinished for the first of these jobs that is finished, if there is one."""
+    """Raise JobFinished for the first finished job among these, if any. For a duplicate, it names the original."""
     finished = _finished(served, ids)
     if finished:
         duplicate = await _duplicate(queues, served, finished[0])

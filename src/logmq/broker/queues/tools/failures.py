@@ -1,4 +1,7 @@
-"""Groups the failed jobs and attempts of several queues by their causes."""
+"""Groups the failed jobs and attempts of several queues by their causes.
+
+records/failed_jobs.py explains causes, chains, kinds and fates. A *release* is a version of the workers' code.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Sequence
@@ -56,9 +59,14 @@ class _Group:
 
     @property
     def rank(self) -> tuple[int, int]:
+        """The key by which groups are listed, the highest first: the number of jobs, and then when the group began."""
         return self.jobs.total(), self.first_ms
 
     def add(self, latest: _Latest, first_ms: int) -> None:
+        """Widen the group's times, releases and queues by some failures. The caller adds their counts.
+
+        `latest` is the last of those failures, and `first_ms` the time of the first.
+        """
         self.first_ms = min(self.first_ms, first_ms)
         self.last_ms = max(self.last_ms, latest.time_ms)
         self.releases.setdefault(latest.kind.release, 0)
@@ -75,10 +83,12 @@ class _Origins:
         self._releases_by_id = defaultdict[str, set[str | None]](set)
 
     def add_release(self, release: str | None, time_ms: int) -> None:
+        """Note that a release was running at this time."""
         if release is not None:
             self._first_ms[release] = min(time_ms, self._first_ms.get(release, time_ms))
 
     def add_kind(self, kind: Kind) -> None:
+        """Note the release in which a cause and its chain were seen. None stands for an unknown or forgotten one."""
         self.add_release(kind.release, kind.first_ms)
         for id in kind.cause.id, kind.chain.id:
             self._releases_by_id[id].add(None if kind.has_older else kind.release)
@@ -89,6 +99,7 @@ class _Origins:
         if None in releases or not releases:
             return None
         first_ms, release = min([(self._first_ms[one], one) for one in releases if one is not None])
+        # A failure of the oldest known release may have occurred before that release too.
         return release if first_ms > min(self._first_ms.values()) else None
 
 
@@ -102,7 +113,7 @@ class _Grouping:
         self._query = query
 
     async def add_jobs(self, served: ServedQueue) -> None:
-        """Add the jobs of a queue that are retrying or failed."""
+        """Add the failed jobs of a queue, and also its retrying jobs if the query is for attempts."""
         summaries = served.results.summaries
         async for tally in summaries.failed.tallies(self._query.since_ms, summaries.expired_ms()):
             is_failed = tally.fate != "retrying"
@@ -115,7 +126,10 @@ class _Grouping:
                     self.failed_by_release[tally.kind.release] += tally.size
 
     async def add_attempts(self, served: ServedQueue) -> None:
-        """Add the attempts of a queue, whatever has become of their jobs."""
+        """Note the releases of a queue in `origins`. If the query is for attempts, also add the failed attempts.
+
+        Those count whatever has become of their jobs.
+        """
         since_ms = self._query.since_ms
         failed = defaultdict[tuple[str, str | None], list[Cell]](list)
         async for _, cells in served.results.summaries.activity.intervals():
@@ -136,6 +150,7 @@ class _Grouping:
                 group.failed_batch_count += sum([cell.failed_batch_count for cell in its_cells])
 
     def _matches(self, served: ServedQueue, kind: Kind) -> bool:
+        """Whether a kind of failure has the task and the release that the query asks for. None asks for any."""
         has_task = self._query.task in {None, kind.cause.task, served.queue.state.summary.handler}
         return has_task and self._query.release in {None, kind.release}
 
@@ -181,6 +196,7 @@ async def list_failures(queues: Sequence[ServedQueue], query: FailuresQuery, now
         await grouping.add_jobs(served)
         await grouping.add_attempts(served)
 
+    # A group none of whose jobs is still failed or retrying is listed only if its last failure is recent.
     recent_ms = query.since_ms or now_ms - HOUR_MS
     groups = [group for group in grouping.groups.values() if group.jobs or group.last_ms >= recent_ms]
     largest = nlargest(FAILURE_GROUPS_LISTED_MAX, groups, key=attrgetter("rank"))
@@ -196,6 +212,7 @@ async def list_failures(queues: Sequence[ServedQueue], query: FailuresQuery, now
 
 
 def _most_common(releases: Counter[str | None]) -> list[ReleaseCount]:
+    """The releases with the highest counts, the highest first."""
     return [ReleaseCount(*pair) for pair in releases.most_common(RELEASES_LISTED_MAX)]
 
 

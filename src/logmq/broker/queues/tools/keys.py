@@ -59,6 +59,7 @@ def _with_limit(row: KeyLine, limit: JobLimit, override: LimitOverride | None) -
         max_in_progress=places,
         rate=numbers.rate or limit.rate,
         overridden=override is not None,
+        # A limit without a number of places can hold jobs back only by its rate.
         waits_for="rate" if row.waits_for == "place" and places is None else row.waits_for,
     )
 

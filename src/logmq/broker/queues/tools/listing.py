@@ -59,11 +59,15 @@ async def list_jobs(served: ServedQueue, state: CountedState, after: JobId | Non
 
 
 async def _page(served: ServedQueue, index: int, state: JobState, start: int, count: int) -> list[JobReport]:
-    """The first jobs of a partition from an offset on, including those of a backlog with priorities."""
+    """Up to `count` ready, running or failed jobs of a partition, from the offset `start` on.
+
+    A queue with priorities reads its backlog out of order, so its unread ready jobs are listed too.
+    """
     queue = served.queue
     known = list(islice(_in_state(served, index, state, start), count))
     if state is not JobState.READY or not count or not queue.state.has_priorities:
         return known
+    # If the page is full already, only unread jobs before its last job can get into it.
     end = known[-1].id.offset if len(known) == count else NEVER
     unread = await _peek(queue, index, Range(start, end), count)
     entries = islice(unread.entries(0), count)
@@ -99,9 +103,10 @@ def _reports_of(queue: Queue, index: int, entries: Iterable[Entry]) -> list[JobR
 
 
 async def _peek(queue: Queue, index: int, offsets: Range, count: int) -> JobList:
-    """The ready jobs in the zones of a range, until there are at least `count`. They stay unread."""
+    """Read the zones in a range until at least `count` ready jobs are found, without entering those in the queue."""
     jobs = queue.state.partitions[index]
     uncommitted = queue.settings.reads_uncommitted
+    # This only serves to tell the ready messages from the delayed ones. No transaction is involved.
     seen = UnstableJobs(0)
     for zone in zones_within(jobs.zones, [offsets]):
         start = zone.start
@@ -124,7 +129,7 @@ async def _peek(queue: Queue, index: int, offsets: Range, count: int) -> JobList
 
 
 def _in_state(served: ServedQueue, index: int, state: JobState, start: int) -> Iterator[JobReport]:
-    """The jobs from an offset on, without their messages."""
+    """Yield the reports of a partition's ready, running or failed jobs from an offset on, without their messages."""
     jobs = served.queue.state.partitions[index]
     entries = merge(*[one.entries(start) for one in lists_of(served, index, {state})])
     if state is JobState.READY:

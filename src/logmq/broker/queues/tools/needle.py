@@ -24,7 +24,7 @@ _ESCAPE = re.compile(rb"\\u([0-9a-f]{4})")
 
 
 class Needle(NamedTuple):
-    """Lower-case ASCII that is in the message of every match or, unless `is_argument`, in its error."""
+    """Lower-case ASCII that every match has in its message or its error; with `is_argument`, always in its message."""
 
     text: bytes
     is_argument: bool = False
@@ -37,6 +37,8 @@ class Needle(NamedTuple):
         value = None if argument is None else ArgumentFilter.parse(argument).value
         if type(value) is int and abs(value) < _EXPONENT_MIN:
             digits = b"%d" % abs(value)
+            # The digits must not be part of a longer word or a uuid. They come first, so the search starts with a
+            # literal.
             whole_number = re.compile(rb"%s(?<!\w%s)(?![\w-])" % (digits, digits))
             return cls(digits, is_argument=True, number=whole_number)
 
@@ -62,6 +64,7 @@ class Needle(NamedTuple):
         folded = lowered
         if _ESCAPE.search(lowered):
             folded = _ESCAPE.sub(_unescaped, lowered)
+        # `translate` deletes all ASCII, which leaves little to search.
         for letter in set(_FOLDED.findall(data.translate(None, _ASCII))):
             folded = folded.replace(letter, letter.decode().casefold().encode())
         return folded is not lowered and self.text in folded
@@ -77,6 +80,7 @@ def _longest_literal(text: str) -> bytes:
     literals = []
     for run in _VERBATIM.findall(text):
         if _BARE_UUID.fullmatch(run):
+            # The last 12 digits are the longest part of a uuid that no hyphen divides.
             literals.append(run[-12:])
         elif _PART_OF_UUID.fullmatch(run):
             literals += run.split("-")
@@ -87,4 +91,5 @@ def _longest_literal(text: str) -> bytes:
 
 
 def _unescaped(escape: re.Match[bytes]) -> bytes:
+    """The case-folded UTF-8 of the character that one of JSON's Unicode escapes stands for."""
     return chr(int(escape[1], 16)).casefold().encode(errors="replace")

@@ -26,7 +26,11 @@ _REMEDY = (
 
 
 async def check_not_overtaken(served: ServedQueue, ids: Collection[JobId] | None) -> None:
-    """Check the failed jobs among `ids`, or with None all failed jobs. Raises: JobOvertaken, Unavailable."""
+    """Raise JobOvertaken if a later event of its key has run since a failed job, or if that cannot be told.
+
+    This checks the failed jobs among `ids`, or with None all failed jobs. It applies only to events in key order, and
+    so not to tasks, nor to plain topics, which have no keys. Also raises Unavailable.
+    """
     queue = served.queue
     state = queue.state
     if not queue.settings.is_ordered or is_task_queue(state.group, state.topic) or queue.topic().format is Format.PLAIN:
@@ -51,6 +55,7 @@ def _failed(jobs: PartitionState) -> Iterator[list[int]]:
 
 
 def _failed_among(jobs: PartitionState, index: int, ids: Collection[JobId]) -> list[int]:
+    """The ascending offsets of those of these jobs that are in the partition `index` and are failed."""
     return sorted({id.offset for id in ids if id.partition == index and jobs.state_of(id.offset) is JobState.FAILED})
 
 
@@ -64,6 +69,7 @@ class _Search:
 
     async def check(self, index: int, offsets: list[int]) -> None:
         """Check some failed jobs of a partition, in ascending order. Raises: JobOvertaken."""
+        # The oldest failed job of each key. One read may cover only the first few of the offsets.
         firsts: dict[bytes, JobId] = {}
         while offsets:
             keys = await self._served.dead_letters.keys(index, offsets)
@@ -82,7 +88,11 @@ class _Search:
             await self._check_partition(firsts, other, start)
 
     def _later_generations(self, job: JobId) -> dict[int, int]:
-        """If keys have moved since a job was sent, where the other partitions ended at that time."""
+        """By partition, the offset from which other partitions may have later messages with a job's key.
+
+        Keys move between partitions when the topic's layout changes. The offsets are where the partitions ended at the
+        first such change after the job was sent. The result is empty if there has been none.
+        """
         topic = self._queue.topic()
         for boundary in self._queue.context.logs.epochs.boundaries_of(topic):
             ends = dict(enumerate(boundary.ends))
@@ -131,6 +141,7 @@ class _Search:
         return jobs.has_read(id.offset) and id not in self._queue.cancelled
 
     def _unknown(self, firsts: dict[bytes, JobId], reason: str) -> JobOvertaken:
+        """The error for a search that had to give up, which refuses the retry like a job that was overtaken."""
         job = f"job {min(firsts.values())} of topic {self._queue.state.topic}"
         return JobOvertaken(
             f"cannot tell whether later events of its key have overtaken {job} ({reason}), so {_REMEDY}"

@@ -2,6 +2,8 @@
 
 It never decides that a job matches. What it cannot judge, such as a compressed batch or a deleted message, remains a
 candidate.
+
+That literal is the *needle* (needle.py). Messages are scanned in *spans*, which are aligned ranges of offsets.
 """
 
 import asyncio
@@ -45,7 +47,10 @@ class Prefilter:
         """By topic, partition and span, the offsets of the messages that may have the needle."""
 
     async def candidates(self, index: int, offsets: Sequence[int], letters: TopicMetadata | None = None) -> set[int]:
-        """The given messages of a partition that may have the needle. `letters` is a dead-letter topic."""
+        """The given offsets of a partition whose messages may have the needle.
+
+        The partition is one of the queue's topic, or of the dead-letter topic `letters`.
+        """
         topic = letters or self._queue.topic()
         count = _SPAN_COUNT if letters is None else _LETTER_SPAN_COUNT
         found = set[int]()
@@ -61,7 +66,11 @@ class Prefilter:
         return found
 
     async def records(self, topic: TopicMetadata, offsets: Range) -> tuple[list[int], batches.BatchHeader | None]:
-        """The records in a range of the results topic that may match, and its first batch, which is examined whole."""
+        """The offsets of the records in a range of the results topic that may match, and the header of its first batch.
+
+        A record may match if its error or its job's message may have the needle, or if it could not be examined. The
+        first batch is examined whole, so some offsets may be before the range. The header is None if nothing was read.
+        """
         first = None
         found: list[int] = []
         start = offsets.start
@@ -96,12 +105,14 @@ class Prefilter:
         """Whether the error of any of these undecoded records may have the needle."""
         if self.needle.is_argument:
             return False
+        # Each part but the first begins with the text of an error, which ends at the first unescaped quote.
         errors = {_STRING.match(rest)[0] for rest in records.split(_ERROR)[1:]}  # type: ignore[index]  # it always matches
         return bool(errors) and self.needle.is_in(b" ".join(errors))
 
     def _records_of(self, data: bytes, jobs: set[bytes]) -> Iterator[int]:
         """The offsets of the records of these jobs, and of those whose errors may have the needle."""
         for position, header in batches.headers(data):
+            # After the bytes before the first record, the parts alternate: a job's id, and then the rest of its record.
             _, *parts = _RECORD_ID.split(data[position : position + header.size])
             ids, texts = parts[::2], parts[1::2]
             offsets = range(header.base_offset, header.next_offset)
@@ -134,7 +145,10 @@ class Prefilter:
         return offsets
 
     async def _chunks(self, topic: TopicMetadata, index: int, offsets: Range) -> AsyncIterator[tuple[bytes, int]]:
-        """The batches of a range with the offsets at which they end, up to the first that it cannot judge."""
+        """Yield the bytes of the batches in a range, a read at a time, each with the offset after them.
+
+        It stops early after `_READS_MAX` reads, or at data that is compressed, plain, deleted or damaged.
+        """
         if index >= topic.partition_count:
             return
         partition = TopicPartition(topic.name, index)

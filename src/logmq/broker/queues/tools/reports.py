@@ -22,6 +22,7 @@ def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueRepo
     """The queue as it is known now. With `lists_tasks`, it has the tasks of each worker. Raises: UnknownTopic."""
     queue = served.queue
     if queue.awaits_topic:
+        # The files of the topic are missing, so only the queue's state tells which partitions there are.
         topic = None
         indexes = range(max(queue.state.partitions, default=0) + 1)
         unread = [0] * len(indexes)
@@ -126,7 +127,10 @@ def _unable_workers(workers: list[WorkerReport]) -> list[str]:
 
 
 def _failing_jobs(queue: Queue) -> list[str]:
-    """A queue that never skips a job has no failed ones to show, so it reports those that keep failing."""
+    """The problem that jobs keep failing, if the queue retries them forever and so never shows them as failed.
+
+    That applies to all jobs with `never_skips`, and to the jobs with keys if the workers ask to keep those.
+    """
     if not (queue.settings.never_skips or queue.workers.keep_keyed):
         return []
     state = queue.state
@@ -144,6 +148,7 @@ def _failing_jobs(queue: Queue) -> list[str]:
 
 
 def _ready_by_priority(served: ServedQueue, partitions: list[PartitionState]) -> dict[int, int]:
+    """How many jobs are ready with each priority, the highest first. The default priority 0 is left out."""
     counts = Counter[int]()
     for index, jobs in enumerate(partitions):
         counts.update(served.intake.backlog.count_by_priority(index))
@@ -159,6 +164,7 @@ def _workers(queue: Queue, lists_tasks: bool) -> list[WorkerReport]:
     counts = Counter[str]()
     since_ms: dict[str, int] = {}
     for lock in queue.state.locks():
+        # Usually a lock has one worker. The keys of `lock.attempts` are the offsets of its jobs.
         holders = lock.by_worker().items() if lock.workers else [(lock.worker, lock.attempts)]
         for name, offsets in holders:
             counts[name] += len(offsets)

@@ -2,6 +2,8 @@
 
 An unfinished job is found by its message in a partition of the queue's topic (search_unfinished.py), and a finished job
 by its record (search_records.py). Both logs are in the order of time, so a search can begin with the newest.
+
+A *block* is the jobs that one step examines. A *page* is the matches that one response has.
 """
 
 import asyncio
@@ -68,6 +70,7 @@ class SearchedLog(ABC):
 
     @property
     def _prefilter(self) -> Prefilter | None:
+        """The prefilter, if the search has one and its matches have turned out to be rare; otherwise None."""
         return self._shared_prefilter if self._examined_count >= _UNFILTERED_COUNT else None
 
     @property
@@ -115,6 +118,7 @@ class SearchedLog(ABC):
         """The committed messages at ascending offsets. The rest of a large batch is not decoded."""
         reader = self.served.queue.context.reader
         start = 0
+        # Each round drops the offsets before `start`, which have been dealt with.
         while offsets := offsets[bisect_left(offsets, start) :]:
             start = offsets[0]
             await asyncio.sleep(0)
@@ -149,7 +153,7 @@ class SearchedLog(ABC):
         return wanted
 
     def _is_worth_decoding(self, header: BatchHeader, batch: bytes) -> bool:
-        """Whether a batch can have matches."""
+        """Whether a batch can have matches. The marker of a transaction cannot."""
         return not header.attributes & CONTROL
 
     async def _messages_of(self, ids: Iterable[JobId]) -> AsyncIterator[tuple[JobId, BatchRecord | None]]:

@@ -3,6 +3,9 @@
 Records are moved in their order, so the two make one log, whose newest part has no offsets yet. A place in that part
 names a record by its job and its time. If the record has been moved by the next page, the search continues at its
 offset, so no record is skipped or found twice.
+
+A place in the results topic is `(end,)`, the offset before which the search continues. A place among the unmoved
+records is `(partition, offset, time_ms, end)`, whose first three numbers name the next record to examine.
 """
 
 from collections.abc import Sequence
@@ -85,12 +88,14 @@ class Ended(SearchedLog):
         end = None
         if place is not None:
             last = _Unmoved(*place[: len(_Unmoved._fields)])
+            # If the next record has been moved since the last page, so have all older ones.
             moved_to = None if last in unmoved else await self._offset_of(last)
             if moved_to is not None:
                 await self._open_topic(moved_to + 1)
                 return
             unmoved = _up_to(unmoved, last)
             if not unmoved:
+                # No unmoved record is left to examine, so the search continues where the place says in the topic.
                 end = place[-1]
 
         await self._open_topic(end)
@@ -117,6 +122,7 @@ class Ended(SearchedLog):
         self._end = min(NEVER if end is None else end, records.bounds(partition).high_watermark)
 
     async def _search(self, count: int) -> None:
+        """Search the next block: of the unmoved records while any are left, and then of the results topic."""
         if self._unmoved:
             await self._search_unmoved(count)
         else:
@@ -168,7 +174,10 @@ class Ended(SearchedLog):
         self._reached_ms = min(self._reached_ms, some[0].time_ms)
 
     async def _is_durable(self, id: JobId) -> bool:
-        """Wait until the end of a job is stored. On a full disk, a search goes on without it."""
+        """Wait until the end of a job is stored, and return whether it is.
+
+        A single broker returns False if that fails, as on a full disk, so that the search goes on without the job.
+        """
         queue = self.served.queue
         try:
             await queue.log.flush_end(queue.state.number, id)
@@ -189,6 +198,7 @@ class Ended(SearchedLog):
         start = max(self._start, self._end - _PREFILTERED_COUNT)
         offsets, first = await self._prefilter.records(topic, Range(start, self._end))
         if len(offsets) > count:
+            # There are too many candidates, so the block has only the newest of them.
             return offsets[-count], offsets[-count:]
         if first is not None:
             start = first.base_offset
@@ -207,7 +217,7 @@ class Ended(SearchedLog):
                 if end.is_reported:
                     self._replaced.add(end.replaced_key)
                 if self._may_match(end):
-                    end.result = end.result and b""  # it may be large, and only its presence counts
+                    end.result = end.result and b""  # a result may be large, and only whether it is None matters here
                     last[end.id] = stored.offset, end
 
         found: list[tuple[Place, FoundJob]] = []
@@ -225,6 +235,7 @@ class Ended(SearchedLog):
         names = self._wanted.task, self._wanted.release, self._wanted.tree
         has_names = all(name is None or msgspec.json.encode(name) in batch for name in names)
         has_outcome = any(outcome.encode() in batch for outcome in self._outcomes)
+        # A search for acknowledged jobs also needs the reports, which tell it that an acknowledgement is replaced.
         has_reports = "acknowledged" in self._outcomes and REPORTED in batch
         if header.compression or (has_names and (has_outcome or has_reports)):
             return super()._is_worth_decoding(header, batch)
@@ -270,6 +281,7 @@ class Ended(SearchedLog):
         if not self._wanted.has_key(self.served.queue, end.id, message):
             return None
 
+        # `Unfinished` finds the jobs that the queue still holds, except for the old failed jobs.
         held_as = state_of(self.served, end.id)
         if held_as is None and self._wanted.skips_records:
             return None
@@ -292,7 +304,10 @@ class Ended(SearchedLog):
         )
 
     def _is_old_failed_job(self, outcome: str, held_as: JobState, message: BatchRecord | None) -> bool:
-        """Whether a failed job was enqueued before the range of time. `Unfinished` finds all others in the queue."""
+        """Whether a job is still failed, and was enqueued before the search's `since_ms`.
+
+        `Unfinished` goes by the time of enqueueing and so misses such a job, although the job has failed in time.
+        """
         enqueued_ms = 0 if message is None else max(0, message.timestamp_ms)
         return held_as is JobState.FAILED and outcome == "failed" and enqueued_ms < (self._wanted.since_ms or 0)
 

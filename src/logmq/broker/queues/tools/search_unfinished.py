@@ -41,6 +41,7 @@ class Unfinished(SearchedLog):
     async def _search(self, count: int) -> None:
         """Search the next block, which has either only unread messages or only jobs that the queue has read."""
         topic = self.served.queue.topic()
+        # These descend, so `known[0]` is the newest job and `known[-1]` the oldest.
         known = self._known_offsets(count)
         unread = self._last_unread(topic, count)
 
@@ -50,6 +51,7 @@ class Unfinished(SearchedLog):
             offsets = await self._prefiltered(range(unread.start, unread.end))
             messages = self._unread_messages(topic, offsets)
         else:
+            # The block must not reach past the unread messages, or those would be skipped.
             if unread is not None:
                 known = [offset for offset in known if offset >= unread.end]
             start = known[-1] if known else self._start
@@ -92,7 +94,7 @@ class Unfinished(SearchedLog):
         return nlargest(count, [offset for offset in offsets if self._start <= offset < self._end])
 
     async def _prefiltered(self, offsets: Sequence[int]) -> Sequence[int]:
-        """The given ascending offsets that may match, and the first, which tells how far back the search is."""
+        """The given ascending offsets that may match, and the first, whose time shows the search's progress."""
         prefilter = self._prefilter
         if prefilter is None or not offsets:
             return offsets
@@ -133,6 +135,7 @@ class Unfinished(SearchedLog):
             return False
         if not self._needs_failures:
             return True
+        # The filters on failures do not apply to a job that is not failed. It passes if other states are wanted too.
         if not self._wanted.retrying and jobs.state_of(offset) is not JobState.FAILED:
             return self._wanted.job_states() != {JobState.FAILED}
         failure = self.served.results.summaries.failed.get(JobId(self.number, offset))
@@ -154,7 +157,10 @@ class Unfinished(SearchedLog):
         return errors
 
     def _last_unread(self, topic: TopicMetadata, count: int) -> Range | None:
-        """The next offsets that the queue has not read, if jobs among them can match."""
+        """The newest range of about `count` messages that the queue has not read, and the search has not examined.
+
+        Returns None if there is none, or if the search wants no ready or delayed jobs that have yet to be attempted.
+        """
         if self._wanted.retrying or self._wanted.job_states().isdisjoint({JobState.READY, JobState.DELAYED}):
             return None
         jobs = self.served.queue.state.partitions[self.number]
@@ -168,10 +174,13 @@ class Unfinished(SearchedLog):
         return None
 
     def _match(self, id: JobId, message: BatchRecord | None, letter_error: str | None) -> FoundJob | None:
-        """The description of a job if it matches the search, or None. The cheap filters come first."""
+        """The description of a job if it matches the search, or None. The cheap filters come first.
+
+        `letter_error` is the error in the job's dead letter, if that has been read.
+        """
         wanted = self._wanted
         time_ms = None if message is None or message.timestamp_ms < 0 else message.timestamp_ms
-        is_brief = wanted.skips_records and not wanted.words  # a change needs no description of a job
+        is_brief = wanted.skips_records and not wanted.words  # a bulk retry or cancellation shows no details
         needs_identity = not is_brief or wanted.task is not None
         task, uuid = identity_of(message) if needs_identity else (None, None)
         if wanted.task not in {None, task} or not wanted.has_time(time_ms or 0):

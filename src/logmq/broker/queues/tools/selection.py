@@ -1,4 +1,7 @@
-"""Which jobs a search finds."""
+"""Which jobs a search finds.
+
+Each `has_` method says whether a job passes some of the criteria. A criterion that is None lets every job pass.
+"""
 
 from collections.abc import Collection
 
@@ -88,7 +91,7 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
         return self.has_failure(ids, record.release, record.finished_ms)
 
     def has_message(self, message: BatchRecord | None, announced: SecretParameters) -> bool:
-        """Whether it finds a job with this message."""
+        """Whether a job's message has the wanted schedule and argument. A missing message has neither."""
         if message is None:
             return self.schedule is None and self.argument is None
         if self.schedule is not None and (NAME_HEADER, self.schedule.encode()) not in message.headers:
@@ -96,14 +99,14 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
         return self.argument is None or ArgumentFilter.parse(self.argument).matches(message, announced)
 
     def has_tree(self, message: BatchRecord | None) -> bool:
-        """Whether it finds an unfinished job with the tree that this message names."""
+        """Whether the message of an unfinished job names the wanted tree."""
         if self.tree is None:
             return True
         member = None if message is None else member_in(message.headers)
         return member is not None and member.root == self.tree
 
     def has_key(self, queue: Queue, id: JobId, message: BatchRecord | None) -> bool:
-        """Whether it finds a job with the keys that this job has."""
+        """Whether the wanted key is a job's exclusive key, or the key of its limit."""
         if self.key is None:
             return True
         keys = keys_of_job(queue, id, message)

@@ -18,7 +18,7 @@ from logmq.wire.http.tasks import (
 
 
 class _Series:
-    """The cells of the intervals that end with the current one."""
+    """One chart: the cells of the last `span_ms`, in intervals of equal length up to and including the current one."""
 
     def __init__(self, now_ms: int, span_ms: int, interval_ms: int) -> None:
         end_ms = now_ms - now_ms % interval_ms + interval_ms
@@ -27,6 +27,7 @@ class _Series:
         self._cells: list[list[Cell]] = [[] for _ in range(span_ms // interval_ms)]
 
     def add(self, start_ms: int, cell: Cell) -> None:
+        """Add a cell to the interval that contains `start_ms`, unless that time is outside the chart."""
         number = (start_ms - self._start_ms) // self._interval_ms
         if 0 <= number < len(self._cells):
             self._cells[number].append(cell)
@@ -64,6 +65,7 @@ async def task_history(queues: Sequence[ServedQueue], task: str | None, now_ms: 
 
 
 def _by_release(cells: dict[Slot, Cell]) -> dict[str | None, Cell]:
+    """The sum of these cells for each release."""
     alike = defaultdict[str | None, list[Cell]](list)
     for slot, cell in cells.items():
         alike[slot.release].append(cell)
@@ -83,5 +85,6 @@ def _release_line(release: str, cell: Cell) -> ReleaseLine:
 
 
 def _mean_ms(cell: Cell) -> float | None:
+    """The mean running time of the attempts in a cell; None if none of them has one."""
     count = sum(cell.running.counts)
     return round(cell.running.sum_ms / count, 1) if count else None

@@ -38,6 +38,7 @@ def _failed_jobs(served: ServedQueue, root: str) -> Iterator[tuple[int, list[int
     if part is None:
         return
     for index, jobs in list(state.partitions.items()):
+        # First the buried members and the jobs that have failed with the tree, then the members without letters.
         for buried in (jobs.dead_members, jobs.last_steps):
             for offsets in buried.steps_with({part.number}, JOBS_PER_STEP):
                 yield index, [offset for offset in offsets if not state.is_moving(index, offset)]

@@ -23,17 +23,18 @@ async def wait_for_job(served: ServedQueue, id: JobId, wait_ms: int, share: Shar
     """
     with served.queue.job_waiters.waiting([id]) as ended:
         if wait_ms and is_running(served, id):
-            # It is read while the worker is busy, so that the result does not wait for it.
+            # Unless memory is scarce, the message is read while the job runs, so that the result is not delayed.
             message = None if share.line.transit.is_scarce else await message_of(served, id)
         else:
             job = await _current_report(served, id, None, share, with_history=with_history)
             if job.has_ended or not wait_ms:
                 return job
             message = job.record
+            # Free the report's memory during the wait.
             del job
             share.release()
         if message is not None and len(message.value or b"") > TRANSIT_SMALL_SIZE:
-            message = None  # any number of clients may be waiting
+            message = None  # a large message is read again later, since any number of clients may be waiting
         await asyncio.wait([ended], timeout=wait_ms / 1000)
     return await _current_report(served, id, message, share, with_history=with_history)
 
@@ -92,5 +93,6 @@ async def ended_jobs(served: ServedQueue, ids: list[JobId], wait_ms: int) -> lis
 
 
 def _ended(served: ServedQueue, ids: list[JobId]) -> list[JobId]:
+    """The given jobs that have finished or failed."""
     served.queue.topic()  # a queue that was closed has forgotten its jobs
     return [id for id in ids if has_ended(served, id)]

@@ -3,13 +3,14 @@
 import asyncio
 import logging
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager, nullcontext, suppress
 from importlib import import_module
 from typing import Any
 
 import django
 from django.apps import apps
+from django.conf import settings
 from django.utils.log import AdminEmailHandler
 from django.utils.module_loading import import_string
 
@@ -19,6 +20,16 @@ from logmq.diagnostics.log_format import escape_record
 from logmq.diagnostics.log_relay import logger as relayed_logger
 
 _log = relayed_logger("logmq.django")
+
+
+def import_task_modules() -> None:
+    """Import the `tasks.py` of each installed application that is not in SKIP_APPS, and ignore any failure.
+
+    A forked child that imported them itself would mix the files of a newer release with the worker's other modules.
+    """
+    setting = getattr(settings, "LOGMQ", None)
+    skipped = setting.get("SKIP_APPS", ()) if isinstance(setting, Mapping) else ()
+    _try_imports([f"{app.name}.tasks" for app in apps.get_app_configs() if app.name not in skipped])
 
 
 def imported_task_modules() -> list[str]:
@@ -31,8 +42,13 @@ def load_project(task_modules: list[str]) -> None:
     """Load the project in a spawned child, with the modules in which it may have set the start method."""
     if not apps.ready:
         django.setup()
-    for name in task_modules:
-        with suppress(Exception):  # a job that needs the module imports it again, and is parked with the error
+    _try_imports(task_modules)
+
+
+def _try_imports(modules: list[str]) -> None:
+    """If an import fails, a job that needs the module imports it again, and is parked with the error."""
+    for name in modules:
+        with suppress(Exception, SystemExit):
             import_module(name)
 
 

@@ -17,7 +17,7 @@ from logmq.api.worker.shared_loop.loops import LoopOptions
 from logmq.django.attempt import CLEAN_UP_S, TaskRunner, rules_of
 from logmq.django.backend import TaskBackend
 from logmq.django.declared import Declarations
-from logmq.django.environment import imported_task_modules, load_project, project_lifespan
+from logmq.django.environment import import_task_modules, imported_task_modules, load_project, project_lifespan
 from logmq.errors import LogMQError
 
 if TYPE_CHECKING:
@@ -62,6 +62,8 @@ def plan_backend_work(backend: TaskBackend, queues: list[str], flags: dict[str, 
     runner = TaskRunner(
         backend.alias, queue_names, plan.name, options.time_limit_s, loop_options, plan.profile.instance
     )
+    if options.processes is not None:
+        import_task_modules()
     prepare_child = partial(load_project, imported_task_modules())
     options = options._replace(prepare_child=prepare_child, on_killed=runner.on_killed, clean_up_s=CLEAN_UP_S)
     if limits := backend._options.attempts_max:

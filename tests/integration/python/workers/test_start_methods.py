@@ -236,6 +236,43 @@ def test_a_spawned_child_parks_the_task_that_it_lacks_and_runs_the_others(
     assert kept == "newer code"
 
 
+def test_a_backends_worker_keeps_the_task_modules_of_its_release(
+    python: Python, broker: Broker, tmp_path: Path
+) -> None:
+    """Of the other applications, one cannot be imported, one exits, and one must not be imported."""
+    tasks = """
+        import pathlib
+        from django.tasks import task
+
+        @task
+        def deploy() -> None:
+            source = pathlib.Path(__file__)
+            source.write_text(source.read_text().replace("old" + " code", "newer code"))
+
+        @task
+        def show() -> None:
+            print("job: old code")
+    """
+    backend = {"BACKEND": "logmq.django.TaskBackend", "OPTIONS": {"URL": f"logmq://{broker.address}"}}
+    settings = f"""
+        TASKS = {{"default": {backend}}}
+        INSTALLED_APPS += ["broken", "exiting", "vendor"]
+        LOGMQ = {{"SKIP_APPS": ["vendor"]}}
+    """
+    write_project(tmp_path, tasks, settings=settings)
+    write(tmp_path / "broken/tasks.py", "from django.tasks import task\n@task\ndef mend(): pass\n")
+    write(tmp_path / "exiting/tasks.py", "raise SystemExit(3)")
+    write(tmp_path / "vendor/tasks.py", "print('imported the vendor')")
+    enqueue = "mend.enqueue(), deploy.enqueue(), show.enqueue()"
+    python("-c", f"import django; django.setup(); from shop.tasks import *; from broken.tasks import *; {enqueue}")
+    write(tmp_path / "broken/tasks.py", "raise KeyError('no such setting')")
+
+    lines = python(*DJANGO_WORKER)
+    assert "job: old code" in lines
+    assert "imported the vendor" not in lines
+    assert any("with other code: cannot import the task broken.tasks.mend: 'no such setting'" in one for one in lines)
+
+
 def test_children_start_after_the_old_release_and_the_temporary_folder_are_deleted(
     python: Python, tmp_path: Path
 ) -> None:

@@ -44,6 +44,10 @@ ALLOWED = {
         {"_connection_pools", "_from_testcase"},
         "`close_pool` would end the parent's sessions, and nothing else tells a test's transaction from a job's",
     ),
+    "api/worker/databases/drivers.py": (
+        {"_sock"},
+        "PyMySQL has no public way to its socket",
+    ),
     "api/worker/databases/engines.py": (
         {"_ConnectionRecord__pool", "_creator"},
         "nothing else tells the pool of a connection",

@@ -2,6 +2,7 @@
 
 django/       Django's connections, around jobs and forks
 engines.py    SQLAlchemy's connections, after a fork
+drivers.py    the connections of plain drivers, after a fork
 queries.py    the queries that jobs are waiting for, and when one is cancelled
 libraries.py  where each library waits for a query
 servers.py    how each database is told to cancel one
@@ -16,6 +17,7 @@ from typing import Any
 from logmq.api.worker.databases import django, engines, libraries, queries
 from logmq.api.worker.databases.child import ChildQueries
 from logmq.api.worker.databases.django import JobThreads, before_fork, end_thread
+from logmq.api.worker.databases.drivers import cut_off_inherited, explain_failure
 from logmq.api.worker.databases.queries import after_own_query, cancel_queries, watch_running_loop
 
 __all__ = [
@@ -27,7 +29,9 @@ __all__ = [
     "before_fork",
     "blocking_job",
     "cancel_queries",
+    "cut_off_inherited",
     "end_thread",
+    "explain_failure",
     "is_in_transaction",
     "watch_running_loop",
 ]

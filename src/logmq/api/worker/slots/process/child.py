@@ -194,6 +194,7 @@ class Child(JobHandle):
             try:
                 variables = self._set_up(stack)
             except BaseException as error:
+                databases.explain_failure()
                 drop_worker_frames(error)
                 self._send(framed(Failure.of(printable(error))))
                 raise SystemExit(1) from None
@@ -346,6 +347,7 @@ class Child(JobHandle):
 
         They are flushed now because the next job may kill the process.
         """
+        databases.explain_failure()
         self._send(framed(ended))
         if self.interrupts.received is None:
             buffers.flush_logs()

@@ -28,7 +28,7 @@ from functools import partial
 from multiprocessing.connection import Connection, wait
 from typing import Any
 
-from logmq.api.worker import signals
+from logmq.api.worker import databases, signals
 from logmq.api.worker.slots.process import files, forks
 from logmq.api.worker.slots.process.child import PROCESS_NAME, ChildEnds, ChildPlan, main
 from logmq.api.worker.slots.process.interrupts import Pipes
@@ -206,6 +206,7 @@ class _Server:
         self, plan: ChildPlan, requests: socket.socket, signal_reports: socket.socket, programs_mask: _Mask
     ) -> None:
         gc.freeze()
+        databases.cut_off_inherited()
         os.setsid()
         self._plan = plan
         self._worker_id = os.getppid()

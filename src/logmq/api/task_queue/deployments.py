@@ -33,11 +33,25 @@ def next_delay_s(job: HeldJob[Any], reason: str, waited_s: float, wait_max_s: fl
         return None
     if not waited_s:
         _log.warning("%s waits up to %g s for a worker with other code: %s", job._attempt, wait_max_s, reason)
+    return _delay_s(waited_s)
+
+
+def _delay_s(waited_s: float) -> float:
     return min(max(_DELAY_MIN_S, waited_s // 2), DELAY_MAX_S)
 
 
+def leave_event(job: HeldJob[Any], reason: str, waited_s: float) -> None:
+    """Snooze an event whose handler this process lacks. It never fails for that, since its key's next event would run.
+
+    The broker cannot park events, so there is no `Refusal`.
+    """
+    if not waited_s:
+        _log.warning("%s waits for a worker with other code: %s", job._attempt, reason)
+    refuse(job, reason, _delay_s(waited_s), instance=0, covers_shape=False)
+
+
 def refuse(job: HeldJob[Any], reason: str, delay_s: float, instance: int, *, covers_shape: bool) -> None:
-    """Snooze a job with a `Refusal`. `instance` is 0 if the parent process is of a release that has none."""
+    """Snooze a job with a `Refusal` of the worker `instance`. If that is 0, the job is only snoozed."""
     attempt = job._attempt
     ack = attempt.ack_for(Outcome.RETURN, round(1000 * delay_s), reason_text(waiting_for_code(reason)))
     if instance:

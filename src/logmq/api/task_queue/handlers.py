@@ -97,10 +97,6 @@ class EventHandler(Definition):
             raise ValueError(f"{problem}; to give each event to both functions, use another group for this one")
         handlers[self.group, self.topic] = _DEFINED[self.function, self.group, self.topic] = self
 
-    def __reduce__(self) -> tuple[Any, ...]:
-        """A worker process that is not forked imports the function, which defines the handler there."""
-        return _defined, (self.function, self.group, self.topic)
-
     @cached_property
     def signature(self) -> _EventParameters:
         """The function's parameters, once its annotation is known to fit the topic's type. Raises: TypeError."""
@@ -242,8 +238,9 @@ def _named(classes: list[type]) -> str:
     return " | ".join(["None" if one is NoneType else one.__name__ for one in classes])
 
 
-def _defined(function: Callable[..., Any], group: str, topic: str) -> EventHandler:
-    return _DEFINED[function, group, topic]
+def defined_handler(function: object, group: str, topic: str) -> EventHandler | None:
+    """The handler that this process has defined with a function, a group and a topic, if there is one."""
+    return _DEFINED.get((function, group, topic)) if inspect.isfunction(function) else None
 
 
 def _is_plain_class(kind: object) -> TypeGuard[type]:

@@ -19,11 +19,11 @@ from logmq.api.jobs.snoozing import Snooze, has_only, snooze_if_asked
 from logmq.api.task_queue import failures
 from logmq.api.task_queue.computed_keys import computed_keys, may_be_from_0_14
 from logmq.api.task_queue.current import AnyJob, TaskContext, task_context
-from logmq.api.task_queue.deployments import Waits, next_delay_s, refuse
+from logmq.api.task_queue.deployments import Waits, leave_event, next_delay_s, refuse
 from logmq.api.task_queue.handlers import UNWANTED, EventHandler
 from logmq.api.task_queue.messages import Call, decode, task_name_in
 from logmq.api.task_queue.middleware import TaskCall, call_in
-from logmq.api.task_queue.places import TaskPlace
+from logmq.api.task_queue.places import HandlerPlace, TaskPlace
 from logmq.api.task_queue.returned_jobs import encode_returned
 from logmq.api.task_queue.signature import TaskSignature
 from logmq.api.worker.databases.django.callbacks import job_variables
@@ -66,6 +66,8 @@ class TaskRunner:
         self._tasks = tasks
         self._task_names = list(tasks)
         self._handlers = {(handler.group, handler.topic): handler for handler in handlers}
+        self._missing_handlers: dict[tuple[str, str], HandlerPlace] = {}
+        """The worker's handlers that a spawned child has not found, by group and topic."""
         self._waits = Waits()
         self._unchecked_set_up = {part for one in (*tasks.values(), *handlers) for part in _set_up_of(one.client)}
         """What the client had when the worker was planned, until this process is known to have it too."""
@@ -73,23 +75,32 @@ class TaskRunner:
         """The jobs of async tasks that are running within middleware."""
 
     def __getstate__(self) -> dict[str, Any]:
-        """Return the state for a spawned child, with the place of each task's function instead of its definition.
+        """Return the state for a spawned child, with the place of each function instead of its task or handler.
 
-        The child imports the tasks from those places, unless it can load the whole client.
+        The child imports them from those places. If it can load the whole client, it takes the tasks from there.
         """
         state = vars(self).copy()
+        state["_handler_places"] = [HandlerPlace.of(handler) for handler in state.pop("_handlers").values()]
         tasks = state.pop("_tasks")
         if self._load_tasks is None:
             state["_places"] = [TaskPlace.of(task) for task in tasks.values()]
         return state
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        """Restore a runner in a spawned child, and import its tasks. A deployment may have removed some of them."""
+        """In a spawned child, import the tasks and the handlers. A deployment may have removed some of them."""
         places = state.pop("_places", None)
+        handler_places = state.pop("_handler_places")
         vars(self).update(state)
         if places is not None:
             imported = [place.imported_task() for place in places]
             self._tasks = {task.name: task for task in imported if task is not None}
+
+        self._handlers = {}
+        for place in handler_places:
+            if (handler := place.imported_handler()) is None:
+                self._missing_handlers[place.group, place.topic] = place
+            else:
+                self._handlers[place.group, place.topic] = handler
 
     @cached_property
     def _tasks(self) -> Mapping[str, TaskDefinition]:
@@ -106,6 +117,8 @@ class TaskRunner:
         """The time limit, retry policy and other rules of a job's task or handler; the defaults for an unknown task."""
         if (handler := self._handler_of(attempt)) is not None:
             return handler.rules_for(attempt)
+        if (attempt.group, attempt.topic) in self._missing_handlers:
+            return _UNKNOWN_TASK
         task = self._tasks.get(task_name_in(attempt.record.value) or "")
         return _UNKNOWN_TASK if task is None else task.options.rules
 
@@ -134,6 +147,10 @@ class TaskRunner:
         """
         if (handler := self._handler_of(job._attempt)) is not None:
             return self._handle_event(job, handler)
+        if self._missing_handlers and (missing := self._missing_handlers.get((job._attempt.group, job.topic))):
+            reason = f"this worker has no handler '{missing.module}.{missing.name}'"
+            leave_event(job, reason, self._waits.waited_s(job.topic, job.id))
+            return None
         try:
             call = decode(job.value)
         except ValueError as error:

@@ -236,6 +236,62 @@ def test_a_spawned_child_parks_the_task_that_it_lacks_and_runs_the_others(
     assert kept == "newer code"
 
 
+HANDLERS = """
+    import pathlib, logmq
+    mq = logmq.Client()
+    orders = mq.topic("orders", type=int)
+    last_billed = []
+
+    @orders.handler(group="kept")
+    def kept(event: int) -> None:
+        print("kept:", event)
+
+    @orders.handler(group="billing", max_attempts=1, {options})
+    {kind} bill(event) -> None:
+        print("billed:", event)
+        last_billed[:] = [event]
+
+    @mq.task(name="greet")
+    def greet() -> None:
+        print("hello")
+"""
+CHANGED_HANDLER = """
+    import pathlib, sys
+    from app import *
+
+    mq.work(timeout=0)  # which creates the groups
+    source = pathlib.Path("app.py")
+    source.write_text(source.read_text().replace(*sys.argv[1:]))
+    orders.send(1, key="a"), orders.send(2, key="a"), greet.enqueue()
+    mq.work(processes=1, timeout=0)
+    print("a worker with the handler")
+    while last_billed not in ([2], [[1, 2]]):
+        mq.work(timeout=0.2)
+"""
+
+
+@pytest.mark.parametrize(
+    ("kind", "options", "change", "billed"),
+    [
+        ("def", "", (" bill(", " charge("), ["billed: 1", "billed: 2"]),
+        ("async def", "", ('@orders.handler(group="billing"', "# "), ["billed: 1", "billed: 2"]),
+        ("def", "batch_size=5", ('"billing"', '"invoices"'), ["billed: [1, 2]"]),
+    ],
+    ids=["renamed", "no longer a handler", "in another group"],
+)
+def test_a_spawned_child_leaves_the_events_of_the_handler_that_it_lacks_to_another_worker(
+    python: Python, tmp_path: Path, kind: str, options: str, change: tuple[str, str], billed: list[str]
+) -> None:
+    """The events keep their order, and their only attempt."""
+    write(tmp_path / "app.py", SPAWN, HANDLERS.format(kind=kind, options=options))
+    lines = python("-u", "-c", textwrap.dedent(CHANGED_HANDLER), *change)
+
+    second_worker = lines.index("a worker with the handler")
+    assert {"hello", "kept: 1", "kept: 2"} <= set(lines[:second_worker])
+    assert any("with other code: this worker has no handler 'app.bill'" in line for line in lines[:second_worker])
+    assert [line for line in lines[second_worker:] if line.startswith("billed")] == billed
+
+
 def test_a_backends_worker_keeps_the_task_modules_of_its_release(
     python: Python, broker: Broker, tmp_path: Path
 ) -> None:

@@ -19,7 +19,10 @@ _CLOCK_ERROR_MAX_MS = 3_600_000
 
 
 def _last_due_ms(jobs: PartitionState, queue: Queue) -> int:
-    """The latest due time that has passed, among the last gated jobs of a partition."""
+    """The latest due time that has passed among the newest gated jobs of a partition; 0 if there is none.
+
+    After a load, this restores `NewJobs.exclusive_ms`, which is not stored.
+    """
     now_ms = queue.context.clock.now_ms()
     newest_first = jobs.gated.offsets_before(jobs.cursor, _LAST_JOBS_COUNT)
     last = jobs.gated.get_many(newest_first[::-1])
@@ -63,6 +66,7 @@ class Admission:
         state = self._state
         new = NewJobs(self._exclusive_ms.get(index, 0))
         ids = Deduplication(index, state.dedup_ids, self._queue.settings.dedup_window_ms, state.trees.dedup_ids)
+        # Without zones, a gap comes from damage. Its messages may be of any age, unlike those at the cursor.
         was_damaged = progress.gaps is not None and not self._state.partitions[index].zones
         earliest_ms = 0 if was_damaged else max(self.arrived_ms.get(index, 0), self.idle_ms)
 
@@ -79,13 +83,15 @@ class Admission:
             elif not isinstance(item, Message):
                 new.add_run(item, arrived_ms)
             elif item.error:
-                new.failed[item.first_offset] = Failure(0, item.error, now_ms)
+                new.failed[item.first_offset] = Failure(0, item.error, now_ms)  # after 0 attempts
             elif item.dedup_id is None or not _is_duplicate(item, ids, arrived_ms):
                 new.add(item, arrived_ms, now_ms)
             else:
                 new.note_duplicate(item)
 
-        if is_in_turn or ids.times_ms:  # otherwise earlier messages may still be duplicates of old ids
+        # `read_ms` lets old deduplication ids be forgotten. It stays if messages were skipped that may repeat such ids.
+        # Messages with ids are never read before earlier ones with ids (lookahead.py).
+        if is_in_turn or ids.times_ms:
             self.read_ms[index] = max(earliest_ms, ids.last_ms, arrived_ms - _CLOCK_ERROR_MAX_MS)
         orders = self._queue.chains.orders
         if orders is not None:
@@ -99,7 +105,7 @@ class Admission:
         if ids.times_ms or ids.tree_ids or ids.originals:
             progress, records = self._with_dedup_ids(progress, ids)
 
-        if new.members:
+        if new.members:  # the group's trees must listen before the change is applied
             self._queue.trees.follow(self._queue)
         self._queue.apply(new.added_to(progress))
         if new.gated.offsets:
@@ -125,13 +131,17 @@ class Admission:
         return row, self._queue.records.of_duplicates(progress.partition, ids.originals)
 
     def _join_chains(self, index: int, order: KeyOrder, messages: list[Message], found: list[Found]) -> None:
-        """In a queue that runs keys in order, put each new job behind the earlier jobs with the same key."""
+        """In a queue that runs keys in order, put each new job behind the earlier jobs with the same key.
+
+        `messages` has the single messages that have become jobs, and the runs are taken from `found`. Jobs that were
+        cancelled while they were unread are left out.
+        """
         jobs = self._state.partitions[index]
         of_messages = {message.first_offset: message.key for message in messages}
         of_runs: Keys = {}
         for item in found:
             if isinstance(item, Run):
-                of_runs.update(zip(item.offsets, item.keys, strict=False))
+                of_runs.update(zip(item.offsets, item.keys, strict=False))  # a plain topic's runs have no keys
 
         for keys in filter(None, (of_messages, of_runs)):
             if jobs.cancelled.count:

@@ -1,6 +1,8 @@
 """Counts the messages that a queue could read but has not, since it keeps only so many ready jobs in memory.
 
 That is not the difference of two offsets if they count bytes, or if compaction or transactions have left gaps.
+
+Counts are therefore estimated from a partition's *density*, which is its number of messages per offset.
 """
 
 from collections import Counter
@@ -51,7 +53,7 @@ class Backlog:
             return None
 
     def end_of(self, bounds: Bounds) -> int:
-        """The offset up to which the queue may read a partition."""
+        """The offset up to which the queue may read. An open transaction stops it, unless it reads uncommitted."""
         if self._queue.settings.reads_uncommitted:
             return bounds.high_watermark
         return bounds.last_stable_offset
@@ -64,12 +66,12 @@ class Backlog:
         if not length and not jobs.gaps:
             return 0
 
-        assumed_density = 1 / _FRAME_SIZE if topic.format is Format.PLAIN else 1
+        assumed_density = 1 / _FRAME_SIZE if topic.format is Format.PLAIN else 1  # plain offsets count bytes
         density = self._densities.get(index, assumed_density)
         count = round(density * (length + jobs.gaps_length))
         if bounds is not None:
             count -= self._cancelled(index, bounds)
-        return max(count, 1 if jobs.gaps else 0)
+        return max(count, 1 if jobs.gaps else 0)  # a gap counts as at least one message
 
     def count_by_priority(self, index: int) -> Counter[int]:
         """About how many unread messages have each priority. Zones with mixed priorities are left out."""
@@ -91,14 +93,17 @@ class Backlog:
         return bounds.lag(cursor)
 
     def note_read(self, index: int, window: Window) -> None:
-        """Update a partition's messages per offset from a chunk that the queue has read."""
+        """Update a partition's density after the queue has read a chunk.
+
+        In a plain topic, the chunk serves as a sample. In any other, the measured density is dropped as outdated.
+        """
         if window.is_plain and window.offsets:
             self._densities[index] = _density(window, window.chunk.first_offset)
         elif not window.is_plain:
             self._densities.pop(index, None)
 
     async def measure(self, topic: TopicMetadata, *, again: bool) -> None:
-        """Count the unread messages, or take a sample of them if that would be too slow.
+        """Measure the density of each partition that has unread messages, by a count or else by a sample.
 
         Partitions that have been measured before are skipped, unless `again` is set.
         """
@@ -118,12 +123,12 @@ class Backlog:
         partition = TopicPartition(topic.name, index)
         uncommitted = self._queue.settings.reads_uncommitted
         jobs = self._queue.state.partitions[index]
-        gaps = jobs.gaps if jobs.zones else []  # otherwise they are damaged
+        gaps = jobs.gaps if jobs.zones else []  # gaps without zones are damaged, and cannot be counted
         start = jobs.zones[0].start if jobs.zones else jobs.cursor
-        edges = [*chain(*gaps), jobs.cursor]
+        edges = [*chain(*gaps), jobs.cursor]  # the start and the end of each gap, and then the cursor
 
         if topic.format is Format.BATCH and not uncommitted:
-            for snapshot in (await take_snapshots(self._logs, [partition])).values():
+            for snapshot in (await take_snapshots(self._logs, [partition])).values():  # at most one
                 counts = [await counter.count(snapshot, edge) for edge in edges]
                 if all(count.exact for count in counts):
                     length = _unread_part([snapshot.bounds.lag(edge) for edge in edges])
@@ -134,9 +139,10 @@ class Backlog:
 
 
 def _unread_part(amounts: list[int]) -> int:
-    """Add up the amount in the gaps and the amount after the cursor.
+    """Add up the messages, or the offsets, in all gaps and after the cursor.
 
-    `amounts` has what follows the start and the end of each gap, and lastly what follows the cursor.
+    `amounts` says how many there are from each edge to the end of the log. The edges are the start and the end of each
+    gap, and lastly the cursor. So a gap has the amount from its start, minus the amount from its end.
     """
     return sum(amounts[::2]) - sum(amounts[1::2])
 

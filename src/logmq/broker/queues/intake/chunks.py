@@ -77,13 +77,14 @@ class ChunkReader:
         return self._damage.unread(index).start if jobs.gaps else jobs.cursor
 
     def end(self, index: int) -> int:
-        """The offset up to which a partition is known to be readable."""
+        """The offset up to which a partition is known to be readable; 0 if its leader has not been asked yet."""
         return self._backlog.end_of(self._backlog.bounds(index) or Bounds(0, 0, 0, 0))
 
     def behind(self, indexes: Collection[int]) -> list[int]:
         """Return the partitions among `indexes` that may have unread messages.
 
-        For each other partition, note that its next messages arrive after this moment.
+        For each partition that has been read to its end, this notes the time, since its next messages will arrive
+        later.
         """
         if len(self._state.partitions) > 1:
             indexes = self.new_messages.among(indexes)
@@ -95,6 +96,7 @@ class ChunkReader:
                 behind.append(index)
             else:
                 self._admission.arrived_ms[index] = self._clock.now_ms()
+                # With an open transaction or a damaged gap, it still has unread messages, and so is checked again.
                 if bounds.last_stable_offset == bounds.high_watermark and not self._state.partitions[index].gaps:
                     self.new_messages.partitions.discard(index)
         return behind
@@ -128,7 +130,7 @@ class ChunkReader:
         partitions = self._queue.topic().partitions()
         try:
             await self._logs.refresh_bounds(partitions)
-        except PartitionUnreadable:  # it has spoiled the request for the others
+        except PartitionUnreadable:  # one partition has failed the whole request, so each is asked for by itself
             await asyncio.gather(*[self._logs.refresh_bounds([one]) for one in partitions], return_exceptions=True)
             raise
         return self._queue.topic()
@@ -168,7 +170,7 @@ class ChunkReader:
         self._queue.wake()
         if failure is not None:
             raise failure
-        await self.wait_for_gate()  # or it would read the whole backlog before any of these jobs is ready
+        await self.wait_for_gate()  # otherwise the whole backlog would be read before any gated job is ready
 
     async def wait_for_gate(self) -> None:
         """If jobs with conditions have just been read, wait until the gate has released those that may run."""
@@ -184,7 +186,7 @@ class ChunkReader:
         failure = None
         prefetcher = Prefetcher(self._logs.records, indexes, self._planned)
         for number, index in enumerate(indexes):
-            if number and self._urgent_count and self.should_give_way():
+            if number and self._urgent_count and self.should_give_way():  # the first partition is always read
                 break
             try:
                 await prefetcher.before(number)
@@ -204,7 +206,8 @@ class ChunkReader:
         several steps, `may_stop` is asked between them whether to leave the rest unread.
         """
         queue = self._queue
-        if queue.owner.on_activity is not None:  # in a cluster, a take can find messages before the wait for them ends
+        # The queue is asleep. In a cluster, a take can find messages before the wait for them has woken it.
+        if queue.owner.on_activity is not None:
             queue.owner.note_activity()
         jobs = self._state.partitions[index]
         bounds = self._backlog.bounds(index)
@@ -227,7 +230,7 @@ class ChunkReader:
         if uncommitted:
             self._isolation.note_uncommitted(index, window)
 
-        is_in_turn = not jobs.zones or cursor == self.position(index)
+        is_in_turn = not jobs.zones or cursor == self.position(index)  # False if unread messages are skipped
         was_empty = not jobs.ready.count
         anchors = self._anchors(index, window, bounds)
         async for found, next_offset in scan(window, unread, needs_keys=queue.chains.orders is not None):
@@ -235,11 +238,13 @@ class ChunkReader:
             end = max(cursor, next_offset)
             id_count = len(self._state.dedup_ids)
             self._admission.enter(self._progress(index, unread, end, anchors), found, is_in_turn=is_in_turn)
-            if id_count > _IDS_AT_ONCE:  # `tidy` alone might not keep up
+            # `Intake.tidy` alone might not keep up, so up to twice as many ids are forgotten as were just added.
+            if id_count > _IDS_AT_ONCE:
                 self.forget_old_ids(topic, 2 * (len(self._state.dedup_ids) - id_count))
             if end < window.chunk.next_offset and may_stop() and _is_worth_a_read(window, end - cursor):
                 break
 
+        # These jobs will be the next to be handed out, so their messages are cached.
         if was_empty and jobs.ready.count and window.is_complete:
             reader.keep((topic.id, index), window)
 
@@ -278,7 +283,7 @@ class ChunkReader:
         An anchor is the offset and checksum of a batch, by which the queue notices if the topic's files are replaced.
         The earlier anchor is kept until its message has been deleted, and the later one is the window's last batch.
         """
-        if not window.offsets:
+        if not window.offsets:  # the window is empty
             return None
         latest = window.anchor(len(window.offsets) - 1)
         if latest is None:
@@ -291,9 +296,9 @@ class ChunkReader:
         return [window.anchor(0) or latest, latest]
 
     def forget_old_ids(self, topic: TopicMetadata, count_max: int | None = None) -> None:
-        """Forget some of the deduplication ids that no unread message can repeat within the window.
+        """Forget deduplication ids that are so old that no unread message can count as their duplicate.
 
-        Those are about `count_max` ids at most, and by default `_IDS_AT_ONCE`.
+        This forgets about `count_max` ids at most, and by default `_IDS_AT_ONCE`.
         """
         if count_max is None:
             count_max = _IDS_AT_ONCE

@@ -20,6 +20,7 @@ class Damage:
     """The unreadable ranges of one queue's topic. Not thread-safe."""
 
     def __init__(self, queue: Queue) -> None:
+        """Start with the ranges of the topic that the store has found unreadable at the broker's start."""
         self._queue = queue
         self._partitions = queue.state.partitions
         self._ranges: defaultdict[int, set[Range]] = defaultdict(set)
@@ -30,12 +31,15 @@ class Damage:
         self.report()
 
     def note(self, index: int, damaged: Range) -> None:
-        """Set ready jobs of a range aside. If there are very many, the others follow when workers ask for them."""
+        """Remember a damaged range, and set its ready and blocked jobs aside.
+
+        If there are very many, the others are set aside when workers ask for them.
+        """
         self._ranges[index].add(damaged)
         set_some_aside(self._queue, index, damaged)
 
     def around(self, index: int, offset: int) -> Range | None:
-        """The known unreadable range that has this offset."""
+        """The known damaged range that includes this offset, if any."""
         return next((one for one in self._ranges.get(index, ()) if one.start <= offset < one.end), None)
 
     def affects(self, index: int) -> bool:
@@ -43,7 +47,10 @@ class Damage:
         return bool(self._ranges.get(index))
 
     def unread(self, index: int, first: int = 0) -> Range:
-        """The next unread range from `first` on: a part of a gap that may be readable, or else all after the cursor."""
+        """The first unread range of a partition from the offset `first` on, skipping known damage at its start.
+
+        That is the rest of a gap, or else everything from the cursor on, with the end NEVER.
+        """
         jobs = self._partitions[index]
         for start, end in jobs.gaps:
             offset = max(start, first)
@@ -55,7 +62,7 @@ class Damage:
         return Range(max(jobs.cursor, first), NEVER)
 
     def report(self) -> None:
-        """Show a problem for as long as any unfinished job is affected."""
+        """Report a problem while a damaged range has unread messages or unfinished jobs, and clear it afterwards."""
         affected = [
             (index, one)
             for index, ranges in self._ranges.items()
@@ -79,11 +86,14 @@ class Damage:
         """Forget the damage before an offset, as those records have been deleted."""
         for one in [one for one in self._ranges.get(index, ()) if one.start < offset]:
             self._forget(index, one)
-            if offset < one.end:
+            if offset < one.end:  # the rest of the range is still damaged
                 self.note(index, Range(offset, one.end))
 
     async def recheck(self) -> bool:
-        """Try the ranges again if that is due. Returns whether any has become readable. Raises: Unavailable."""
+        """Try to read each damaged range again, at most every `QUEUE_RECHECK_S`, and forget those that are readable.
+
+        Returns whether there were any. Raises: Unavailable.
+        """
         context = self._queue.context
         if context.clock.monotonic() < self._recheck_s:
             return False
@@ -92,13 +102,14 @@ class Damage:
         has_changed = False
         known = [(index, one) for index, ranges in self._ranges.items() for one in sorted(ranges)]
         for index, one in known:
-            with suppress(Damaged, OffsetOutOfRange):
+            with suppress(Damaged, OffsetOutOfRange):  # still damaged, or deleted, which `forget_before` handles
                 await context.reader.read(self._queue.topic(), index, one.start, 1, uncommitted=True)
                 self._forget(index, one)
                 has_changed = True
         return has_changed
 
     def _forget(self, index: int, damaged: Range) -> None:
+        """Forget a damaged range, and make the jobs ready again that were set aside in it."""
         self._ranges[index].discard(damaged)
         take_back(self._queue, index, damaged)
 
@@ -108,7 +119,7 @@ def _has_jobs(jobs: PartitionState, damaged: Range) -> bool:
     start, end = damaged
     firsts = [waiting.first_offset(start) for waiting in jobs.waiting]
     return (
-        min(jobs.cursor, *firsts) < end
+        min(jobs.cursor, *firsts) < end  # the cursor has not passed it, or a waiting job is in it
         or any(gap.start < end and start < gap.end for gap in jobs.gaps)
         or any(start <= offset < end for offset in jobs.failed)
     )

@@ -17,6 +17,7 @@ class Deduplication:
     """The decisions of one step of reading, until they are stored."""
 
     def __init__(self, partition: int, stored: DedupIds, window_ms: int, of_trees: Mapping[str, DedupIds]) -> None:
+        """`stored` has the queue's ids, and `of_trees` those of each tree by root. A window of 0 turns `stored` off."""
         self.last_ms = 0
         """When the last message with an id has arrived."""
         self.times_ms: dict[bytes, int] = {}
@@ -33,7 +34,10 @@ class Deduplication:
         self._window_ms = window_ms
 
     def is_duplicate(self, offset: int, dedup_id: bytes, arrived_ms: int) -> bool:
-        """Whether the next message repeats an id within the window. Notes its original if so, and else its id."""
+        """Whether the message at `offset` repeats an id within the window.
+
+        If so, the job that it repeats is noted in `originals`. Otherwise the id is noted for storing.
+        """
         self.last_ms = arrived_ms
         if not self._window_ms:
             return False
@@ -43,7 +47,7 @@ class Deduplication:
             self._note(dedup_id, arrived_ms, job)
             return False
 
-        is_late = arrived_ms < latest_ms
+        is_late = arrived_ms < latest_ms  # it is older than the latest job with its id, which was read first
         names = [dedup_id]
         if is_late:  # the original may be in the message's own window, or in a neighboring window
             for step_ms in (-self._window_ms, 0, self._window_ms):
@@ -63,7 +67,10 @@ class Deduplication:
         return False
 
     def is_duplicate_in_tree(self, offset: int, dedup_id: bytes, root: str) -> bool:
-        """Whether the next message repeats an id within its tree. Notes its original if so, and else its id."""
+        """Whether the message at `offset` repeats an id within its tree.
+
+        If so, the job that it repeats is noted in `originals`. Otherwise the id is noted in `tree_ids`.
+        """
         original = self.tree_ids.get(root, {}).get(dedup_id)
         if original is None and root in self._of_trees:
             original = self._of_trees[root].job_of(dedup_id)
@@ -82,11 +89,14 @@ class Deduplication:
         return blake2b(b"%d %b" % (time_ms // self._window_ms, dedup_id), digest_size=16).digest()
 
     def _time_ms(self, name: bytes) -> int | None:
+        """When the job under an id or a name has arrived, according to this step or else to the stored ids."""
         return self.times_ms[name] if name in self.times_ms else self._stored.get(name)
 
     def _job(self, name: bytes) -> JobId | None:
+        """The job under an id or a name, according to this step or else to the stored ids."""
         return self.jobs[name] if name in self.jobs else self._stored.job_of(name)
 
     def _note(self, name: bytes, time_ms: int, job: JobId | None) -> None:
+        """Note a job and its time of arrival, to be stored under an id or a name."""
         self.times_ms[name] = time_ms
         self.jobs[name] = job

@@ -3,6 +3,9 @@
 A background task follows the topic, so that jobs are counted and become due even if no worker is asking. It pauses
 while enough jobs are ready, so a long backlog stays on disk. Only its urgent parts are read out of turn. At the end of
 the topic, the task sleeps for as long as new messages are ordinary and the queue has workers (arrivals.py).
+
+*Ordinary* messages have no job headers, and are neither compressed nor in a transaction. A partition is *behind* if it
+may have unread messages.
 """
 
 import asyncio
@@ -71,13 +74,13 @@ class Intake:
         self._arrived: set[int] = set()
         """The partitions that have had commits during that wait, whose messages have yet to be entered."""
         self._pause: asyncio.TimerHandle | None = None
-        """Enters those messages if no worker has got credit by then."""
+        """The timer that enters those messages if no worker has got credit within `_IDLE_PAUSE_S`."""
         self._hand_out = hand_out
         self._following = queue.background_work("reading messages", self._follow)
         self._following.start()
 
     def unread_count(self, topic: TopicMetadata, index: int) -> int:
-        """About how many messages of a partition have not been looked at yet."""
+        """About how many messages of a partition are unread, including those behind an open transaction."""
         return self.backlog.count(topic, index) + self.unstable.unread_count(index)
 
     # -- on request ----------------------------------------------------------------------------------------------------
@@ -89,6 +92,7 @@ class Intake:
         leaders where they end.
         """
         queue = self._queue
+        # In a cluster, the known ends may be outdated. If no job is ready, the leaders are asked for them.
         if not (self._logs.alone or is_refreshed or queue.ready_count(partitions)):
             with suppress(PartitionUnreadable):  # reading it raises this again, after the others have been read
                 await self.refresh()
@@ -119,7 +123,9 @@ class Intake:
         filling = self._queue.batches.filling
         reads_left = BATCH_READS
         while reads_left > 0:
-            started = [index for index, jobs in occupied.items() if jobs.ready.count]  # whatever waits for its key
+            # A partition with ready jobs is read even beyond the limit on reading ahead, which blocked jobs may have
+            # used up.
+            started = [index for index, jobs in occupied.items() if jobs.ready.count]
             behind = self._chunks.behind(sorted({*started, *self._chunks.with_capacity(topic)}))
             short = [one for one in behind if not filling.has_jobs_for(one, full_count(one))]
             if not short:
@@ -137,7 +143,7 @@ class Intake:
         if not self._logs.alone and (self._state.has_priorities or self._chunks.has_backlog(topic)):
             await self.refresh()
         elif self.has_read_all(topic):
-            self._priorities.deadline_s = None
+            self._priorities.deadline_s = None  # nothing is left to search, so the next search gets a new deadline
             return
 
         indexes = range(topic.partition_count) if partitions is None else partitions
@@ -148,9 +154,10 @@ class Intake:
 
     def may_have_urgent_jobs(self, topic: TopicMetadata, count: int) -> bool:
         """Whether unread messages may be more urgent than the next `count` ready jobs. Only for a single broker."""
+        # A plain topic has no headers, and so no priorities.
         if topic.format is Format.PLAIN or self.has_read_all(topic):
             return False
-        if self._priorities.deadline_s is not None:
+        if self._priorities.deadline_s is not None:  # an earlier search for priorities has not finished
             return True
         return bool(self._priorities.unsearched_ends(range(topic.partition_count), count))
 
@@ -165,7 +172,8 @@ class Intake:
     async def read_ahead(self) -> None:
         """Read the messages stored so far, up to the limit on reading ahead, without waiting for the background task.
 
-        The backlog that remains is measured afterwards. Raises: as `fill`.
+        So that the queue's counts are right, this also reads behind open transactions, looks for delayed jobs and
+        duplicates in the backlog, drops aborted jobs, and measures the backlog that remains. Raises: as `fill`.
         """
         topic = await self.refresh()
         ends = {index: self._chunks.end(index) for index in range(topic.partition_count)}
@@ -185,9 +193,9 @@ class Intake:
         await self.backlog.measure(topic, again=True)
 
     async def read_duplicates(self) -> None:
-        """Read newly arrived messages, so that duplicates among them are merged before their unique jobs start.
+        """Read newly arrived messages and have the gate examine them, so that duplicates of unique jobs are merged.
 
-        Raises: as `fill`.
+        Call this before a unique job starts. Raises: as `fill`.
         """
         if behind := self._chunks.behind(self._chunks.with_capacity(self._queue.topic())):
             await self._chunks.read(behind)
@@ -195,9 +203,10 @@ class Intake:
             await self._queue.gate.settle(self._queue, until=lambda: not self._queue.gate.has_unexamined_jobs)
 
     async def read_latest(self) -> None:
-        """Read the next chunk of each partition, and so all new messages unless there is a backlog.
+        """Read one more chunk of each partition, which covers all new messages unless there is a backlog.
 
-        Raises: as `fill`.
+        This is a cheaper `read_ahead`. It also reads one chunk behind open transactions, and measures backlogs that
+        have not been measured yet. Raises: as `fill`.
         """
         topic = self._queue.topic()
         if behind := self._chunks.behind(self._chunks.with_capacity(topic)):
@@ -230,12 +239,12 @@ class Intake:
         tries again.
         """
         loop = asyncio.get_running_loop()
-        read_s = float("-inf")
+        read_s = float("-inf")  # when it last read
         while True:
             try:
                 indexes = self._chunks.with_capacity(self._queue.topic())
                 if not self._chunks.behind(indexes):
-                    if not await self._wait(indexes):
+                    if not await self._wait(indexes):  # interrupted, so the partitions are checked again
                         continue
                     if not self._queue.workers.waiting:
                         pause_s = read_s + _IDLE_PAUSE_S - loop.time()
@@ -244,6 +253,7 @@ class Intake:
                             continue
 
                 if not self._queue.workers.waiting:
+                    # Only so many queues without workers may read in one turn of the event loop.
                     async with self._queue.context.reader.idle_turns:
                         await asyncio.sleep(0)
                 await self._chunks.read(indexes)
@@ -263,7 +273,7 @@ class Intake:
             async with asyncio.timeout(timeout_s) as timeout:
                 self._watch = _Watch(timeout, indexes, uncommitted)
                 if not indexes:
-                    await asyncio.get_running_loop().create_future()
+                    await asyncio.get_running_loop().create_future()  # never completes, so only the timeout ends it
                 elif self._logs.alone:
                     await self._queue.context.ends.watch(self._queue.topic(), self._receive)
                 else:  # other brokers may lead the partitions, and a lock has to be stored before its jobs are sent
@@ -288,7 +298,7 @@ class Intake:
         if queue.owner.on_activity is not None:
             queue.owner.note_activity()
         if queue.workers.waiting:
-            queue.advance()
+            queue.advance()  # adopt changed settings, expire locks, and make due jobs ready
             topic = queue.topic()
             if self._enter(topic, read):
                 self._hand_out(topic)
@@ -298,7 +308,9 @@ class Intake:
                 self._pause = asyncio.get_running_loop().call_later(_IDLE_PAUSE_S, self._end_pause)
             return True
 
-        self._watch = None  # now, since a take may come before the task goes on
+        # The queue has no workers, or the messages must be read from the log. The wait is marked as over now, since a
+        # take may come before the background task resumes.
+        self._watch = None
         return False
 
     def _end_pause(self) -> None:
@@ -342,7 +354,8 @@ class Intake:
             if arrival is None:
                 return False
 
-            if arrival.anchor is not None:
+            if arrival.anchor is not None:  # None if there are no new messages
+                # As in `ChunkReader._anchors`, the earlier anchor stays until its message has been deleted.
                 is_anchor_kept = jobs.anchors and jobs.anchors[0].offset >= arrival.log_start_offset
                 earlier_anchor = jobs.anchors[0] if is_anchor_kept else arrival.anchor
                 anchors = [earlier_anchor, arrival.anchor]
@@ -383,12 +396,16 @@ class Intake:
     def _interrupt(self) -> None:
         """End the background task's wait for new messages, so that the task looks at the partitions again."""
         if self._watch is not None and not self._watch.timeout.expired():
-            self._watch.timeout.reschedule(0)
+            self._watch.timeout.reschedule(0)  # a time in the past, so it expires at once
         self._watch = None
         self._queue.owner.note_activity()
 
     def tidy(self) -> None:
-        """Drop the jobs whose messages were deleted, and old deduplication ids. To be called every second or so."""
+        """Do the intake's periodic work. To be called every second or so.
+
+        This drops the waiting jobs whose messages were deleted, forgets old deduplication ids, releases the jobs behind
+        transactions that have ended, and starts a search for priorities in a backlog.
+        """
         topic = self._queue.topic()
         state = self._state
         self.watch_again()
@@ -402,7 +419,7 @@ class Intake:
             bounds = self.backlog.bounds(index)
             start = bounds.log_start_offset if bounds else 0
             self._damage.forget_before(index, start)
-            if index not in state.occupied or jobs.has_revived:
+            if index not in state.occupied or jobs.has_revived:  # a revived job can run from its dead letter
                 continue
             if min([waiting.first_offset() for waiting in jobs.waiting]) < start:
                 before = jobs.waiting_count + jobs.gaps_length

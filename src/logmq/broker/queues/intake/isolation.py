@@ -2,6 +2,9 @@
 
 The state does not say how a job was read, so those that it had when it was loaded are in doubt, too. Only jobs from
 transactional batches are checked again, when they are handed out.
+
+A job is *in doubt* if it may be from an open or an aborted transaction. *Hidden* ranges are those that a read of
+committed messages leaves out.
 """
 
 import asyncio
@@ -42,20 +45,24 @@ class Isolation:
             self._unswept[index] = window.chunk.first_offset
 
     def is_in_doubt(self, index: int, selection: Selection) -> bool:
-        """Whether some of these messages may have been read uncommitted, although the group must not get such."""
+        """Whether the group now reads only committed messages, and some of these may have been read uncommitted."""
         if not selection.found or selection.found[0] >= self._doubtful_ends.get(index, 0):
             return False
         return not self._queue.settings.reads_uncommitted
 
     async def check(self, lock: Lock, selection: Selection) -> None:
-        """Take those jobs from a new lock that its worker must not get, if `is_in_doubt`. Raises: Unavailable."""
+        """Remove the jobs of open and aborted transactions from a new lock. Call this if `is_in_doubt`.
+
+        Aborted jobs are finished. Jobs at or after the start of an open transaction are given back, and set aside until
+        `release`. `selection` has the lock's messages. Raises: Unavailable.
+        """
         index = lock.partition
         end = self._doubtful_ends[index]
         bounds = self._backlog.bounds(index)
         stable = NEVER if bounds is None else bounds.last_stable_offset
 
         for batch in selection.transactional:
-            is_decided = batch.start < min(stable, end)
+            is_decided = batch.start < min(stable, end)  # it is in doubt, and its transaction has ended
             if is_decided and batch != self._committed.get(index):
                 await self._drop_if_aborted(lock, batch)
 
@@ -67,10 +74,13 @@ class Isolation:
                 await asyncio.sleep(0)
 
     async def _drop_if_aborted(self, lock: Lock, batch: Range) -> None:
-        """If a batch was aborted, finish its jobs, both in a lock and among the waiting ones."""
+        """Find out whether a batch was aborted, and finish the locked and waiting jobs in the hidden ranges found.
+
+        A committed batch is remembered, so that its next jobs need no check.
+        """
         index = lock.partition
-        hidden, _ = await self._hidden(index, batch.start, size_max=1)
-        if not hidden or hidden[0].start > batch.start:
+        hidden, _ = await self._hidden(index, batch.start, size_max=1)  # as little as can be read
+        if not hidden or hidden[0].start > batch.start:  # the batch itself is not hidden
             self._committed[index] = batch
 
         for one in hidden:
@@ -80,7 +90,7 @@ class Isolation:
             await self._drop_waiting(index, one)
 
     def release(self) -> None:
-        """Make the jobs ready again that an open transaction no longer holds back."""
+        """Make the jobs ready again that `check` has set aside, as far as their transactions have ended since."""
         for index, start in list(self._held.items()):
             bounds = self._backlog.bounds(index)
             if bounds is None:
@@ -101,7 +111,7 @@ class Isolation:
                     del self._unswept[index]
                     break
                 hidden, end = await self._hidden(index, start, READ_SIZE)
-                if end <= start:
+                if end <= start:  # nothing more can be read yet
                     break
                 for one in hidden:
                     await self._drop_waiting(index, one)
@@ -109,14 +119,17 @@ class Isolation:
                 await asyncio.sleep(0)
 
     def _first_unswept_job(self, index: int) -> int:
-        """The offset of the first waiting job that `sweep` has yet to check."""
+        """The offset of the first waiting job that `sweep` has yet to check; NEVER if there is none."""
         bounds = self._backlog.bounds(index)
         log_start = bounds.log_start_offset if bounds else 0
         start = max(self._unswept[index], log_start)
         return min([jobs.first_offset(start) for jobs in self._partitions[index].waiting])
 
     async def _hidden(self, index: int, offset: int, size_max: int) -> tuple[list[Range], int]:
-        """The ranges without committed messages in a chunk from this offset on, and the end of the chunk."""
+        """Read committed messages from `offset` on, and return the ranges that the read has left out, and its end.
+
+        If the messages are damaged or deleted, there are no ranges, and the end is the offset after those messages.
+        """
         queue = self._queue
         try:
             window = await queue.context.reader.read(queue.topic(), index, offset, size_max, uncommitted=False)

@@ -44,7 +44,7 @@ class KeyReader:
         try:
             while queue.needs_keys(partitions):
                 await self._step()
-        except READ_FAILURES:
+        except READ_FAILURES:  # the other partitions go on in the background
             self._reading_rest.start()
             raise
         if queue.lacks_keys and len(self._state.partitions) > 1:
@@ -63,7 +63,10 @@ class KeyReader:
             self._reading_rest.start()  # or the next batch would wait for jobs that are there
 
     async def _read_rest(self) -> None:
-        """Read the keys of all partitions that can be read. A take reports the errors of the others."""
+        """In the background, read the remaining keys, a step of each partition in turn.
+
+        A partition that cannot be read is skipped. Its error is dropped, since a take gets the same error itself.
+        """
         failed = set[int]()
         while indexes := [index for index in self._lacking() if index not in failed]:
             for index in indexes:
@@ -76,14 +79,18 @@ class KeyReader:
             await asyncio.sleep(QUEUE_RETRY_S)  # the next take after this starts another attempt
 
     def _lacking(self) -> dict[int, KeyOrder]:
-        """The chains of the partitions that have unread keys."""
+        """The `KeyOrder` of each partition that has jobs whose keys have not been read, by the partition's index."""
         return {index: order for index, order in (self._queue.chains.orders or {}).items() if order.unread}
 
     async def _step(self, index: int | None = None) -> None:
-        """Read the next keys of a partition, by default of the one that is furthest behind."""
+        """Read the next keys of a partition, by default of the one that is furthest behind.
+
+        If the queue runs keys in order and has no chains yet, this starts them.
+        """
         queue = self._queue
+        # Wait while the topic's assignment of keys to partitions is being changed.
         await queue.context.logs.key_layouts.resumed(self._state.topic)
-        queue.topic()  # which tells the chains of a new boundary
+        queue.topic()  # if that assignment has changed, this tells the chains
         async with self._intake.lock:
             if queue.chains.orders is None and queue.settings.is_ordered:
                 queue.chains.start()
@@ -99,17 +106,18 @@ class KeyReader:
         jobs = self._state.partitions[index]
         unread = order.unread
         assert unread is not None
-        if self._intake.can_read(index, jobs.cursor - 1):  # a gap may have any key
+        # An unread gap before the cursor may have an earlier job of any key, so it is read first.
+        if self._intake.can_read(index, jobs.cursor - 1):
             await self._intake.read_next_chunk(index)
             return
 
-        # A running job holds up the earlier ones of its key too, so those come first.
+        # A running job holds up even the earlier jobs of its key, so the keys of running jobs are read first.
         running = sorted([offset for offset in jobs.running if unread.start <= offset < unread.end])
         while not order.knows_running and running:
             read_end = await self._add_keys(index, order, running[:_KEYS_AT_ONCE])
             del running[: bisect_left(running, read_end)]
             await asyncio.sleep(0)
-        if order.unread is not unread:  # more jobs have come back meanwhile
+        if order.unread is not unread:  # the range has changed during the reads, so the next step starts over
             return
         order.knows_running = True
 
@@ -121,7 +129,11 @@ class KeyReader:
             order.unread = Range(end, unread.end) if end < unread.end else None
 
     async def _add_keys(self, index: int, order: KeyOrder, offsets: list[int]) -> int:
-        """Put the first of these jobs into their chains, or all. Returns the offset up to which it has."""
+        """Read the keys of the jobs at these ascending offsets, put the jobs into chains, and block those that wait.
+
+        One read may cover only the first jobs. Returns the offset before which all are done, or NEVER if the chains
+        have been replaced or dropped during the read.
+        """
         queue = self._queue
         jobs = self._state.partitions[index]
         lacking = order.lacking(offsets)
@@ -142,6 +154,7 @@ class KeyReader:
             del keys[offset]
         order.add(keys, jobs.running.keys())
 
+        # The jobs that have to wait for another job of their key are blocked, and the others are unblocked.
         followers = queue.chains.followers(index, read)
         if len(followers) < len(read):
             jobs.unblock(filterfalse(set(followers).__contains__, read))
@@ -150,5 +163,5 @@ class KeyReader:
 
 
 def _chained_lists(jobs: PartitionState) -> list[Jobs]:
-    """The lists of the waiting jobs that hold up their keys."""
+    """The lists of the waiting jobs that belong in chains, which are all but the jobs that are set aside."""
     return [one for one in jobs.waiting if one is not jobs.unreadable]

@@ -38,12 +38,16 @@ class Lookahead:
         """The first offset that has been neither read nor searched."""
         jobs = self._partitions[index]
         searched = jobs.zones[-1].end if jobs.zones else 0
-        if jobs.gaps:  # they have no zones after an earlier version has written a snapshot
+        # Gaps normally have zones, but not after an earlier release has written a snapshot.
+        if jobs.gaps:
             return self._damage.unread(index, searched).start
         return max(jobs.cursor, searched)
 
     async def search(self, index: int) -> None:
-        """Search the next chunk. It needs the intake's lock. Raises: UnknownTopic, Unavailable."""
+        """Search a partition's next chunk for priorities, and store its zones.
+
+        The caller must hold the intake's lock. Raises: UnknownTopic, Unavailable.
+        """
         queue = self._queue
         zones = await self._search_chunk(index, self.position(index))
         queue.topic()  # it may have been replaced while it was read
@@ -51,7 +55,10 @@ class Lookahead:
             queue.apply(Searched(queue.state.number, index, zones))
 
     async def _search_chunk(self, index: int, start: int) -> list[Zone]:
-        """The zones of the next messages. What cannot be read is reported when the queue gets there."""
+        """Read a chunk from the offset `start` on, and return its zones.
+
+        Damaged or deleted messages become one zone of priority 0. They are reported when the queue gets there.
+        """
         queue = self._queue
         uncommitted = queue.settings.reads_uncommitted
         stretch = await read_stretch(
@@ -62,12 +69,16 @@ class Lookahead:
         return await zones_of(stretch.window, start)
 
     def urgent_range(self, index: int, end: int, count: int) -> Range | None:
-        """What to read next, before the offset `end`. None if the `count` most urgent jobs are ready already."""
+        """The range before the offset `end` to read next, to get at the zone with the highest priority.
+
+        Returns None if there is no zone, or if `count` ready jobs would start before that zone's jobs anyway.
+        """
         jobs = self._partitions[index]
         zones = self._readable(index, end)
         if not zones:
             return None
         chosen = max(zones, key=attrgetter("highest"))
+        # If all jobs so far have priority 0 and no zone has a higher one, reading in order is right.
         if chosen.highest <= 0 and not self._queue.state.has_priorities and not jobs.gaps:
             return None
         if jobs.has_ready_before(chosen.highest, chosen.start, count):
@@ -85,7 +96,11 @@ class Lookahead:
         return None
 
     def doubtful_range(self, index: int, end: int, ready_max: int) -> Range | None:
-        """What to read next to find all delayed jobs and duplicates. None if that could exceed `ready_max` jobs."""
+        """The range to read next, to get at the zones before `end` that may have delayed jobs or duplicates.
+
+        Returns None if there are no such zones, if the messages before them may not be skipped, or if reading them all
+        could result in more than `ready_max` ready jobs.
+        """
         zones = self._readable(index, end)
         doubtful = [one for one in zones if one.has_delays or one.has_ids]
         if not doubtful or not self._may_skip_to(index, doubtful[-1].start):
@@ -95,11 +110,14 @@ class Lookahead:
         return self._next_towards(index, doubtful[0], zones)
 
     def _next_towards(self, index: int, chosen: Zone, zones: list[Zone]) -> Range:
-        """The chosen zone, or what has to be read before it."""
+        """The range to read next in order to get at the zone `chosen`: that zone, or what has to be read before it.
+
+        `zones` has all readable zones, in ascending order.
+        """
         jobs = self._partitions[index]
         if not self._may_skip_to(index, chosen.start):
             return self._damage.unread(index)
-        if len(jobs.gaps) > _GAPS_MAX:  # the shortest gap is read first
+        if len(jobs.gaps) > _GAPS_MAX:  # too many gaps, so the shortest is read instead
             by_start = {one.start: one for one in zones}
             lengths = [(gap.end - gap.start, by_start[gap.start]) for gap in jobs.gaps if gap.start in by_start]
             _, chosen = min(lengths, default=(0, chosen))

@@ -32,16 +32,19 @@ class NewJobs:
         self._priorities = Columns()
 
     def add_run(self, run: Run | RankedRun, arrived_ms: int) -> None:
-        """Add jobs that are ready at once."""
+        """Add jobs that are ready at once, and note those of their priorities that are not 0."""
         self.ready.append_run(run.offsets, arrived_ms)
         if isinstance(run, RankedRun):
             offsets = list(compress(run.offsets, run.priorities))
             priorities = filter(None, run.priorities)
-            no_attempts = bytes(2 * len(offsets))
+            no_attempts = bytes(2 * len(offsets))  # a 0 in two bytes for each job
             self._priorities.extend(Columns(offsets, priorities, no_attempts))
 
     def add_keyed(self, run: KeyedRun, earliest_ms: int, now_ms: int) -> None:
-        """Add jobs that are due at once. Their timestamps count only between `earliest_ms` and `now_ms`."""
+        """Add jobs that are due at once: as gated if they have keys or limits, and otherwise as ready.
+
+        Members of trees are noted too. The jobs' timestamps count only between `earliest_ms` and `now_ms`.
+        """
         for offset, conditions in zip(run.offsets, run.conditions, strict=True):
             if conditions.tree is not None:
                 self.members[conditions.tree.root].append(offset)
@@ -56,8 +59,8 @@ class NewJobs:
         self.exclusive_ms = times_ms[-1]
 
         self.keyed_runs.append(run)
-        self.gated.append_run(run.offsets, NEVER)
-        no_attempts = bytes(2 * len(times_ms))
+        self.gated.append_run(run.offsets, NEVER)  # only a job with parents has a time there
+        no_attempts = bytes(2 * len(times_ms))  # a 0 in two bytes for each job
         self.delayed.extend(Columns(run.offsets, times_ms, no_attempts))
 
     def add(self, message: Message, arrived_ms: int, now_ms: int) -> None:
@@ -67,6 +70,7 @@ class NewJobs:
         offset = message.first_offset
         conditions = message.conditions
         due_ms = max(arrived_ms, message.due_ms or 0)
+        # No such job is due before an earlier one has arrived, so that the jobs get in line in their order.
         if conditions.exclusive is not None or conditions.limit is not None:
             self.exclusive_ms = min(now_ms, max(self.exclusive_ms, arrived_ms))
             due_ms = max(due_ms, self.exclusive_ms)
@@ -83,14 +87,18 @@ class NewJobs:
 
         is_gated = conditions.involve_other_jobs
         if is_gated:
-            self.gated.append(offset, arrived_ms if conditions.after else NEVER)
+            self.gated.append(offset, arrived_ms if conditions.after else NEVER)  # only a job with parents has a time
         if is_gated or due_ms > now_ms:
             self.delayed.append(offset, due_ms)
         else:
             self.ready.append(offset, due_ms)
 
     def note_duplicate(self, message: Message) -> None:
-        """Note a message that becomes no job. If it names a tree, that tree may have waited only for this message."""
+        """Note a duplicate, which becomes no job.
+
+        If it names a tree, the tree is listed without new members. That has the tree checked again, since it may have
+        waited only for this message.
+        """
         if message.conditions.tree is not None:
             self.members.setdefault(message.conditions.tree.root, [])
 

@@ -22,7 +22,10 @@ class NewMessages:
         """When it last asked for commits. The other partitions had been read to their ends then."""
 
     def among(self, indexes: Collection[int]) -> Collection[int]:
-        """The partitions among `indexes` that may have unread messages, in their order."""
+        """The partitions among `indexes` that may have unread messages, in their order. In a cluster, that is all.
+
+        This first adds the partitions that have had commits since the last call to `partitions`.
+        """
         context = self._queue.context
         topic = context.logs.topics.by_name.get(self._queue.state.topic)
         if topic is None or not context.logs.alone:
@@ -30,6 +33,7 @@ class NewMessages:
 
         arrived_ms = self._admission.arrived_ms
         for index in context.ends.changed_since(topic, self._commit_number):
+            # This partition had no unread messages at the last call, so its new ones have arrived since then.
             if index not in self.partitions and index in arrived_ms:
                 arrived_ms[index] = max(arrived_ms[index], self._asked_ms)
             self.partitions.add(index)
@@ -39,4 +43,4 @@ class NewMessages:
 
     def forget(self) -> None:
         """Assume that all partitions have unread messages, since the cursors have moved."""
-        self._commit_number = 0
+        self._commit_number = 0  # before all commits, so `among` finds that every partition has changed

@@ -2,6 +2,9 @@
 
 A worker waits for the search only until a deadline. The search then continues in the background. lookahead.py searches
 a single chunk, and chooses what to read.
+
+A message is *urgent* if it may be among the next `count` jobs to start. So with a `count` of 0, the backlog is only
+searched, and nothing is read. To read *out of turn* is to skip earlier messages, which become a gap.
 """
 
 import asyncio
@@ -31,7 +34,8 @@ class PrioritySearch:
 
     def __init__(self, queue: Queue, chunks: ChunkReader, backlog: Backlog, damage: Damage) -> None:
         self.deadline_s: float | None = None
-        """Until when workers wait for the priorities in the backlog; None if all were known at the last request."""
+        """Until when workers wait for the search, on the monotonic clock. It is set when a search begins, and is None
+        again once the search has finished, or after a pause of all workers."""
         self.in_background = queue.background_work("searching for priorities", self._search_in_background)
         """Searches for those priorities while no worker waits for them."""
         self._taken_s = float("-inf")
@@ -75,7 +79,7 @@ class PrioritySearch:
         return ends
 
     async def search(self, ends: dict[int, int], count: int) -> None:
-        """Search these partitions for a worker that waits. Once the deadline has passed, go on in the background.
+        """Search for a worker that wants `count` jobs. Once the deadline has passed, go on in the background.
 
         `ends` is the result of `unsearched_ends`. Raises: UnknownTopic, Unavailable.
         """
@@ -91,17 +95,20 @@ class PrioritySearch:
         """Search the backlog for priorities in the background, in short turns, until all of it has been searched."""
         with suppress(LogMQError):  # a worker that asks gets the error itself
             topic = self._queue.topic()
-            with suppress(PartitionUnreadable):
+            with suppress(PartitionUnreadable):  # the other partitions can still be searched
                 await self._chunks.refresh()
+            # With a count of 1, only the very next job is read out of turn.
             while ends := self.unsearched_ends(range(topic.partition_count), 1):
                 if await self._catch_up(ends, 1, self._clock.monotonic() + _CATCH_UP_TURN_S):
                     break
             self.deadline_s = None
 
     async def _catch_up(self, ends: dict[int, int], count: int, end_s: float) -> bool:
-        """Search partitions for priorities, a chunk of each in turn, and read the messages that are urgent.
+        """Search partitions for priorities, a chunk of each in turn, and read the urgent messages.
 
-        `ends` has the offset at which to stop in each partition. Returns False if the time `end_s` has come first.
+        `ends` has the offset at which to stop in each partition, and `count` is how many of the most urgent jobs should
+        be ready. Returns whether all is done, or False if the monotonic time `end_s` has come first. The error of an
+        unreadable partition is raised only once the other partitions are done.
         """
         failure = None
         turns = deque(ends)
@@ -144,12 +151,15 @@ class PrioritySearch:
             return not lookahead.urgent_range(index, end, count)
 
         await self._chunks.read_chunk(self._queue.topic(), index, unread, may_stop=has_enough_urgent_jobs)
-        return self._damage.unread(index, unread.start).start != unread.start
+        return self._damage.unread(index, unread.start).start != unread.start  # whether the range's start has been read
 
     # -- for the tools -------------------------------------------------------------------------------------------------
 
     async def read_doubtful(self, topic: TopicMetadata) -> None:
-        """Read the delayed jobs and duplicates of a backlog if they are few, so that they do not count as ready."""
+        """Read the parts of a backlog that may have delayed jobs or duplicates, if those parts are small.
+
+        Unread messages count as ready jobs, which these are not. The backlog is first searched for a moment.
+        """
         indexes = range(topic.partition_count)
         if ends := self.unsearched_ends(indexes, 0):
             await self._catch_up(ends, 0, self._clock.monotonic() + _CATCH_UP_TURN_S)
@@ -166,6 +176,7 @@ class PrioritySearch:
         if not self._state.has_priorities:
             return
         end = min(self._chunks.end(index), offsets[-1] + 1)
+        # Only searched messages can be read out of turn, so the search has to get past the last offset first.
         while self._lookahead.position(index) < end:
             if await self._catch_up({index: end}, 0, self._clock.monotonic() + _CATCH_UP_TURN_S):
                 break
@@ -181,7 +192,7 @@ class PrioritySearch:
                     return
                 await self._chunks.read_chunk(self._queue.topic(), index, unread, self._chunks.should_give_way)
             self._queue.wake()
-            if self._damage.unread(index, unread.start).start == unread.start:
+            if self._damage.unread(index, unread.start).start == unread.start:  # the range's start is still unread
                 return
             await asyncio.sleep(0)
 

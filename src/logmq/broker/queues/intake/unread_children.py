@@ -44,8 +44,12 @@ class UnreadChildren:
         """By partition, an offset from which no message that was searched has a deduplication id."""
 
     def oldest_ms(self) -> int:
-        """The earliest time at which any unread message may have arrived. To be called every second or so."""
-        with suppress(LogMQError):  # it is unknown where a partition ends
+        """The earliest time at which any unread message may have arrived; 0 if unknown. Call it every second or so.
+
+        A mark notes where the partitions end at some time. Once the queue has read that far, all unread messages are
+        younger than the mark, and the next mark is set.
+        """
+        with suppress(LogMQError):  # if the end of a partition is unknown, the last answer still holds
             if self._has_read(self._mark):
                 read = self._mark
                 self._mark = _Mark(self._queue.context.clock.now_ms(), self._ends())
@@ -54,7 +58,11 @@ class UnreadChildren:
         return self._read_ms
 
     async def parents(self) -> AsyncIterator[list[str]]:
-        """Yield the parents of each unread message, even in open transactions. Raises: Damaged, Unavailable."""
+        """Yield the parents of each unread message, even in open transactions. Raises: Damaged, Unavailable.
+
+        This also updates `may_have_duplicates`. The next call skips the chunks before a partition's first job with
+        parents.
+        """
         await self._logs.refresh_bounds(self._queue.topic().partitions())
         self.may_have_duplicates = any(self._first_unread(index) < end for index, end in self._dedup_ends.items())
         for index, end in self._ends().items():
@@ -106,8 +114,8 @@ class UnreadChildren:
 
 
 async def _parents_in(window: Window, span: Range) -> AsyncIterator[list[str]]:
-    """Yield the parents of each message in a range that has conditions."""
+    """Yield the parents of a window's messages in `span`, as one list for each message, which may be empty."""
     async for found, _ in scan(window, span, needs_keys=False):
         for message in found:
-            if isinstance(message, Message):
+            if isinstance(message, Message):  # messages in runs have no parents
                 yield message.conditions.parents()

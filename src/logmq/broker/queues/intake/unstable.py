@@ -44,7 +44,10 @@ class UnstableJobs:
         return JobState.DELAYED if self.delayed.get(offset) else None
 
     def add(self, item: Found, now_ms: int) -> None:
-        """Add what was found in a batch. A malformed message counts as ready until the queue reads it."""
+        """Add a run or a message as ready or delayed. A malformed message counts as ready until the queue reads it.
+
+        The 0 in each entry is the job's attempts.
+        """
         if isinstance(item, Run | KeyedRun):
             run = Columns()
             run.append_run(item.offsets, _arrival_ms(item.time_ms, now_ms))
@@ -62,10 +65,10 @@ class UnstableJobs:
         self.delayed.remove(not_ready)
 
     def decide(self, producer_id: int, *, commit: bool) -> None:
-        """End the transaction of a producer."""
+        """End a producer's open transaction. Its messages become jobs if it commits, and are dropped otherwise."""
         messages = self.undecided.pop(producer_id, None)
         if messages is not None and commit:
-            self.ready.add(messages.ready.pop_range(0))
+            self.ready.add(messages.ready.pop_range(0))  # from offset 0 on, so all of them
             self.delayed.add(messages.delayed.pop_range(0))
 
 
@@ -78,6 +81,10 @@ class UnstableIntake:
     """The unstable jobs of one queue. Not thread-safe."""
 
     def __init__(self, queue: Queue, backlog: Backlog) -> None:
+        """If the log has lost messages that were cancelled while unread, forget the partition's unread cancellations.
+
+        Otherwise they would cancel the new jobs that get the same offsets. A seek to the present cursor does that.
+        """
         self._queue = queue
         self._backlog = backlog
         self._partitions: dict[int, UnstableJobs] = {}
@@ -89,7 +96,7 @@ class UnstableIntake:
 
     def _has_lost_cancelled(self, index: int) -> bool:
         """Whether the log has lost messages whose jobs were cancelled, so that new jobs will get their offsets."""
-        with suppress(LogMQError):
+        with suppress(LogMQError):  # without the partition's bounds, no loss is known
             if bounds := self._backlog.bounds(index):
                 return bool(self._queue.state.partitions[index].cancelled.count_in(bounds.high_watermark, NEVER))
         return False
@@ -101,10 +108,10 @@ class UnstableIntake:
     def tidy(self) -> None:
         """Forget the partitions in which no transaction is open any more."""
         for index in list(self._partitions):
-            self.jobs(index)
+            self.jobs(index)  # drops the partition in that case
 
     def _range(self, index: int) -> Range:
-        """The offsets that the queue cannot read yet."""
+        """The offsets of a partition that an open transaction keeps the queue from reading. The range may be empty."""
         if (bounds := self._backlog.bounds(index)) is None:
             return Range(0, 0)
         cursor = self._queue.state.partitions[index].cursor
@@ -112,7 +119,10 @@ class UnstableIntake:
         return Range(start, bounds.high_watermark)
 
     def jobs(self, index: int) -> UnstableJobs | None:
-        """The jobs of a partition that have been looked at; None if no transaction is open."""
+        """The unstable jobs that have been read in a partition; None if no open transaction holds the queue back.
+
+        This first drops the jobs that have become stable, and makes the due ones ready.
+        """
         start, end = self._range(index)
         if start >= end:
             self._partitions.pop(index, None)
@@ -133,13 +143,17 @@ class UnstableIntake:
             unstable.drop(offsets)
 
     def unread_count(self, index: int) -> int:
-        """At most how many jobs have not been looked at."""
+        """At most how many unstable jobs of a partition have not been read yet."""
         if (unstable := self.jobs(index)) is None:
             return 0
         return max(0, self._range(index).end - unstable.position)
 
     async def read(self, index: int, *, through: int = -1, chunk_count: int = NEVER) -> None:
-        """Look at as many messages as a queue reads ahead, and at all up to `through`. Raises: Unavailable."""
+        """Read a partition's unstable messages, until `QUEUE_READ_AHEAD_COUNT` of them are in memory.
+
+        Messages up to the offset `through` are read even beyond that limit. At most `chunk_count` chunks are read.
+        Raises: Unavailable.
+        """
         end = self._range(index).end
         with suppress(Damaged, OffsetOutOfRange):  # the queue deals with these when it gets there
             for _ in range(chunk_count):
@@ -154,7 +168,10 @@ class UnstableIntake:
                 await asyncio.sleep(0)
 
     async def _read_chunk(self, index: int, unstable: UnstableJobs) -> bool:
-        """Read a partition's next chunk beyond the last stable offset. Returns whether there was anything to read."""
+        """Read a partition's next chunk beyond the last stable offset. Returns whether there was anything to read.
+
+        Messages of transactions are kept as undecided until their markers are read. Cancelled jobs are left out.
+        """
         queue = self._queue
         start = unstable.position
         window = await queue.context.reader.read(queue.topic(), index, start, READ_SIZE, uncommitted=True)
@@ -174,7 +191,7 @@ class UnstableIntake:
         async for found, next_offset in scan(window, Range(start, NEVER), needs_keys=False):
             for item in found:
                 pass_batches(item.next_offset - 1)
-                _, header = batches[0]
+                _, header = batches[0]  # the batch in which the item ends
                 target = unstable.undecided[header.producer_id] if header.attributes & TRANSACTIONAL else unstable
                 target.add(item, queue.context.clock.now_ms())
                 if cancelled.count:

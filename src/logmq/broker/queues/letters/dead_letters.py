@@ -8,6 +8,9 @@ The topic may be led by another broker, or be missing or full, so a move has thr
 
 After a crash, whoever loads the queue repeats step 2, and the topic recognizes the batch if it has it already. Until
 step 3 the jobs are listed as failed, are never handed out, and keep retention from deleting their messages.
+
+A job is *sent back*, or revived, if it is retried after its letter was stored. The *automatic* topic is the one that
+the broker creates for a queue whose settings ask for that.
 """
 
 import asyncio
@@ -63,9 +66,9 @@ _QUOTA_PAUSE_S = 0.5
 
 
 def original_of(letter: BatchRecord, offset: int) -> BatchRecord:
-    """The message that a dead letter was made from."""
+    """Rebuild a job's message from its dead letter. `offset` is the job's, and the added headers are removed."""
     times = [value for name, value in letter.headers if name == _TIME_HEADER and value and value.isdigit()]
-    sent_ms = int(times[-1]) if times else -1
+    sent_ms = int(times[-1]) if times else -1  # -1 stands for no timestamp
     headers = tuple([(name, value) for name, value in letter.headers if not name.startswith(HEADER_PREFIX)])
     return replace(letter, offset=offset, timestamp_ms=sent_ms, headers=headers)
 
@@ -103,7 +106,7 @@ class DeadLetters:
         self._release(self._waiting)
 
     def topic_name(self) -> str | None:
-        """The dead-letter topic that the settings name now."""
+        """The name of the dead-letter topic according to the present settings; None if the queue has no such topic."""
         group = self._state.group
         topic = self._state.topic
         entry = self._context.registry.of_group(group).get(topic)
@@ -130,7 +133,10 @@ class DeadLetters:
             self._moving.start()
 
     async def wait(self) -> None:
-        """Wait until the jobs that have failed so far are in the dead-letter topic, or an error or quota intervenes."""
+        """Wait until the jobs that have failed so far are in the dead-letter topic.
+
+        This also returns if moving them fails or has to wait for a quota, or if the queue is closed.
+        """
         if self._moving.is_running and _PROBLEM not in self._queue.problems and self._queue.closed is None:
             moved = asyncio.get_running_loop().create_future()
             self._waiting.append(moved)
@@ -149,7 +155,7 @@ class DeadLetters:
     async def _run(self) -> None:
         """Move failed jobs until none is left. After an error, report a problem and try again after a pause."""
         while self._has_work():
-            waiting = self._waiting
+            waiting = self._waiting  # later callers wait for the next round, which includes their jobs
             self._waiting = []
             try:
                 async with self.lock:
@@ -182,7 +188,7 @@ class DeadLetters:
         """
         if self._state.move is not None:
             await self._resume(self._state.move)
-        self._queue.advance()
+        self._queue.advance()  # adopt changed settings, and expire locks, which may fail more jobs
 
         await self.choose_name()
         if (name := self.topic_name()) is None:
@@ -217,7 +223,7 @@ class DeadLetters:
     def _fitting(
         self, index: int, letters: dict[int, BatchRecord], target: TopicMetadata
     ) -> tuple[dict[int, BatchRecord], LogMQError | None]:
-        """The letters that can be moved to `target` now, and why the first of the others cannot."""
+        """Return the letters that can be moved to `target` now, and the error for the first one that cannot, if any."""
         fitting = {}
         first_refusal: LogMQError | None = None
         for offset, letter in letters.items():
@@ -229,7 +235,7 @@ class DeadLetters:
         return fitting, first_refusal
 
     def _failed(self) -> dict[tuple[int, str], list[int]]:
-        """The offsets of the failed jobs, by their partition and the user who pays for their letters."""
+        """The offsets of the failed jobs, by their partition and the user whose quota pays for their letters, or ""."""
         failed: dict[tuple[int, str], list[int]] = {}
         payers = self._queue.outcomes.payers
         for index, jobs in self._state.partitions.items():
@@ -245,7 +251,7 @@ class DeadLetters:
 
     def _is_over_quota(self, user: str) -> bool:
         """Whether a user's dead letters have to wait for that user's produce quota."""
-        return self._charge(user, 0)
+        return self._charge(user, 0)  # charging nothing only checks the quota
 
     def _unread(self, index: int, offset: int, letter: BatchRecord) -> Damaged | None:
         """The error for a letter that lacks the copy of its message because the message is damaged; otherwise None.
@@ -280,13 +286,16 @@ class DeadLetters:
                 await topics.create(name, format=Format.BATCH, partition_count=1, overrides=settings)
             target = await topics.find(name)
 
-        target = await topics.conversions.prepare_for_keys(name)
+        target = await topics.conversions.prepare_for_keys(name)  # an unused topic may still become a batch topic
         if target.format is Format.PLAIN:
             raise ValuesOnly(name, "headers", "headers")
         return target
 
     def _check_rights(self, target: str) -> None:
-        """Check that the user who named the dead-letter topic may copy messages there. Raises: InvalidSetting."""
+        """Check that the user who named the dead-letter topic may copy messages there. Raises: InvalidSetting.
+
+        There is nothing to check if the settings have no such user.
+        """
         users = self._context.users()
         source = self._state.topic
         if (named_by := self._queue.settings.dead_letter_topic_named_by) is not None:
@@ -296,7 +305,7 @@ class DeadLetters:
                 raise InvalidSetting(DEAD_LETTER_TOPIC, reason)
 
     async def _letters(self, index: int, offsets: list[int]) -> dict[int, BatchRecord]:
-        """The dead letters for the first of these failed jobs, as many as make a batch."""
+        """Build the dead letters of as many of these failed jobs as one read covers, and return them by job offset."""
         records = await self.messages(index, offsets)
         failed = self._state.partitions[index].failed
         return {offset: self._letter(index, offset, record, failed[offset]) for offset, record in records.items()}
@@ -314,6 +323,7 @@ class DeadLetters:
         added = job_headers(self._state, JobId(index, offset))
         added += tuple([header(name, fact) for name, fact in facts.items()])
 
+        # The letter's own offset and time are 0 here, since `_append_of` sets them.
         if record is None:
             return BatchRecord(0, 0, None, None, added)
         return BatchRecord(0, 0, record.key, record.value, original_of(record, offset).headers + added)
@@ -326,7 +336,11 @@ class DeadLetters:
         await self._append(move, list(letters.values()))
 
     async def _resume(self, move: Move) -> None:
-        """Finish a move that was interrupted, or give it up if it can no longer have an effect."""
+        """Finish a move that a crash or an error has interrupted, by appending its batch again.
+
+        The move is given up if its topic is gone or has been replaced, or refuses the producer. Its jobs then stay
+        failed, and get a new move.
+        """
         letters: dict[int, BatchRecord] = {}
         topic = await self.lookup.topic_of(move.destination)
         if topic is not None and topic.format is Format.BATCH and may_have_had_id(topic, move.destination.topic_id):
@@ -335,7 +349,7 @@ class DeadLetters:
                 letters |= await self._letters(move.partition, move.offsets[len(letters) :])
             with suppress(ProducerError):  # only a state that was lost and is out of date can have an old epoch
                 await self._append(move, list(letters.values()))
-        if self._state.move is not None:
+        if self._state.move is not None:  # a successful append would have ended it
             self._queue.apply(Moving(self._state.number, None))
 
     async def _append(self, move: Move, letters: list[BatchRecord]) -> None:
@@ -357,11 +371,15 @@ class DeadLetters:
     # -- reading -------------------------------------------------------------------------------------------------------
 
     async def stand_in(self, index: int, offset: int) -> BatchRecord | None:
-        """The message of a job that was sent back, from its dead letter; None for any other. Raises: Unavailable."""
+        """Rebuild a job's message from its dead letter, for when the topic no longer has it. Raises: Unavailable.
+
+        Returns None if the job has no letter with a copy of its message, or if the message is older than the queue may
+        keep messages.
+        """
         letter = await self.lookup.letter_of(JobId(index, offset))
         if letter is None or _TIME_HEADER not in dict(letter.headers):
             return None
-        # Each failure makes a new letter, so without this a limited queue could keep the message for ever.
+        # Each failure makes a new letter, so without the check of its age, retries could keep a message for ever.
         message = original_of(letter, offset)
         age_ms = age_max_ms(self._context, self._state.group, self._queue.topic())
         if age_ms is None or message.timestamp_ms >= self._queue.context.clock.now_ms() - age_ms:
@@ -376,16 +394,13 @@ class DeadLetters:
         return await self._messages(Selection(READ_SIZE), index, offsets)
 
     async def each_message(self, index: int, offsets: list[int]) -> AsyncIterator[tuple[int, BatchRecord | None]]:
-        """The messages of all these jobs, with their offsets. Each turn of the loop makes one read."""
+        """Yield the offset and the message of each of these jobs, as `each_read` reads them."""
         async for messages in self.each_read(index, offsets):
             for pair in messages.items():
                 yield pair
 
     async def each_read(self, index: int, offsets: list[int]) -> AsyncIterator[dict[int, BatchRecord | None]]:
-        """Yield the messages of these jobs by offset, one read's worth at a time.
-
-        Each turn of the loop makes one read.
-        """
+        """Yield the messages of these jobs by offset, one read at a time. Other clients get a turn in between."""
         while offsets and (messages := await self.messages(index, offsets)):
             yield messages
             offsets = offsets[len(messages) :]
@@ -398,15 +413,18 @@ class DeadLetters:
         Returns the keys by offset, with None for a message that cannot be read.
         """
         keys: Keys = {}
-        selection = Selection(READ_SIZE, keys=keys)
-        records = await self._messages(selection, index, offsets)
+        selection = Selection(READ_SIZE, keys=keys)  # the read fills `keys`
+        records = await self._messages(selection, index, offsets)  # only those whose keys were not picked out
         if not records:
             return keys
         keys |= {offset: None if record is None else record.key for offset, record in records.items()}
         return dict(sorted(keys.items()))
 
     async def _messages(self, selection: Selection, index: int, offsets: list[int]) -> dict[int, BatchRecord | None]:
-        """Read the messages at these offsets. For one that the topic no longer has, use its dead letter, or None."""
+        """Read the messages at these offsets into `selection`, note any damage, and return the messages by offset.
+
+        If the topic no longer has a message, the job's dead letter stands in for it, or else None.
+        """
         await self._queue.context.reader.select_into(selection, self._queue.topic(), index, offsets)
         for damaged in selection.damaged:
             self._damage.note(index, damaged)
@@ -420,7 +438,7 @@ class DeadLetters:
         The letters of jobs that were sent back count, and with `with_failed` also those of jobs that are still failed.
         """
         needed: dict[str, dict[int, int]] = {}
-        if not self._queue.may_hold:
+        if not self._queue.may_hold:  # the queue may not keep letters beyond their retention
             return needed
 
         for jobs in self._state.partitions.values():
@@ -439,18 +457,21 @@ class DeadLetters:
         await self.choose_name()
         if self._queue.settings.dead_letter_topic == AUTOMATIC and (name := self.topic_name()) is not None:
             topic = self._logs.topics.get(name)
-            if topic.is_found and not topic.overrides:
+            if topic.is_found and not topic.overrides:  # it was rediscovered from its files, without its settings
                 settings = settings_for(self._context, self._state.group, self._queue.topic())
                 await self._logs.topics.alter(name, overrides=settings)
 
     async def forget_deleted(self) -> None:
-        """Forget the failed jobs whose dead letters have been deleted. Raises: Unavailable."""
+        """Finish the buried jobs whose dead letters have been deleted. Jobs with lost letters stay.
+
+        Raises: Unavailable.
+        """
         partitions = self._state.partitions
         in_use = {one for jobs in partitions.values() for one, letters in jobs.buried.items() if letters.count}
         for destination in sorted([one for one in in_use if not one.is_lost]):
             start = await self._start_of(destination)
             if start > self._starts.get(destination, 0):
-                await self.lookup.find_copies(destination)
+                await self.lookup.find_copies(destination)  # some of the deleted letters may have copies
                 for index in list(partitions):
                     await self._forget_before(index, destination, start)
                 self._starts[destination] = start
@@ -490,7 +511,7 @@ def _append_of(move: Move, letters: list[BatchRecord], now_ms: int) -> Append:
         record_count=count,
         base_timestamp_ms=now_ms,
         max_timestamp_ms=now_ms,
-        producer=(move.producer_id, move.epoch, 0),
+        producer=(move.producer_id, move.epoch, 0),  # the first sequence number is 0
     )
     return Append(
         TopicPartition(move.destination.topic, move.destination.partition),

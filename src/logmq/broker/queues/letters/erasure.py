@@ -10,6 +10,8 @@ end of the log, a batch at a time:
 A crash in between leaves a job with two letters, of which later rounds keep the newer. Whether a letter can go follows
 from its headers and the queue's state. After a loss of that state, a forgotten job looks like a job that has ended, so
 the queue's entry keeps the time of the loss, and earlier letters stay.
+
+A *round* is one pass through the dead-letter topic. A job *gives up* its letter when it ends, or gets a newer letter.
 """
 
 import asyncio
@@ -46,14 +48,19 @@ _PAUSE_MAX_S = 86_400.0
 _READERS_PAUSE_S = 3600.0
 """How long it takes to notice that the topic has lost its last reader."""
 _DOUBTS = frozenset({"state", "topic", "replaced"})
-"""With these problems, the queue may have forgotten jobs that have not ended."""
+"""The problems that mean that the queue may have forgotten unfinished jobs: its stored state was lost or outdated, its
+topic's files or metadata were missing, or a partition's messages were replaced."""
 
 
 class LetterErasure:
     """Erases the letters of one queue's ended jobs. Not thread-safe."""
 
     def __init__(self, queue: Queue, lock: asyncio.Lock) -> None:
-        """`lock` is held by whoever changes failed jobs."""
+        """`lock` is held by whoever changes failed jobs.
+
+        If a queue of tasks was loaded with a problem in `_DOUBTS`, a round starts at once, to store the time of that
+        loss.
+        """
         self._queue = queue
         self._state = queue.state
         self._context = queue.context
@@ -61,8 +68,9 @@ class LetterErasure:
         self._lock = lock
         self._erasing = queue.background_work("erasing dead letters", self._run)
         self._buried_count = 0
+        """How many letters have been stored since the queue was loaded."""
         self._settled_count: int | None = None
-        """The `_released_count` that the last complete round began with."""
+        """The `_released_count` at the start of the last complete round; None until there has been one."""
         self._began_s = 0.0
         self._pause_s = 0.0
         """When the last round began, and how much later the next round may begin."""
@@ -70,7 +78,7 @@ class LetterErasure:
 
         has_doubts = not _DOUBTS.isdisjoint(queue.problems) and is_task_queue(self._state.group, self._state.topic)
         self._loss_ms = self._context.clock.now_ms() if has_doubts else 0
-        """When the queue was loaded, if it may have forgotten jobs then."""
+        """When the queue was loaded, if it may have forgotten jobs then; otherwise 0."""
         if has_doubts:
             self._erasing.start()
 
@@ -82,7 +90,7 @@ class LetterErasure:
 
     @property
     def is_settled(self) -> bool:
-        """Whether there is nothing to erase until another job gives up its letter."""
+        """Whether no round is needed: letters may not be erased, or none was given up since the last full round."""
         return self._destination() is None or self._released_count() == self._settled_count
 
     def _count_buried(self, change: Buried) -> None:
@@ -91,12 +99,19 @@ class LetterErasure:
             self._buried_count += packed_count(change.jobs)
 
     def _released_count(self) -> int:
-        """A number that grows whenever a job gives up a letter. Counting like this costs ordinary jobs nothing."""
+        """A number that grows whenever a job gives up a letter: the letters stored, minus the letters in use.
+
+        Only its changes matter, and it may be negative. Counting like this costs ordinary jobs nothing.
+        """
         lists = all_letter_lists(self._state)
         return self._buried_count - sum([letters.count for _, letters in lists])
 
     def _destination(self) -> Destination | None:
-        """The queue's automatic topic, if its letters are for the queue alone, as far as this broker can tell."""
+        """Partition 0 of the queue's automatic dead-letter topic, or None if its letters may not be erased.
+
+        They may be only for a queue of tasks, if the topic has neither retention nor compaction, no queue reads it, and
+        no other group owns it.
+        """
         group = self._state.group
         source = self._state.topic
         if not is_task_queue(group, source):
@@ -113,11 +128,14 @@ class LetterErasure:
         return None if is_shared else Destination(name, topic.id, 0)
 
     async def _run(self) -> None:
-        """Make one round through the partitions of the dead-letter topic. After an error, a later round goes on."""
+        """Make one round through the partitions of the dead-letter topic. After an error, a later round goes on.
+
+        If the queue may have forgotten jobs when it was loaded, that time is stored first.
+        """
         self._began_s = self._context.clock.monotonic()
         self._pause_s = _PAUSE_S
         released_count = self._released_count()
-        with suppress(LogMQError):
+        with suppress(LogMQError):  # `_settled_count` stays as it is, so `tidy` starts another round
             if self._loss_ms > self._stored_loss_ms():
                 await self._context.registry.update(self._state.group, self._state.topic, forgot_ms=self._loss_ms)
             if (first := self._destination()) is None:
@@ -141,9 +159,10 @@ class LetterErasure:
             return False
         offset = self._logs.records.bounds(partition).log_start_offset
         end = await self._end_of_erasable(destination, offset)
-        if offset >= end:
+        if offset >= end:  # no letter can go
             return True
 
+        # Nothing is erased from a topic that others may use.
         is_named = is_named_by_a_group(self._context.group_settings, destination.topic)
         if is_named or await self._context.has_readers(destination.topic):
             self._pause_s += _READERS_PAUSE_S
@@ -155,7 +174,7 @@ class LetterErasure:
                     return False
                 page = await self._read(partition, offset, end)
                 await self._copy([one for one in page.records if self._must_stay(one, destination)], destination)
-                if not self._may_trim(destination):
+                if not self._may_trim(destination):  # that may have changed during the read and the copy
                     return False
                 await self._queue.log.flush()
                 offset = await self._logs.records.trim(partition, page.next_offset)
@@ -167,6 +186,7 @@ class LetterErasure:
         log_end = self._logs.records.bounds(partition).high_watermark
         lists = all_letter_lists(self._state)
         needed_count = sum([letters.count for place, letters in lists if place == destination])
+        # At most so many letters can go, so the search stops once it has found that many.
         candidate_count = log_end - start - needed_count
 
         end = offset = start
@@ -181,7 +201,10 @@ class LetterErasure:
         return end
 
     async def _read(self, partition: TopicPartition, offset: int, end: int) -> RecordPage:
-        """Read some messages in `[offset, end)`, and lengthen the pause after this round for them."""
+        """Read the first messages in `[offset, end)`, and lengthen the pause after this round by their size.
+
+        Raises: Unavailable, if the read makes no progress.
+        """
         page = await find_records(self._logs, partition, offset, min(DEAD_LETTERS_AT_ONCE, end - offset), READ_SIZE)
         if page.next_offset <= offset:
             raise Unavailable(f"{partition} ends before offset {end}")
@@ -193,6 +216,7 @@ class LetterErasure:
 
         That holds for the jobs from before the queue was created again, lost its state, or had its offsets moved.
         """
+        # A queue's version is the time at which it was created, or its offsets were last moved.
         is_earlier = letter.timestamp_ms < max(self._state.version, self._stored_loss_ms())
         return None if is_earlier else job_of(letter, self._state)
 
@@ -204,15 +228,23 @@ class LetterErasure:
         return jobs is not None and jobs.has_read(id.offset) and jobs.state_of(id.offset) is None
 
     def _must_stay(self, letter: BatchRecord, destination: Destination) -> bool:
-        """Whether a message needs a copy. A letter needs none if its job has a later letter in the same log."""
+        """Whether a message has to be copied before the log is trimmed.
+
+        All do, except for the letters of jobs that have ended, or that have a later letter in the same log.
+        """
         id = self._known_job(letter)
         place = None if id is None else place_of(id, self._state)
         has_successor = place is not None and place.destination == destination and place.offset > letter.offset
         return not (has_successor or self._can_go(letter))
 
     def _may_trim(self, destination: Destination) -> bool:
-        """Whether the queue knows the place of each letter that it needs, and no job's record still needs a letter."""
+        """Whether letters may be erased from a partition now.
+
+        They may not while letters are being moved or are lost, while a record that has yet to be stored needs a letter,
+        or if the queue may have forgotten jobs.
+        """
         state = self._state
+        # `_destination` names partition 0.
         if self._destination() != destination._replace(partition=0) or state.move is not None:
             return False
         if any(place.is_lost for place, _ in all_letter_lists(state)):

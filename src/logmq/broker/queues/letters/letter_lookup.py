@@ -4,6 +4,9 @@ A queue knows the offset of each letter, but the dead-letter topic may have lost
 to another letter. So a letter counts only if its headers name the job. One that is not where it should be, although
 nobody has deleted it, is moved to the `lost` counterpart of its destination. Its job is kept and reported, and the
 letter is looked for again whenever the queue is loaded.
+
+A job is *sent back* if it is retried after its letter was stored. `index` is the partition of a job, not that of its
+letter.
 """
 
 import asyncio
@@ -40,7 +43,7 @@ class LetterPlace(NamedTuple):
 
 
 def header(name: str, fact: object) -> tuple[str, bytes]:
-    """One of the headers that a dead letter gets."""
+    """Make one of the headers that a dead letter gets: `name` with the prefix, and `fact` as text."""
     return HEADER_PREFIX + name, str(fact).encode(errors="replace")
 
 
@@ -56,7 +59,7 @@ def job_of(letter: BatchRecord, state: QueueState) -> JobId | None:
     try:
         partition = int(facts.get(HEADER_PREFIX + "partition") or b"")
         offset = int(facts.get(HEADER_PREFIX + "offset") or b"")
-    except ValueError:
+    except ValueError:  # a header is missing, or is no number
         return None
     id = JobId(partition, offset)
     return id if set(letter.headers).issuperset(job_headers(state, id)) else None
@@ -112,7 +115,10 @@ class LetterLookup:
         return any(destination.is_lost and letters.get(id.offset) for destination, letters in lists)
 
     async def check(self) -> None:
-        """Look for all letters that may have been lost or put back while the broker was stopped."""
+        """After a load, find out which letters have been lost or put back while the broker was stopped.
+
+        Doubtful letters are first marked as lost. Then all lost letters are read, which unmarks those that are there.
+        """
         for destination in sorted({one for one, _ in all_letter_lists(self._state)}):
             await self.find_copies(destination)
         for index, jobs in list(self._state.partitions.items()):
@@ -142,7 +148,10 @@ class LetterLookup:
                 await asyncio.sleep(0)
 
     async def _doubtful(self, destination: Destination, letters: JobList) -> list[int]:
-        """The jobs whose letters are not in a part of the topic that recovery has found intact."""
+        """The offsets of the jobs whose letters are beyond the end of their partition, or in a damaged range.
+
+        If the topic is gone or has another id, that is all of them.
+        """
         topic = await self.topic_of(destination)
         partition = TopicPartition(destination.topic, destination.partition)
         is_same = topic is not None and topic.id == destination.topic_id
@@ -177,7 +186,7 @@ class LetterLookup:
             if place is not None and place.destination == destination and place.offset != letter_offset:
                 copied[offset] = place.offset  # by erasure.py, during the read
             elif letter is not None or any(letter_offset in one for one in damaged):
-                lost.append(offset)
+                lost.append(offset)  # another message has its offset, or it is damaged; otherwise it was deleted
 
         jobs = self._state.partitions[index]
         if destination.is_lost:
@@ -202,9 +211,10 @@ class LetterLookup:
         return messages, damaged
 
     async def find_copies(self, destination: Destination) -> None:
-        """Give the jobs whose letters are before the start of their log the copies that erasure.py has made.
+        """Find the copies that erasure.py has made of trimmed letters, and let their jobs refer to those copies.
 
-        The queue's state has the places of those copies, unless damage has cost it its last rows.
+        The queue's state normally has the places of the copies. They have to be searched for only if damage has cost
+        the state its last rows, so that jobs refer to letters before the start of the log.
         """
         topic = await self.topic_of(destination)
         if topic is None or topic.id != destination.topic_id or not is_task_queue(self._state.group, self._state.topic):
@@ -214,6 +224,7 @@ class LetterLookup:
         bounds = self._logs.records.bounds(partition)
         lists = all_letter_lists(self._state)
         lowest = min([letters.lowest_value() for place, letters in lists if place == destination], default=NEVER)
+        # erasure.py makes no copies in a topic with retention or compaction.
         if may_delete(topic) or lowest >= bounds.log_start_offset:
             return
 

@@ -31,7 +31,11 @@ _log = logger(__name__)
 
 
 def settings_for(context: QueueContext, group: str, source: TopicMetadata) -> dict[str, str]:
-    """The settings of a queue's automatic topic. If the queue's hold is limited, so is the life of its letters."""
+    """The settings for a queue's automatic dead-letter topic.
+
+    Letters are kept for ever, unless the queue may keep its messages from retention only up to some age. Then they are
+    kept for that long.
+    """
     age_ms = age_max_ms(context, group, source)
     return {
         "max.message.bytes": str(min(GIB, source.settings.message_size_max_bytes + DEAD_LETTER_HEADROOM_SIZE)),
@@ -42,7 +46,10 @@ def settings_for(context: QueueContext, group: str, source: TopicMetadata) -> di
 
 
 async def is_name_taken(context: QueueContext, group: str, topic: str) -> bool:
-    """Whether the usual name of a queue's dead-letter topic belongs to another queue. Raises: Unavailable."""
+    """Whether the usual name of a queue's dead-letter topic belongs to another queue. Raises: Unavailable.
+
+    The topic's first letter decides. Without one, the name is taken if another queue exists that would use it.
+    """
     if not (namesakes := set(_namesakes(group, topic))):
         return False
     with suppress(UnknownTopic):
@@ -54,7 +61,10 @@ async def is_name_taken(context: QueueContext, group: str, topic: str) -> bool:
 
 
 def _namesakes(group: str, topic: str) -> Iterator[tuple[str, str]]:
-    """The groups and topics of the other queues that would have the same usual name."""
+    """Yield the group and the topic of each other queue whose dead-letter topic would have the same usual name.
+
+    That name joins the topic and the group with a dot, so a split at any other dot gives such a pair.
+    """
     joined = f"{topic}.{group}"
     for dot in re.finditer(r"\.", joined):
         if dot.start() != len(topic):
@@ -62,7 +72,7 @@ def _namesakes(group: str, topic: str) -> Iterator[tuple[str, str]]:
 
 
 async def _owner_of(logs: TopicLogs, letters: TopicMetadata) -> tuple[str, str] | None:
-    """The group and the topic that the first letter names; None if there is none that can be read."""
+    """The group and the topic that the first message in `letters` names; None if there is no readable letter."""
     partition = letters.partitions()[0]
     await logs.refresh_bounds([partition])
     with suppress(Damaged, UnreadableBatch):
@@ -80,9 +90,10 @@ async def _owner_of(logs: TopicLogs, letters: TopicMetadata) -> tuple[str, str] 
 
 
 async def automatic_topics_of(context: QueueContext, topic: str) -> list[str]:
-    """The automatic topics that have letters of this topic and nothing else, also of queues that were deleted.
+    """The names of the automatic dead-letter topics that have letters of this topic and nothing else.
 
-    Raises: Unavailable.
+    That includes those of deleted queues. A topic that a group's settings name, or that has other messages, is left out
+    with a warning. Raises: Unavailable.
     """
     usual_stem = f"dlq.{topic}."[:STEM_SIZE_MAX]
     unique_stem = f"dlq.{topic.replace('.', '_')}-"[:STEM_SIZE_MAX]
@@ -90,7 +101,7 @@ async def automatic_topics_of(context: QueueContext, topic: str) -> list[str]:
 
     found = []
     for name in candidates:
-        with suppress(UnknownTopic):
+        with suppress(UnknownTopic):  # it was deleted meanwhile
             letters = context.logs.topics.get(name)
             if not await _is_automatic_topic_of(context.logs, letters, topic):
                 continue
@@ -105,7 +116,7 @@ async def automatic_topics_of(context: QueueContext, topic: str) -> list[str]:
 
 
 async def _is_automatic_topic_of(logs: TopicLogs, letters: TopicMetadata, topic: str) -> bool:
-    """Whether `letters` has the name of the automatic topic of its owner, and that owner is a queue on `topic`."""
+    """Whether `letters` is the automatic dead-letter topic of some queue on `topic`, by its name and first letter."""
     if (owner := await _owner_of(logs, letters)) is not None:
         group, source = owner
         if source != topic:

@@ -10,9 +10,10 @@ from logmq.broker.queues.letters.letter_lookup import all_letter_lists
 
 
 async def store_ownership(queue: Queue, letter_topic: str | None) -> None:
-    """Bring a queue's entry up to date. `letter_topic` is where its next letters go.
+    """Store in a queue's entry in the registry which dead-letter topics it uses, if that has changed.
 
-    Durability: when it returns. Raises: DiskFull, Unavailable.
+    `letter_topic` is where its next letters go, if anywhere. Durability: when it returns. Raises: DiskFull,
+    Unavailable.
     """
     state = queue.state
     registry = queue.context.registry
@@ -24,7 +25,7 @@ async def store_ownership(queue: Queue, letter_topic: str | None) -> None:
         return
 
     await queue.log.flush()  # a crash must not bring back a job whose letter is in a topic that is given up here
-    names |= _topics_in_use(queue, letter_topic)
+    names |= _topics_in_use(queue, letter_topic)  # more may have come into use during the flush
     await registry.update(state.group, state.topic, letters=_as_stored(queue, entry, names))
 
 
@@ -40,6 +41,9 @@ def _topics_in_use(queue: Queue, letter_topic: str | None) -> set[str]:
 
 
 def _as_stored(queue: Queue, entry: Registration, names: set[str]) -> dict[str, dict[int, int]]:
-    """The value of `Registration.letters` for a queue that uses these dead-letter topics."""
+    """The value of `Registration.letters` for a queue that uses these dead-letter topics.
+
+    Only the keys matter, and the automatic topics are left out.
+    """
     automatic = automatic_topics(queue.state.group, queue.state.topic, entry)
     return {name: {} for name in sorted(names - automatic)}

@@ -14,6 +14,8 @@ A queue with key order stops waiting at each commit. So the partitions of a topi
 last queue has stopped, and a queue can ask which of them have had commits.
 
 Under load, several commits are handed over together (coalescing.py).
+
+A *hand-over* tells the waiting queues of a topic which of its partitions have had commits.
 """
 
 import asyncio
@@ -66,7 +68,7 @@ class _SharedReads:
         self._found: dict[tuple[int, int], Arrival | None] = {}
 
     def read(self, topic: TopicMetadata, index: int, offset: int) -> Arrival | None:
-        """All messages from an offset on; None unless they are ordinary and in memory. Raises: UnknownTopic."""
+        """Return what `TopicEnds.read` does, and reuse the result if another queue has asked for the same offset."""
         if (index, offset) not in self._found:
             self._found[index, offset] = self._read(topic, index, offset)
         return self._found[index, offset]
@@ -107,7 +109,11 @@ class TopicEnds:
         """Grows with each commit to a watched partition, and with each start of a watch."""
 
     async def watch(self, topic: TopicMetadata, receive: Receive) -> None:
-        """Call `receive` after commits to a topic, until it returns False. Raises: what `receive` raises."""
+        """Call `receive` after commits to a topic, until it returns False. Raises: what `receive` raises.
+
+        When the last queue stops waiting, the watch ends. A topic with several partitions stays watched for
+        `_LINGER_S`, so that `changed_since` can still tell which of them have had commits.
+        """
         if (end := self._ends.get(topic.name)) is None:
             end = self._ends[topic.name] = _TopicEnd()
         if end.log_ids != topic.log_ids:
@@ -136,6 +142,7 @@ class TopicEnds:
 
         self.commit_number += 1
         end.log_ids = topic.log_ids
+        # Commits before the watch are unknown, so every partition counts as having had one just now.
         end.last_commits = dict.fromkeys(range(len(end.watched)), self.commit_number)
 
     def _end_watch(self, topic: str) -> None:
@@ -150,9 +157,9 @@ class TopicEnds:
         """The partitions of a topic that may have had commits since `self.commit_number` had this value."""
         end = self._ends.get(topic.name)
         if end is None or end.log_ids != topic.log_ids:
-            return range(topic.partition_count)
+            return range(topic.partition_count)  # the topic is not watched, so any partition may have
         numbers = end.last_commits
-        return takewhile(lambda index: numbers[index] > commit_number, reversed(numbers))
+        return takewhile(lambda index: numbers[index] > commit_number, reversed(numbers))  # newest first
 
     def has_pending_commit(self, topic: str) -> bool:
         """Whether a commit to a topic has yet to be handed over."""
@@ -162,7 +169,7 @@ class TopicEnds:
         """Note a commit to a partition, and tell the waiting queues now, or together with other commits later."""
         end = self._ends[partition.topic]
         self.commit_number += 1
-        end.last_commits.pop(partition.index, None)
+        end.last_commits.pop(partition.index, None)  # so that the partition moves to the end
         end.last_commits[partition.index] = self.commit_number
         if not end.waiting:
             return
@@ -182,9 +189,10 @@ class TopicEnds:
         end.changed = {}
         commit_count = max(changed.values(), default=0)
         read = _SharedReads(self.read).read if len(end.waiting) > 1 else self.read
-        if commit_count:
+        if commit_count:  # 0 if a pause has passed without commits
             for fallen_behind, receive in end.waiting.items():
                 try:
+                    # A queue that cannot take the messages from memory stops waiting, and reads them from the log.
                     if not fallen_behind.done() and not receive(changed, read):
                         fallen_behind.set_result(None)
                 except Exception as error:
@@ -204,7 +212,7 @@ class TopicEnds:
         partition = TopicPartition(topic.name, index)
         bounds = self._store.bounds(partition)
         now_ms = self._clock.now_ms()
-        if offset == bounds.high_watermark:
+        if offset == bounds.high_watermark:  # no new messages
             return Arrival(offset, bounds.log_start_offset, now_ms)
         has_open_transaction = bounds.last_stable_offset != bounds.high_watermark
         if has_open_transaction or not bounds.log_start_offset <= offset < bounds.high_watermark:
@@ -222,7 +230,7 @@ class TopicEnds:
         if messages is None:
             return None
         anchor = window.anchor(len(window.offsets) - 1)
-        if anchor is None:
+        if anchor is None:  # compaction or a conversion may have written the last batch
             return None
 
         self._reader.keep_new((topic.id, index), window, messages)

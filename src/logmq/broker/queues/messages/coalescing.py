@@ -26,14 +26,18 @@ class Coalescing:
         self._is_pausing = False
 
     def pause_after(self, now_s: float, commit_count: int, queue_count: int) -> float:
-        """Note that some commits were handed over. Returns the seconds for which the next ones are to be gathered."""
+        """Note a hand-over, and return for how many seconds to gather commits before the next one; 0 for no pause.
+
+        `commit_count` is the most commits that one partition had in it, and `queue_count` is how many queues wait. A
+        single queue never pauses.
+        """
         interval_s = min(queue_count * _INTERVAL_PER_QUEUE_S, _INTERVAL_MAX_S) if queue_count > 1 else 0
-        if not self._is_pausing:
+        if not self._is_pausing:  # pauses begin after a streak of hand-overs in quick succession
             self._streak = self._streak + 1 if now_s - self._last_s < interval_s else 0
             self._is_pausing = self._streak >= self._needed_streak
-        elif commit_count > 1:
+        elif commit_count > 1:  # the pause has paid off
             self._needed_streak = _STREAK_MIN
-        else:
+        else:  # the pause was in vain
             self._is_pausing = False
             self._streak = 0
             self._needed_streak = min(2 * self._needed_streak, _STREAK_MAX)

@@ -2,6 +2,9 @@
 
 Workers mostly take neighboring messages one after another, so the chunks that were read last are kept, each with the
 positions of its records (window.py).
+
+A *window* is such a chunk. The *compaction version* of a partition changes when compaction rewrites it, which makes the
+windows from before useless.
 """
 
 import asyncio
@@ -68,7 +71,10 @@ class JobReader:
         return self.window_of(topic, index, chunk, version)
 
     def window_of(self, topic: TopicMetadata, index: int, chunk: Chunk, version: int | None) -> Window:
-        """The window on a chunk. `version` is the compaction version that the partition had before the read."""
+        """Return a window on a chunk, which is the previous window again if that has the same chunk.
+
+        `version` is the compaction version that the partition had before the read.
+        """
         origin = ((topic.id, index), version)
         if self._latest is None or self._latest_origin != origin or self._latest.chunk != chunk:
             self._latest = Window(topic, chunk, self._positions, version)
@@ -78,7 +84,10 @@ class JobReader:
     async def select(
         self, topic: TopicMetadata, index: int, offsets: list[int], size_max: int, *, needs_one: bool = True
     ) -> Selection:
-        """The messages at ascending offsets, up to `size_max` bytes. Raises: UnknownTopic, Unavailable."""
+        """Read the messages at ascending offsets, up to `size_max` bytes. Raises: UnknownTopic, Unavailable.
+
+        With `needs_one`, the first message is included even if it is larger than that.
+        """
         return await self.select_into(Selection(size_max, needs_one), topic, index, offsets)
 
     def select_cached(self, topic: TopicMetadata, index: int, offsets: list[int], size_max: int) -> Selection | None:
@@ -90,6 +99,7 @@ class JobReader:
         bounds = self._records.bounds(TopicPartition(topic.name, index))
         if offsets[0] < bounds.log_start_offset:
             return None  # the cache may still have what was deleted
+        # The messages of the last commit have been selected already.
         if (source, bounds.compaction_version) == self._new_origin and offsets == self._new.found:
             return self._new if self._new.size <= size_max else None
 
@@ -101,20 +111,25 @@ class JobReader:
             stop = bisect_left(offsets, window.chunk.next_offset, position)
             window.select_inline(offsets[position:stop], selection)
             self.keep(source, window)
-            if len(selection.found) < stop:
+            if len(selection.found) < stop:  # a message is missing, does not fit, or needs a thread
                 return None
         return selection
 
     async def select_into(
         self, selection: Selection, topic: TopicMetadata, index: int, offsets: list[int]
     ) -> Selection:
-        """Add the messages at ascending offsets to an empty selection, and return it. Raises: as `select`."""
+        """Add the messages at ascending offsets to an empty selection until it is full, and return the selection.
+
+        They come from the cache, or else from the log. Offsets without a readable message go to `missing`. Raises: as
+        `select`.
+        """
         source = (topic.id, index)
         partition = TopicPartition(topic.name, index)
         if not self._logs.alone:
             await self._logs.refresh_bounds([partition])
         elif self._logs.has_sync_interval and offsets and offsets[-1] >= self._records.bounds(partition).high_watermark:
-            await self._logs.sync_acknowledged([partition])  # such as a result or a dead letter that was just stored
+            # With a sync interval, a result or a dead letter that was just stored cannot be read until the next sync.
+            await self._logs.sync_acknowledged([partition])
         bounds = self._records.bounds(partition)
         start = bounds.log_start_offset  # the cache may still have what was deleted
         selection.log_start_offset = start
@@ -145,14 +160,14 @@ class JobReader:
     async def _read_around(
         self, topic: TopicMetadata, index: int, offset: int, count: int, into: Selection
     ) -> tuple[Window | None, int]:
-        """Read the chunk with the message at `offset`, sized for about `count` jobs, and return its window.
+        """Read the chunk with the message at `offset`, sized for about `count` jobs.
 
-        If the message cannot be read, the window is None, and the second value is the offset at which reading can go
-        on.
+        Returns the window, or None if the message cannot be read, and the offset at which reading can go on after such
+        a failure. Damage and a new start of the log are noted in `into`.
         """
         size_max = min(READ_SIZE, _READ_SIZE_MIN + count * _SIZE_PER_JOB)
         try:
-            if self._records.is_remote:
+            if self._records.is_remote:  # try to download only the records near the offset
                 partition = TopicPartition(topic.name, index)
                 version = self._logs.compaction_version(partition)
                 chunk = await self._records.read_around(partition, offset, size_max)
@@ -174,7 +189,10 @@ class JobReader:
     # -- the cache ---------------------------------------------------------------------------------------------------
 
     def _find(self, source: _Source, offset: int, version: int) -> Window | None:
-        """The cached window that has the message at this offset, unless compaction may have removed the message."""
+        """The cached window that has the message at this offset, if any.
+
+        A window from another compaction version than `version` is evicted instead, since the message may be gone.
+        """
         windows = self._windows.get(source, ())
         number = bisect_right(windows, offset, key=_first_offset) - 1
         if number < 0 or offset >= windows[number].chunk.next_offset:
@@ -185,9 +203,12 @@ class JobReader:
         return windows[number]
 
     def keep(self, source: _Source, window: Window) -> None:
-        """Cache a window, which must have all the records in its range, or note that it was used."""
+        """Cache a window, or mark a cached one as just used and count its size again. Evicts others if necessary.
+
+        The window must have all the records in its range.
+        """
         _, counted = self._sizes.pop(window, (source, 0))
-        if not counted:
+        if not counted:  # it is not in the cache yet
             windows = self._windows.setdefault(source, [])
             windows.insert(bisect_right(windows, window.chunk.first_offset, key=_first_offset), window)
 
@@ -215,5 +236,5 @@ class JobReader:
 
 
 def damaged_range(error: Damaged, offset: int) -> Range:
-    """The range that a read from this offset could not get past."""
+    """The damaged range in an error from a read at `offset`, widened so that it includes that offset."""
     return Range(min(offset, error.first_offset), max(offset + 1, error.next_offset))

@@ -1,4 +1,9 @@
-"""Finds the jobs in a chunk of a topic, with their keys and job headers. Only batches with such headers are decoded."""
+"""Finds the jobs in a chunk of a topic, with their keys and job headers. Only batches with such headers are decoded.
+
+A *run* stands for consecutive messages that become jobs in the same way, which is much cheaper than one `Message` for
+each. Runs and messages are the *items* that a scan finds, and a *step* is as many items as a queue enters in one turn.
+A negative time means that a message has no timestamp.
+"""
 
 import asyncio
 from bisect import bisect_left
@@ -140,13 +145,13 @@ class Message(NamedTuple):
     relative_headers: Headers = ()
     """The message's headers, if they have durations that count from an arrival whose time is not stored."""
     identity: JobIdentity | None = None
-    """The identity of a job with a key and no parents, unless it is a tick. It saves the gate another read."""
+    """The identity of a job with a key and no parents, unless a schedule has sent it. It saves the gate a read."""
     is_root: bool = False
     is_id_of_tree: bool = False
     """Whether `dedup_id` is compared only within the job's tree. The id that an outbox gives to its row is not."""
 
     def arrived_at(self, arrived_ms: int) -> Message:
-        """A copy of the message whose durations count from `arrived_ms`, and not from the producer's timestamp."""
+        """A copy of the message whose delay and expiry count from `arrived_ms`, and not from its timestamp."""
         message = _message(BatchRecord(self.first_offset, arrived_ms, self.key, None, self.relative_headers))
         return message._replace(identity=self.identity, is_root=self.is_root)
 
@@ -197,12 +202,13 @@ def _step(items: Iterator[Found]) -> tuple[list[Found], bool]:
 
 
 async def zones_of(window: Window, start: int) -> list[Zone]:
-    """The zones from an offset to the end of a chunk. No record is decoded."""
+    """Describe a window's messages from the offset `start` on as zones (state/zones.py). No record is decoded."""
     end = window.chunk.next_offset
     if end <= start:
         return []
-    if not window.headers:
+    if not window.headers:  # a plain topic has no job headers
         return [Zone(start, end, has_ids=False, has_delays=False)]
+    # Without compression, the whole chunk can be searched at once. That is enough if it has only one priority.
     if not any(header.compression for _, header in window.headers):
         whole = _zone(start, end, window.chunk.data, sum([header.record_count for _, header in window.headers]))
         if whole.lowest == whole.highest:
@@ -213,7 +219,10 @@ async def zones_of(window: Window, start: int) -> list[Zone]:
 
 
 async def header_names_in(window: Window, names: Sequence[str]) -> set[str]:
-    """The headers among `names` that the messages of a chunk may have. No record is decoded."""
+    """The headers among `names` that the messages of a chunk may have.
+
+    No record is decoded, so a name that merely occurs in a value counts too.
+    """
 
     def search() -> set[str]:
         bodies = (_searchable_body(window, position, header) for position, header in window.headers)
@@ -243,11 +252,12 @@ async def members_in(window: Window, unread: Range) -> Counter[str]:
 
 
 def _roots_within(header: BatchHeader, body: bytes, offsets: Range) -> Counter[bytes]:
-    """The roots of the members among the records of a batch at these offsets. A malformed batch has no jobs."""
+    """Count the members of each tree among a batch's records in the range `offsets`. A malformed batch has none."""
     try:
         split = Split(header, body)
     except MalformedRecord:
         return Counter()
+    # Turn both ends of the range into byte positions in `body`.
     start, end = [split.positions[bisect_left(split.offsets, offset)] for offset in offsets]
     return Counter(roots_in(body[start:end]))
 
@@ -261,19 +271,19 @@ def _searchable_body(window: Window, position: int, header: BatchHeader) -> byte
 
 
 def _zones_by_batch(window: Window, start: int) -> list[Zone]:
-    """The zones of a window from `start` on, found batch by batch. Thread-safe."""
+    """The zones of a window from `start` on, found batch by batch; a single zone if there are many. Thread-safe."""
     zones: list[Zone] = []
     for position, header in window.headers:
         if header.attributes & CONTROL or header.next_offset <= start:
             continue
         zone = _zone(start, header.next_offset, _searchable_body(window, position, header), header.record_count)
         if len(zones) > _ZONES_PER_CHUNK:
-            zones[-1] = zones[-1].merged(zone)
+            zones[-1] = zones[-1].merged(zone)  # all will be merged below anyway
         else:
             append_zone(zones, zone)
         start = header.next_offset
 
-    if not zones:
+    if not zones:  # the window has only transaction markers from `start` on
         return [Zone(start, window.chunk.next_offset, has_ids=False, has_delays=False)]
     zones[-1] = zones[-1]._replace(end=window.chunk.next_offset)  # markers and aborted batches may follow
     if len(zones) > _ZONES_PER_CHUNK:
@@ -302,7 +312,11 @@ def _takes_long(window: Window, needs_keys: bool) -> bool:
 
 
 def _examine(window: Window, unread: Range, needs_keys: bool) -> Iterator[Found]:
-    """Find the jobs among the unread messages of a window. Thread-safe."""
+    """Yield the jobs among a window's messages in the range `unread`, decoding as little as possible. Thread-safe.
+
+    A batch becomes runs from its header alone, unless it has job headers or gaps, or the keys are needed. A compressed
+    batch is decompressed to look for job headers. A batch that cannot be split yields an `UnreadableBatch`.
+    """
     cursor, end = unread
     if window.is_plain:
         if offsets := [offset for offset in window.offsets if cursor <= offset < end]:
@@ -321,7 +335,7 @@ def _examine(window: Window, unread: Range, needs_keys: bool) -> Iterator[Found]
         stop = min(end, header.next_offset)
         if header.attributes & CONTROL or not header.record_count or first >= stop:
             continue
-        has_gaps = header.record_count <= header.last_offset_delta
+        has_gaps = header.record_count <= header.last_offset_delta  # it has fewer records than offsets
         if not (may_need_records or has_gaps or header.compression):
             yield from _runs(header, first, stop)
             continue
@@ -346,6 +360,7 @@ def _is_one_run(window: Window) -> bool:
     """Whether a window's batches are ordinary, have no gaps and are of about the same age, and so form one run."""
     headers = [header for _, header in window.headers]
     times_ms = [header.max_timestamp_ms for header in headers]
+    # An ordinary batch has no attributes, which mark compression and transactions, for example.
     if max(times_ms) - min(times_ms) > _SAME_AGE_MS or any(map(_attributes, headers)):
         return False
     return sum(map(_record_count, headers)) == window.chunk.next_offset - headers[0].base_offset
@@ -364,7 +379,7 @@ def _runs_with_keys(split: Split, first: int, stop: int) -> Iterator[Found]:
     """
     for start in range(first, stop, _STEP_COUNT):
         offsets = range(start, min(start + _STEP_COUNT, stop))
-        if (keys := split.keys(offsets)) is None:
+        if (keys := split.keys(offsets)) is None:  # the quick way has failed, so the rest is decoded
             yield from _messages(split, start, stop, needs_keys=True)
             return
         yield Run(offsets, split.header.max_timestamp_ms, keys)
@@ -376,9 +391,10 @@ def _ranked_runs(split: Split, first: int, stop: int) -> list[RankedRun] | None:
     This costs a tenth of decoding the messages.
     """
     header = split.header
+    # `positions` has the start of each record and the end of the last one, unless the batch is cut off.
     if header.record_count < _RUN_COUNT or len(split.positions) <= header.record_count:
         return None
-    priorities = trailing_priorities(split.body, split.positions[1:])
+    priorities = trailing_priorities(split.body, split.positions[1:])  # these positions are the ends of the records
     if priorities is None:
         return None
 
@@ -393,11 +409,11 @@ def _ranked_runs(split: Split, first: int, stop: int) -> list[RankedRun] | None:
 def _messages(split: Split, first: int, stop: int, *, needs_keys: bool) -> Iterator[Message | KeyedRun]:
     """Decode the records in `[first, stop)` of a batch. A malformed record yields a message with an `error`.
 
-    Unless the messages' own keys are needed, those that can be in a `KeyedRun` are. Equal headers of such messages are
-    read only once.
+    Consecutive messages that fit a `KeyedRun` are yielded as one, unless `needs_keys` asks for their message keys,
+    which such a run lacks.
     """
     known: KnownHeaders = {}
-    keyed: dict[Headers, Conditions] = {}
+    keyed: dict[Headers, Conditions] = {}  # the headers that are known to fit a run, so that they are read only once
     run = KeyedRun([], [], [], [])
     for number in range(bisect_left(split.offsets, first), bisect_left(split.offsets, stop)):
         try:
@@ -413,6 +429,7 @@ def _messages(split: Split, first: int, stop: int, *, needs_keys: bool) -> Itera
                 if conditions is not None and len(keyed) < KNOWN_HEADERS_MAX:
                     keyed[record.headers] = conditions
 
+        # `conditions` is None if the message has to be yielded by itself.
         is_gated = conditions is not None and conditions.involve_other_jobs
         if run.offsets and (conditions is None or is_gated != run.is_gated or len(run.offsets) >= _RUN_COUNT):
             yield run
@@ -430,11 +447,16 @@ def _messages(split: Split, first: int, stop: int, *, needs_keys: bool) -> Itera
 
 
 def _conditions_in_run(message: Message, headers: Headers) -> Conditions | None:
-    """A message's conditions if every message with its headers can be in a `KeyedRun`; otherwise None."""
+    """Return a message's conditions if all messages with the same headers fit a `KeyedRun`; otherwise None.
+
+    A run has only conditions, times and task names. So its jobs have either an exclusive key or a limit, or only a
+    tree, and no other option.
+    """
     conditions = message.conditions
-    has_only_keys = message.identity is not None and conditions.unique is None
+    has_only_keys = message.identity is not None and conditions.unique is None  # with parents, it has no identity
     is_only_member = conditions.tree is not None and not conditions.involve_other_jobs
     has_options = message.priority or (message.due_ms, message.dedup_id, conditions.expires_ms) != (None, None, None)
+    # A run takes the name of a task from the message's value, but Celery puts that name into a header.
     names_task_in_headers = call_in(headers) is not None
     fits = (has_only_keys or is_only_member) and not (has_options or names_task_in_headers or message.is_root)
     return conditions if fits else None
@@ -463,9 +485,10 @@ def _message(record: BatchRecord) -> Message:
             conditions = read_conditions(record.headers, arrived_ms)
             relative_headers = ()
     if dedup_id is not None:
-        sent_ms = read_arrival(record.headers, record.timestamp_ms) or sent_ms
+        sent_ms = read_arrival(record.headers, record.timestamp_ms) or sent_ms  # for the id's window
 
     has_only_keys = conditions.involve_other_jobs and not conditions.after
+    # A tick is a message that a schedule has sent.
     identity = identity_of(record) if has_only_keys and not is_tick(record.headers) else None
 
     is_root = False

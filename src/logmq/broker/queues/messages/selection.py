@@ -76,7 +76,7 @@ class Selection(Struct):
         return offset < self.log_start_offset or offset in self.compacted
 
     def fits(self, size: int) -> bool:
-        """Whether the selection has room for one further message of `size` bytes."""
+        """Whether the selection has room for a message of `size` bytes. With `needs_one`, the first always fits."""
         return self.size + size <= self.size_max or (self.needs_one and not self.found)
 
     def add(self, batch: bytes, offsets: Sequence[int], size: int = 0) -> None:
@@ -97,7 +97,10 @@ class Selection(Struct):
         return self.joined
 
     def records(self) -> dict[int, BatchRecord | None]:
-        """The messages by their offsets, in order, with None for those that cannot be read."""
+        """Decode the messages, and return them by their offsets in ascending order, with None for the missing ones.
+
+        Messages of which only the keys were read are left out.
+        """
         whole = self.found
         if self.keys:
             whole = [offset for offset in self.found if offset not in self.keys]
@@ -113,7 +116,11 @@ class Selection(Struct):
         return found
 
     def add_keys(self, split: Split, offsets: list[int]) -> bool:
-        """Add only the keys of some records. Returns False if the whole records are needed."""
+        """If the selection wants only keys, add those of a batch's records at these offsets.
+
+        Returns False if the caller has to add the whole records: because those are wanted, or because the keys cannot
+        be picked out without decoding.
+        """
         if self.keys is None:
             return False
         keys = split.keys(offsets)
@@ -121,12 +128,12 @@ class Selection(Struct):
             return False
         self.keys.update(zip(offsets, keys, strict=True))
         self.found += offsets
-        self.size += len(split.body) * len(offsets) // split.header.record_count
+        self.size += len(split.body) * len(offsets) // split.header.record_count  # their share of the batch
         self.is_full = self.size >= self.size_max
         return True
 
     def payloads(self) -> list[bytes] | None:
-        """The values of the messages, if they all come from frames."""
+        """The values of the messages if they all come from a plain topic; None if any comes from a record batch."""
         found: list[bytes] = []
         for piece in self.pieces:
             if not isinstance(piece, Payloads):

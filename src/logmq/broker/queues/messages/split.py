@@ -2,6 +2,11 @@
 
 The broker stores the batches of Kafka producers without looking inside, so a record may be anything. Each one is
 checked before it is handed out: whoever gets a batch from here can decode it.
+
+A record has a *number* in its batch, from 0, and a *position* in the batch's uncompressed body. It is *sound* if it can
+be decoded. Its fields are: length, attributes (one byte), timestamp delta, offset delta, key, value and headers. The
+numbers are varints: seven bits to a byte, lowest first, where a byte above 0x7F is followed by another. They are in
+zigzag encoding, so a positive number is doubled, and a negative one is odd.
 """
 
 from array import array
@@ -62,6 +67,7 @@ class Split:
         self.header = header
         self.body = body
         self.positions = _positions(body, header.record_count) if positions is None else positions
+        """Where each record starts, and where the last one ends. There are fewer if the batch is cut off."""
         self.sound_count = 0
         """So many records at the start of the batch are known to be well formed, and are not checked again."""
         self.offsets: Sequence[int] = range(header.base_offset, header.next_offset)
@@ -74,7 +80,7 @@ class Split:
         base = self.header.base_offset
         offsets = []
         try:
-            for position in self.positions[:-1]:
+            for position in self.positions[:-1]:  # the last position is the end of the last record
                 _, at = varint_at(body, position)  # the length
                 _, at = varint_at(body, at + 1)  # the timestamp's delta, after the attributes
                 delta, _ = varint_at(body, at)
@@ -82,33 +88,38 @@ class Split:
         except IndexError:
             raise MalformedRecord(_CUT_OFF) from None
 
+        # The offsets must ascend, be distinct, and lie within the batch's range.
         if offsets != sorted({offset for offset in offsets if base <= offset < self.header.next_offset}):
             raise MalformedRecord(_OUT_OF_ORDER)
         return offsets
 
     def count_within(self, offsets: list[int], size_max: int) -> int:
-        """For how many of these ascending offsets the records fit into a batch of this size."""
+        """How many of the records at these ascending offsets, from the first on, fit into a batch of this size."""
         positions = self.positions
         last = len(self.positions) - 1
         size = HEADER_SIZE
         if size + len(self.body) <= size_max:
             return len(offsets)
         for count, offset in enumerate(offsets):
-            number = min(bisect_left(self.offsets, offset), last)
+            number = min(bisect_left(self.offsets, offset), last)  # a record that is cut off has no size
             size += positions[min(number + 1, last)] - positions[number]
             if size > size_max:
                 return count
         return len(offsets)
 
     def part(self, offsets: list[int], stored: bytes = b"") -> Part:
-        """The records at these ascending offsets. `stored` is the whole batch, if that may be returned as it is."""
+        """Make a batch of the records at these ascending offsets, leaving out the absent and the malformed ones.
+
+        `stored` is the whole batch as it is stored, or empty. It is returned unchanged if all its records are wanted
+        and sound, and no bytes follow them.
+        """
         body = self.body
         positions = self.positions
         header = self.header
         first = bisect_left(self.offsets, offsets[0])
         numbers: Sequence[int] = range(first, first + len(offsets))
         are_neighbors = list(self.offsets[first : first + len(offsets)]) == offsets
-        if not are_neighbors:
+        if not are_neighbors:  # find each record by itself, and drop the offsets that the batch lacks
             places = [(bisect_left(self.offsets, offset), offset) for offset in offsets]
             numbers = [number for number, offset in places if offset in self.offsets[number : number + 1]]
             offsets = [self.offsets[number] for number in numbers]
@@ -138,15 +149,16 @@ class Split:
         return Part(batch, offsets, malformed)
 
     def record(self, number: int, known: KnownHeaders | None = None) -> BatchRecord:
-        """Decode the record at `offsets[number]`, which checks it too. Raises: MalformedRecord, if `part` omits it.
+        """Decode and check the record with this number. Raises: MalformedRecord, for any record that `part` omits.
 
-        `known` is passed to `decode_record`.
+        `known` is the cache of headers that `decode_record` takes.
         """
         try:
             record, _ = decode_record(self.body, self.positions[number], self.header, known)
         except MalformedRecord, IndexError:
             raise MalformedRecord(self._fault(number)) from None
 
+        # Decoding accepts a wrong offset and an overflowing timestamp. If either is possible, `_fault` checks it.
         has_sound_time = not self.header.attributes & LOG_APPEND_TIME and abs(record.timestamp_ms) < _TIME_END
         is_plainly_sound = has_sound_time and record.offset == self.offsets[number]
         if not is_plainly_sound and (fault := self._fault(number)):
@@ -173,7 +185,7 @@ class Split:
                 at = positions[offset - base]
                 while body[at] > 0x7F:  # the length
                     at += 1
-                at += 2
+                at += 2  # the length's last byte, and the attributes
                 while body[at] > 0x7F:  # the timestamp's delta
                     at += 1
                 at += 1
@@ -182,9 +194,9 @@ class Split:
                 size = body[at + 1]  # the key's size in zigzag encoding: doubled, and odd for a null key
                 at += 2
                 if size > 0x7F:
-                    if body[at] > 0x7F:
+                    if body[at] > 0x7F:  # the size has a third byte
                         return None
-                    size += body[at] - 1 << 7
+                    size += body[at] - 1 << 7  # add the second byte; the - 1 takes the first byte's top bit out
                     at += 1
                 keys.append(None if size & 1 else body[at : at + (size >> 1)])
         except IndexError:
@@ -198,7 +210,10 @@ class Split:
         return is_whole and not self._malformed(range(count))
 
     def _malformed(self, numbers: Sequence[int]) -> dict[int, str]:
-        """What is wrong with each of these records that cannot be decoded, by offset. The numbers must ascend."""
+        """Check the records with these ascending numbers, and return what is wrong with each bad one, by offset.
+
+        The quick `_unusual` picks the records for the thorough `_fault`. If all are sound, `sound_count` may grow.
+        """
         if not numbers or numbers[-1] < self.sound_count:
             return {}
 
@@ -222,9 +237,10 @@ class Split:
         return {}
 
     def _unusual(self, numbers: Sequence[int]) -> list[int]:
-        """Leave out the records that are plainly sound: without headers, and with no number of more than two bytes.
+        """Return the numbers among these whose records a quick check cannot show to be sound. Raises: IndexError.
 
-        It runs for every job, so the varints are read inline, at half the cost. Raises: IndexError.
+        A record passes if it has no headers, no varint of more than two bytes, and the right length and offset. This
+        runs for every job, so the varints are read inline, at half the cost.
         """
         body = self.body
         positions = self.positions
@@ -239,11 +255,11 @@ class Split:
             if body[at] > 0x7F:  # the timestamp's delta
                 at += 1
                 high |= body[at]
-            delta = body[at + 1]
+            delta = body[at + 1]  # the offset's delta
             if delta > 0x7F:
                 at += 1
                 high |= body[at + 1]
-                delta += body[at + 1] - 1 << 7
+                delta += body[at + 1] - 1 << 7  # add the second byte; the - 1 takes the first byte's top bit out
             at += 2
             for _ in (0, 1):  # the key and the value
                 size = body[at]
@@ -251,14 +267,14 @@ class Split:
                     at += 1
                     high |= body[at]
                     size += body[at] - 1 << 7
-                at += 1 if size & 1 else 1 + (size >> 1)
-            is_whole = at + 1 == positions[number + 1] and not body[at]
+                at += 1 if size & 1 else 1 + (size >> 1)  # an odd size stands for null
+            is_whole = at + 1 == positions[number + 1] and not body[at]  # only the count of headers is left: 0
             if not is_whole or signs & 1 or high > 0x7F or delta != 2 * (offsets[number] - base):
                 unusual.append(number)
         return unusual
 
     def _fault(self, number: int) -> str:
-        """Follow the fields of a record as `decode` does. Returns what is wrong with it, if anything."""
+        """Check a record field by field, as `decode` would read it. Returns what is wrong, or "" if it is sound."""
         body = self.body
         header = self.header
         try:
@@ -266,8 +282,8 @@ class Split:
             end = position + size
             delta_ms, position = varint_at(body, position + 1)
             delta, position = varint_at(body, position)
-            size, position = varint_at(body, position)
-            size, position = varint_at(body, position + max(0, size))
+            size, position = varint_at(body, position)  # the key's size; -1 for null
+            size, position = varint_at(body, position + max(0, size))  # the value's size
             _, position = headers_at(body, position + max(0, size), end)
         except IndexError:
             return _CUT_OFF

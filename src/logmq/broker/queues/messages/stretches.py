@@ -28,9 +28,10 @@ class Stretch(NamedTuple):
 async def read_stretch(
     reader: JobReader, topic: TopicMetadata, index: int, span: Range, *, uncommitted: bool = True
 ) -> Stretch:
-    """Read the first messages of a range, by default also those of open transactions.
+    """Read one chunk from the start of `span`, by default including the messages of open transactions.
 
-    Raises: Unavailable, UnknownTopic.
+    If the messages there are damaged or deleted, the stretch has no window, and covers the offsets to skip. Raises:
+    Unavailable, UnknownTopic.
     """
     start = span.start
     try:
@@ -45,7 +46,11 @@ async def read_stretch(
 
 
 async def reveal_acknowledged(logs: TopicLogs, partitions: Collection[TopicPartition]) -> None:
-    """Make the known ends of these partitions include every message that was acknowledged before this call."""
+    """Make every message of these partitions readable here whose producer was answered before this call.
+
+    With a sync interval, readers see a message only after the next sync. In a cluster, this broker has to ask the
+    leaders where the partitions end.
+    """
     if logs.has_sync_interval:
         await logs.sync_acknowledged(partitions)
     await logs.refresh_bounds(partitions)

@@ -1,6 +1,9 @@
 """Selects messages by their offsets from one chunk of a partition.
 
 Records are never decoded here: a part of a batch is a slice of its bytes with a new header.
+
+A plain topic stores *frames*, which have only a value and whose offsets count bytes. Other topics store record batches.
+*Inline* work is done on the event loop, instead of on a thread.
 """
 
 import asyncio
@@ -97,7 +100,7 @@ class Window:
         self.headers: list[tuple[int, BatchHeader]] = []
         """The position in the chunk and the header of each batch. A plain topic has none."""
         if self.is_plain:
-            starts = frames.walk(chunk.data)[0]
+            starts = frames.walk(chunk.data)[0]  # the position of each frame
             self.offsets = [chunk.first_offset + start for start in starts]
         else:
             self.headers = list(batches.headers(chunk.data))
@@ -110,7 +113,7 @@ class Window:
         self._sound: dict[int, _SoundBatch] = {}
         """The batches that were checked and can be handed out whole again, by their first offsets."""
         self._sound_counts: dict[int, int] = {}
-        """The `Split.sound_count` of batches, by their first offsets. The move of a job's record reads it again."""
+        """The `Split.sound_count` of batches, by their first offsets, so that a second read checks no record again."""
         self._expands: bool | None = None
 
     @property
@@ -127,15 +130,18 @@ class Window:
 
     @property
     def is_complete(self) -> bool:
-        """Whether no batch has been left out, as those of transactions may be."""
+        """Whether each batch ends where the next begins. A read of committed messages may leave batches out."""
         ends = [header.next_offset for _, header in self.headers]
         return self.is_plain or ends == [*self.offsets[1:], self.chunk.next_offset]
 
     def anchor(self, number: int) -> Anchor | None:
-        """The anchor of a frame or batch; None for a batch that compaction or a conversion may have written."""
+        """The offset and checksum of the window's frame or batch with this number.
+
+        Returns None for a transaction marker, and for a batch with gaps, which compaction or a conversion has written.
+        """
         if self.is_plain:
             start, *next_starts = [offset - self.chunk.first_offset for offset in self.offsets[number : number + 2]]
-            end = next_starts[0] if next_starts else None
+            end = next_starts[0] if next_starts else None  # the last frame ends with the chunk
             frame = memoryview(self.chunk.data)[start:end]
             return Anchor(self.offsets[number], crc32c(frame))
 
@@ -144,7 +150,10 @@ class Window:
         return Anchor(header.base_offset, header.crc) if is_original else None
 
     def commit_time_ms(self, offset: int) -> int:
-        """When a frame was stored, to the precision of the index; NO_TIME if another broker has read the chunk."""
+        """When the frame at this offset was stored; NO_TIME if another broker has read the chunk.
+
+        Frames have no timestamps, so this is the time of the next mark in the log's index.
+        """
         return next((mark.timestamp_ms for mark in self.chunk.marks if mark.offset > offset), NO_TIME)
 
     def select_ordinary(self) -> Selection | None:
@@ -162,7 +171,7 @@ class Window:
 
         for position, header in self.headers:
             has_gaps = header.record_count <= header.last_offset_delta
-            if has_gaps or header.attributes & ~LOG_APPEND_TIME:
+            if has_gaps or header.attributes & ~LOG_APPEND_TIME:  # such as compression or a transaction
                 return None
             end = position + header.size
             batch = data[position:end]
@@ -174,7 +183,10 @@ class Window:
         return selection
 
     async def select(self, offsets: list[int], into: Selection) -> None:
-        """Add the messages at these offsets, all within the chunk, until `into` is full."""
+        """Add the messages at these ascending offsets, all within the chunk, to `into` until it is full.
+
+        Whenever `select_inline` stops at a large batch, that batch is split on a thread and kept for the next call.
+        """
         while offsets := self.select_inline(offsets, into):
             position, header = self.headers[bisect_right(self.offsets, offsets[0]) - 1]
             batch = self.chunk.data[position : position + header.size]
@@ -189,7 +201,10 @@ class Window:
                 self._keep(split)
 
     def select_inline(self, offsets: list[int], into: Selection) -> list[int]:
-        """Add the messages at these offsets, up to a batch that needs a thread. Returns the offsets from there on."""
+        """Add the messages at these ascending offsets to `into`, until it is full or a batch needs a thread.
+
+        Returns the offsets from that batch on, or an empty list if no thread is needed.
+        """
         if self.is_plain:
             self._select_frames(offsets, into)
             return []
@@ -232,12 +247,12 @@ class Window:
             starts = [offset - self.chunk.first_offset for offset in self.offsets]
             payloads = frames.cut(self.chunk.data, starts, len(self.chunk.data))
             self._payloads = dict(zip(self.offsets, payloads, strict=True))
-            self.size = 2 * len(self.chunk.data)
+            self.size = 2 * len(self.chunk.data)  # the payloads are a second copy
 
         found = list(filter(self._payloads.__contains__, offsets))
         payloads = list(map(self._payloads.__getitem__, found))
         size = HEADER_SIZE + sum(map(len, payloads)) + len(found) * _RECORD_OVERHEAD_SIZE
-        if found and into.size + size > into.size_max:
+        if found and into.size + size > into.size_max:  # keep only as many as fit
             record_sizes = [len(one) + _RECORD_OVERHEAD_SIZE for one in payloads]
             sizes = list(accumulate(record_sizes, initial=HEADER_SIZE))  # of a batch with 0, 1, 2, ... messages
             count_min = 1 if into.fits(sizes[1]) else 0
@@ -257,7 +272,10 @@ class Window:
             into.found += found
 
     def _select_records(self, number: int, offsets: list[int], into: Selection) -> int | None:
-        """Add messages of one batch. Returns how many of the offsets it has dealt with; None if it needs a thread."""
+        """Add the messages at these offsets of the batch with this number to `into`, as many as fit.
+
+        Returns how many of the offsets are now found or missing, or None if the batch has to be split on a thread.
+        """
         position, header = self.headers[number]
         size_left = into.size_max - into.size
         size = header.size
@@ -275,13 +293,14 @@ class Window:
 
         count = split.count_within(offsets, size_left)
         if count < len(offsets):
-            if not count and (into.found or not into.needs_one):
+            if not count and (into.found or not into.needs_one):  # none fits, and none has to be added regardless
                 into.is_full = True
                 return 0
             offsets = offsets[: max(1, count)]
 
         is_whole_batch = len(offsets) == header.record_count
         stored = self.chunk.data[position : position + size] if is_whole_batch else b""
+        # Records that an earlier selection has checked are not checked again.
         if header.base_offset in self._sound:
             split.sound_count = header.record_count
         else:
@@ -294,10 +313,10 @@ class Window:
             into.add(part.batch, part.offsets, part_size)
             if header.attributes & TRANSACTIONAL:
                 into.transactional.append(Range(header.base_offset, header.next_offset))
-            elif part.batch is stored and header.record_count > header.last_offset_delta:
+            elif part.batch is stored and header.record_count > header.last_offset_delta:  # whole, and without gaps
                 self._sound[header.base_offset] = _SoundBatch(position, position + size, header.record_count, part_size)
 
-        if len(part.offsets) < len(offsets):
+        if len(part.offsets) < len(offsets):  # the others are malformed, or compaction has removed them
             absent = {*offsets}.difference(part.offsets)
             into.missing += sorted(absent)
             into.compacted |= absent.difference(part.malformed)
@@ -309,7 +328,7 @@ class Window:
 
         Raises: MalformedRecord, CannotDecompress.
         """
-        self._split = None
+        self._split = None  # frees the previous batch before the next one is decompressed
         if header.record_count > _INLINE_COUNT_MAX:
             return None
         try:

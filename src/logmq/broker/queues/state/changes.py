@@ -75,7 +75,7 @@ class Requeued(_Change, frozen=True, tag=6):
     is_crash: bool = False
     """Whether that was an expired lock. Only releases up to 0.15 read it."""
     snooze_reason: str = ""
-    """Why their worker has put them off, if it has said so."""
+    """Why their worker has snoozed them, if it has said so."""
     is_gated: bool = False
     """Whether they wait at the gate. They are also marked as delayed then."""
 
@@ -93,14 +93,18 @@ class Finished(_Change, frozen=True, tag=7):
 
     @classmethod
     def of(cls, queue: int, partition: int, offsets: list[int], ends: list[JobResult], outcome: str = "") -> Finished:
-        """The change with these ends: records without values, or else the result of each job, in their order."""
+        """Make the change that finishes jobs, and keeps their results or records.
+
+        `ends` has either records without values, or one result for each of `offsets`, in the same order. A single
+        result goes into the field `result`, and anything else into `records`.
+        """
         if len(ends) == 1 and ends[0].value is not None:
             return cls(queue, partition, offsets, ends[0], outcome=outcome)
         return cls(queue, partition, offsets, None, ends, outcome)
 
     def rows(self) -> list[Finished]:
         """The rows in which this change is stored: each result gets a row of its own, which also ends its job."""
-        if not self.records or self.records[0].value is None:
+        if not self.records or self.records[0].value is None:  # either all of `records` have results, or none has
             return [self]
         return [
             Finished(self.queue, self.partition, [offset], result, [], self.outcome)
@@ -164,7 +168,7 @@ class MessagesRead(Untagged, frozen=True):
     cursor: int
     gaps: list[Range] | None = None
     anchors: list[Anchor] | None = None
-    """Each of these two replaces what the state has, unless it is None."""
+    """`gaps` and `anchors` each replace what the state has, unless they are None."""
     ready: bytes = b""
     delayed: bytes = b""
     failed: dict[int, Failure] = {}
@@ -264,7 +268,7 @@ class TreesSet(QueueNote, frozen=True):
 
 
 class TreesExpired(QueueNote, frozen=True):
-    """The queue forgets the deduplication ids of the trees with some roots, and all about the trees with others."""
+    """The queue forgets the deduplication ids of the trees in `ids_of`, and all about the trees in `parts_of`."""
 
     ids_of: list[str]
     parts_of: list[str]
@@ -279,7 +283,7 @@ class ErrorsKept(QueueNote, frozen=True):
 
 
 class SnoozesKept(QueueNote, frozen=True):
-    """In a snapshot: why some jobs were put off."""
+    """In a snapshot: why some jobs were snoozed."""
 
     reasons: list[tuple[JobId, str]]
 

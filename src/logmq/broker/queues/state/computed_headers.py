@@ -44,7 +44,7 @@ class ComputedHeaders:
         return [offset for offset in self.by_offset if start <= offset < end]
 
     def packed(self) -> Iterator[dict[int, bytes]]:
-        """The headers that it has now, in pieces."""
+        """The headers of all jobs as they are now, with one piece for each row of a snapshot."""
         return in_pieces(self.by_offset, _JOBS_PER_ROW)
 
     def update_packed(self, packed: Mapping[int, bytes]) -> None:

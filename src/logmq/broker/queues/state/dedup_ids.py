@@ -44,8 +44,11 @@ def _job_in(entry: int) -> JobId | None:
 
 
 def unpacked(entries: dict[bytes, int]) -> tuple[dict[bytes, int], list[JobId | None]]:
-    """The arguments of `DedupIds.update` for a part of its `copies`."""
-    if max(entries.values(), default=0) <= _TIME_MASK:
+    """Split packed entries, such as those from `DedupIds.copies`, into the arguments of `DedupIds.update`.
+
+    Returns the time of each id, and the job of each id in the same order. That list is empty if no entry has a job.
+    """
+    if max(entries.values(), default=0) <= _TIME_MASK:  # no entry has bits above its time
         return entries, []
     times_ms = {dedup_id: entry & _TIME_MASK for dedup_id, entry in entries.items()}
     return times_ms, list(map(_job_in, entries.values()))
@@ -57,7 +60,7 @@ class _Shard(Struct):
     times_ms: dict[bytes, int] = {}
     """In the order in which the ids were added. The bits above a time may have a job."""
     oldest: list[bytes] = []
-    """The first few of them, in reverse order."""
+    """The first few ids of `times_ms`, in reverse order, so that `forget` can pop the oldest."""
 
 
 class DedupIds:
@@ -68,7 +71,8 @@ class DedupIds:
     def __init__(self) -> None:
         self.shards: defaultdict[int, _Shard] = defaultdict(_Shard)
         self._before: dict[bytes, int | None] | None = None
-        """While `copies` is being iterated: the ids that were added since, each with the time that it had then."""
+        """While `copies` is being iterated: the ids that were added or updated since it was called, each with the entry
+        that it had then, or with None if it is new."""
 
     def __len__(self) -> int:
         return sum([len(shard.times_ms) for shard in self.shards.values()])
@@ -96,9 +100,10 @@ class DedupIds:
                 self._before.setdefault(dedup_id, old_ms)
 
     def copies(self) -> Iterator[dict[bytes, int]]:
-        """The ids that it has now, one shard at a time, since copying a million takes half a second.
+        """Capture the ids for a snapshot, and return an iterator that copies them one shard at a time.
 
-        They may change meanwhile, but only one such iterator is valid. Those that are forgotten may be left out.
+        Copying a million at once would take half a second. The copies show the ids as they were at this call, except
+        that ids which are forgotten meanwhile may be missing. A later call invalidates the iterator.
         """
         before = self._before = {}
         return self._copies(before)
@@ -115,7 +120,7 @@ class DedupIds:
                         copy[dedup_id] = old_ms
                 yield copy
         finally:
-            if self._before is before:
+            if self._before is before:  # otherwise a later call of `copies` is using it
                 self._before = None
 
     def forget(self, until_ms: int, count_max: int) -> None:
@@ -123,7 +128,7 @@ class DedupIds:
         for number, shard in list(self.shards.items()):
             times_ms = shard.times_ms
             oldest = shard.oldest
-            for _ in range(min(len(times_ms), 1 + count_max // _SHARD_COUNT)):
+            for _ in range(min(len(times_ms), 1 + count_max // _SHARD_COUNT)):  # each shard gets an equal share
                 if not oldest:
                     oldest += islice(times_ms, _OLDEST_COUNT)
                     oldest.reverse()

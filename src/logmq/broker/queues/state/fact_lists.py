@@ -1,6 +1,9 @@
 """The types of the facts in facts.py. Each is a `JobList`, and says what the value and the attempts of an entry mean.
 
 Other code reads a fact through these methods, or unpacks whole columns that are on their way to or from a row.
+
+An *entry* is the tuple `(offset, value, attempts)`, so `entry[1]` is the value. A fact may use the column of attempts
+for another small number, and leaves it 0 if it needs none.
 """
 
 from collections.abc import Container, Iterable, Iterator
@@ -51,15 +54,15 @@ class KeyHashes(JobList):
         return None if entry is None else entry[1]
 
     def keys_of(self, offsets: Iterable[int]) -> list[tuple[int, int]]:
-        """The offset and the hash of those of these jobs that have one."""
+        """The offset and the key's hash of each of these jobs that is in the list."""
         return [(offset, key) for offset, key, _ in filter(None, map(self.get, offsets))]
 
 
 class ExclusiveKeys(KeyHashes):
-    """The value is the hash of a job's exclusive key, or 0, and the attempts are 1.
+    """The value is the hash of a job's exclusive key, or 0 if it has none. The attempts are the key's places: 1.
 
-    In what releases up to 0.15 have stored, a job with a limit of several places and no exclusive key has that
-    limit's key and places here instead.
+    In what releases up to 0.15 have stored, a job with a limit of several places and no exclusive key has that limit's
+    key and places here instead. So an entry is an exclusive key only if it has exactly one place.
     """
 
     __slots__ = ()
@@ -90,12 +93,12 @@ class LimitKeys(KeyHashes):
         return self.attempts_of(offset) or 0
 
     def taking_turns(self, offsets: list[int]) -> list[int]:
-        """The jobs at these ascending offsets that have a limit, and so take turns."""
+        """The jobs at these ascending offsets that have a limit. They start in the order of their turns (level.py)."""
         return self.get_many(offsets).offsets.tolist()
 
 
 class KeptKeys(JobList):
-    """The value is 1 if a job has its exclusive key even at the gate, and 0 if it has lent that key since."""
+    """The value is 1 if a job holds its exclusive key although it waits at the gate, and 0 if it has lent the key."""
 
     __slots__ = ()
 
@@ -132,7 +135,10 @@ class StartIntervals(JobList):
 
 
 def limit_facts(limits: list[tuple[int, JobLimit]]) -> dict[str, Columns]:
-    """The facts that store the limits of the jobs at these ascending offsets, by name."""
+    """Make the entries of the three facts that store jobs' limits, and return them by the name of each fact.
+
+    `limits` has the offset and the limit of each job, in the order of their offsets.
+    """
     return {
         "limit_names": Columns.of([(offset, hash_of_name(limit.name), 0) for offset, limit in limits]),
         "limit_keys": Columns.of([(offset, limit.key, limit.places) for offset, limit in limits]),
@@ -146,12 +152,15 @@ class TreeNumbers(JobList):
     __slots__ = ()
 
     def number_of(self, offset: int) -> int | None:
-        """The number that a job has, if any."""
+        """The number of the part to which a job belongs; None if the job is not in the list."""
         entry = self.get(offset)
         return None if entry is None else entry[1]
 
     def steps_with(self, numbers: Container[int], count: int) -> Iterator[list[int]]:
-        """Examine `count` jobs in each step, and yield those with these numbers. The list may change between steps."""
+        """Go through the list `count` jobs at a time, and yield the offsets of those whose parts have these numbers.
+
+        A step without such jobs yields an empty list, so that the caller can pause. The list may change between steps.
+        """
         start = 0
         while offsets := self.offsets_in(start, NEVER, count):
             start = offsets[-1] + 1
@@ -173,7 +182,7 @@ class BatchLimit(NamedTuple):
     """What has happened to a job while it used no attempts. The fields are the value and the attempts of its entry."""
 
     size: int = NEVER
-    """The size of the largest batch that the job may be in."""
+    """The size of the largest batch that the job may be in; 0 if it has lost a worker while alone in its batch."""
     losses: int = 0
     """How many workers it has lost. Earlier releases store 0."""
 
@@ -197,7 +206,7 @@ class BatchLimits(JobList):
 
 
 class ReturnCounts(JobList):
-    """The runs of jobs that have used no attempt. `Returns` draws an entry."""
+    """The runs of jobs that have used no attempt. `Returns` shows the layout of an entry."""
 
     __slots__ = ()
 
@@ -206,12 +215,12 @@ class ReturnCounts(JobList):
         return Returns.of(self.get(offset))
 
     def without_progress(self, offsets: list[int], count_min: int) -> list[int]:
-        """The jobs at these ascending offsets whose `Returns.no_progress` is at least `count_min`."""
+        """The jobs at these ascending offsets with at least `count_min` such runs since their bookmarks changed."""
         return [offset for offset, _, no_progress in self.get_many(offsets).entries() if no_progress >= count_min]
 
 
 class SetbackCounts(JobList):
-    """The failed attempts of jobs, in relation to their progress. `Setbacks` draws an entry."""
+    """The failed attempts of jobs, in relation to their progress. `Setbacks` shows the layout of an entry."""
 
     __slots__ = ()
 

@@ -159,17 +159,21 @@ class JobFacts:
         return values
 
     def facts_lasting(self, *lifetimes: Lifetime) -> tuple[Any, ...]:
-        """The values of the facts with these lifetimes. Only those that last `UNTIL_FINISHED` need not be lists."""
+        """The collections, such as `priorities`, of all facts with any of these lifetimes.
+
+        Each is a `JobList`, except for the facts that last `UNTIL_FINISHED`, which have only the methods of
+        `FactValues`.
+        """
         return tuple([getattr(self, name) for name, fact in FACTS.items() if fact.lifetime in lifetimes])
 
     @property
     def buried_counterparts(self) -> list[tuple[JobList, JobList]]:
-        """The values of each fact with `buried_as`, and of the fact that this names."""
+        """Pairs such as `(priorities, dead_priorities)`: a fact, and the fact that keeps it while a job is buried."""
         return [(getattr(self, name), getattr(self, fact.buried_as)) for name, fact in FACTS.items() if fact.buried_as]
 
     @property
     def failure_kinds(self) -> dict[Fate, LastFailures]:
-        """The values of the facts that have a `fate`."""
+        """The lists that say why the last attempts of jobs have failed, by what has become of those jobs since."""
         return {fact.fate: getattr(self, name) for name, fact in FACTS.items() if fact.fate}
 
 

@@ -8,6 +8,9 @@ removing a job is a binary search and a short move, and runs of jobs are added, 
     attempts  u16
 
 Packed, some jobs are their three arrays one after the other, little-endian.
+
+`NEVER` stands for "no limit" or "none", both as an offset and as a time. A block has a *number* in its list, and a job
+has an *index* in its block.
 """
 
 import struct
@@ -31,6 +34,7 @@ _ENTRY_SIZE = 18
 _NO_BLOCKS: list[Any] = []
 """Shared by the lists that have never had a job, as most of a partition's thirty lists. It is never changed."""
 _HEAP_NUMBERS = count()
+"""Breaks ties between items of a heap with the same time, since blocks cannot be compared."""
 
 
 class Columns:
@@ -62,7 +66,7 @@ class Columns:
         """Add new jobs that have the same value."""
         self.offsets.extend(offsets)
         self.values.extend(array("q", (value,)) * len(offsets))
-        self.attempts.frombytes(bytes(2 * len(offsets)))
+        self.attempts.frombytes(bytes(2 * len(offsets)))  # 0 attempts, in two bytes for each job
 
     def at(self, indexes: Sequence[int]) -> Columns:
         """The jobs that have these indexes, in the same order."""
@@ -107,7 +111,7 @@ class Columns:
     @classmethod
     def unpack(cls, data: bytes) -> Columns:
         """Decode jobs from the stored form that `pack` makes."""
-        size = 8 * (len(data) // _ENTRY_SIZE)
+        size = 8 * (len(data) // _ENTRY_SIZE)  # the bytes of the offsets, and also those of the values
         columns = cls(data[:size], data[size : 2 * size], data[2 * size :])  # an array takes bytes as its memory
         return columns if sys.byteorder == "little" else columns._swapped()
 
@@ -120,24 +124,25 @@ class Columns:
 
 def _picked(column: array[int], indexes: Sequence[int]) -> Iterable[int]:
     """The items of a column at these indexes."""
-    if column == column[:1] * len(column):  # as are the times and attempts of jobs that have just been read
+    # A shortcut if all items are equal, as are the times and attempts of jobs that have just been read.
+    if column == column[:1] * len(column):
         return column[:1] * len(indexes)
     return [column[index] for index in indexes]
 
 
 def pack_run(offsets: Sequence[int], value: int) -> bytes:
-    """New jobs that have the same value, as they are stored."""
+    """Pack jobs that have the same value and 0 attempts into the stored form, as `Columns.pack` would."""
     count = len(offsets)
     return struct.pack(f"<{2 * count}q{2 * count}x", *offsets, *[value] * count)
 
 
 def packed_count(packed: bytes) -> int:
-    """How many jobs these are."""
+    """How many jobs are in this result of `Columns.pack`."""
     return len(packed) // _ENTRY_SIZE
 
 
 def packed_offsets(packed: bytes) -> list[int]:
-    """The offsets of these jobs."""
+    """The offsets of the jobs in this result of `Columns.pack`."""
     return Columns.unpack(packed).offsets.tolist()
 
 
@@ -175,6 +180,7 @@ class JobList:
             block = self._blocks[number - 1]
             lowest = min(block.values[bisect_left(block.offsets, start) :], default=NEVER)
 
+        # A block's `floor` may be too low. Only blocks that might have a lower value are read, which corrects theirs.
         for block in sorted(self._blocks[number:], key=attrgetter("floor")):
             if block.floor >= lowest:
                 break
@@ -185,6 +191,8 @@ class JobList:
     def highest_value(self) -> int:
         """The highest value; -1 if there is none."""
         highest = -1
+        # A block's `ceiling` may be too high. Only blocks that might have a higher value are read, which corrects
+        # theirs.
         for block in sorted(self._blocks, key=attrgetter("ceiling"), reverse=True):
             if block.ceiling <= highest:
                 break
@@ -193,7 +201,7 @@ class JobList:
         return highest
 
     def offsets_in(self, start: int, end: int, count_max: int = NEVER) -> list[int]:
-        """The first offsets in `[start, end)`."""
+        """The offsets in `[start, end)` in ascending order, or only the lowest `count_max` of them."""
         offsets: list[int] = []
         for number, first, stop in self._slices(start, end):
             missing_count = count_max - len(offsets)
@@ -203,7 +211,7 @@ class JobList:
         return offsets
 
     def offsets_before(self, end: int, count_max: int) -> list[int]:
-        """The last offsets before `end`, in descending order."""
+        """The highest `count_max` offsets before `end`, in descending order."""
         offsets: list[int] = []
         number = bisect_left(self._firsts, end)
         while number and len(offsets) < count_max:
@@ -235,7 +243,7 @@ class JobList:
             yield number, first, bisect_left(offsets, end, first)
 
     def front(self, count_max: int) -> tuple[list[int], list[int]]:
-        """The offsets and attempts of the first jobs."""
+        """The offsets of the first `count_max` jobs, and the attempts of the same jobs."""
         offsets: list[int] = []
         attempts: list[int] = []
         for block in self._blocks:
@@ -260,15 +268,15 @@ class JobList:
         return (offset, self._blocks[number].values[index], self._blocks[number].attempts[index])
 
     def attempts_of(self, offset: int) -> int | None:
-        """The attempts of the job with this offset, if the list has it."""
+        """The attempts of the job with this offset; None if the list does not have the job."""
         number, index = self._find(offset)
         return None if index < 0 else self._blocks[number].attempts[index]
 
     def get_many(self, offsets: list[int]) -> Columns:
-        """The given jobs that the list has. The offsets must ascend."""
+        """The entries of the jobs at these ascending offsets. Jobs that the list does not have are left out."""
         if self._has_as_run(offsets):
             return self.between(offsets[0], offsets[-1] + 1)
-        if len(offsets) > 1 and self.first_offset(offsets[0]) > offsets[-1]:
+        if len(offsets) > 1 and self.first_offset(offsets[0]) > offsets[-1]:  # the list has no job in their range
             return Columns()
         return Columns.of(filter(None, map(self.get, offsets)))
 
@@ -295,7 +303,11 @@ class JobList:
         return number, -1
 
     def packed(self) -> Iterator[bytes]:
-        """The jobs that it has now, in pieces. The list may change meanwhile, but only one such iterator is valid."""
+        """Capture the jobs for a snapshot, and return an iterator that packs them in pieces.
+
+        The list may change meanwhile, since `_changing` copies a captured block first. A later call invalidates the
+        iterator.
+        """
         if not self._blocks:
             return iter(())
         self._frozen = {block: block for block in self._blocks}
@@ -311,9 +323,9 @@ class JobList:
     # -- adding --------------------------------------------------------------------------------------------------------
 
     def add(self, jobs: Columns, start: int = 0, end: int = NEVER) -> None:
-        """Add jobs that the list does not have, or a slice of them.
+        """Add jobs that the list does not have. `start` and `end` select a slice of `jobs` by index, not by offset.
 
-        It is fastest for runs that have none of its own jobs between them.
+        This is fastest if none of the list's own jobs lies between the new ones.
         """
         offsets = jobs.offsets
         end = min(end, len(offsets))
@@ -347,7 +359,7 @@ class JobList:
 
     def update(self, jobs: Columns) -> None:
         """Add jobs, or replace them."""
-        if jobs.offsets and self.first_offset(jobs.offsets[0]) <= jobs.offsets[-1]:
+        if jobs.offsets and self.first_offset(jobs.offsets[0]) <= jobs.offsets[-1]:  # it may have some of them
             self.remove(jobs.offsets.tolist())
         self.add(jobs)
 
@@ -365,7 +377,11 @@ class JobList:
         self._added(number, (value,))
 
     def _place(self, offset: int) -> tuple[int, int]:
-        """The number of the block for a new job, and its index there."""
+        """Return the number of the block in which a new job belongs, and its index there.
+
+        If the list is empty, or the job comes after a full last block, this adds an empty block that the caller must
+        fill.
+        """
         blocks = self._blocks
         firsts = self._firsts
         if not blocks:
@@ -394,7 +410,7 @@ class JobList:
             self._lower(second, min(second.values))
 
     def _lower(self, block: Columns, value: int) -> None:
-        """Lower a block's `floor` to this value, unless it is lower already."""
+        """Lower a block's `floor` to this value, unless it is lower already. `DueList` overrides this."""
         block.floor = min(block.floor, value)
 
     # -- removing ------------------------------------------------------------------------------------------------------
@@ -403,7 +419,7 @@ class JobList:
         """Remove jobs, and return the offsets of those that the list does not have."""
         total = len(offsets)
         if 0 < total == self.count and self._blocks[0].offsets.tolist() == offsets:  # its only block goes whole
-            self._blocks.pop().floor = NEVER
+            self._blocks.pop().floor = NEVER  # so that the heap of a `DueList` ignores the block
             self._firsts.pop()
             self.count = 0
             return []
@@ -424,7 +440,7 @@ class JobList:
                     length = len(run) if tries_runs else 1
                 self._delete(number, index, index + length)
             position += length
-        return missing + offsets[position:]
+        return missing + offsets[position:]  # the rest is left over if the list has become empty
 
     def pop(self, offsets: Iterable[int]) -> Columns:
         """Remove and return those of these jobs that the list has. The offsets must ascend."""
@@ -451,15 +467,15 @@ class JobList:
         return found
 
     def remove_range(self, start: int, end: int = NEVER) -> None:
-        """Remove the jobs with offsets in `[start, end)`."""
+        """Remove the jobs with offsets in `[start, end)`. So `remove_range(0)` empties the list."""
         low = max(0, bisect_right(self._firsts, start) - 1)
         high = bisect_left(self._firsts, end)
         if high - low > 2:  # the blocks between the first and the last go whole
             for block in self._blocks[low + 1 : high - 1]:
                 self.count -= len(block.offsets)
-                block.floor = NEVER
+                block.floor = NEVER  # so that the heap of a `DueList` ignores the block
             del self._blocks[low + 1 : high - 1], self._firsts[low + 1 : high - 1]
-        for number, first, stop in reversed(list(self._slices(start, end))):
+        for number, first, stop in reversed(list(self._slices(start, end))):  # backwards, as blocks may be removed
             self._delete(number, first, stop)
 
     def _delete(self, number: int, start: int, stop: int) -> None:
@@ -493,12 +509,13 @@ class DueList(JobList):
         """Blocks by their `floor`. An item whose time is not its block's `floor` any more is ignored."""
 
     def _lower(self, block: Columns, value: int) -> None:
+        """Lower a block's `floor` to this value if it is higher, and then enter the block in the heap at that time."""
         if value < block.floor:
             block.floor = value
             heappush(self._heap, (value, next(_HEAP_NUMBERS), block))
 
     def wake_ms(self) -> int:
-        """A time that is not later than any due time; NEVER if the list is empty."""
+        """When to call `pop_due` next; NEVER if the list is empty. It may be too early, but is never too late."""
         if not self.count:
             self._heap.clear()
         return self._heap[0][0] if self._heap else NEVER
@@ -507,13 +524,17 @@ class DueList(JobList):
         """The earliest due time; NEVER if the list is empty."""
         while self.wake_ms() != NEVER:
             time_ms, _, block = self._heap[0]
+            # The heap's first item is outdated if the job with that time has been removed since.
             if time_ms == block.floor and block.offsets and time_ms == min(block.values):
                 return time_ms
             self._pop_block()
         return NEVER
 
     def pop_due(self, now_ms: int) -> Columns:
-        """Remove and return due jobs, those of one block. Call it again while `wake_ms` has passed."""
+        """Remove and return the due jobs of the block that is first in the heap, which may be none.
+
+        Call this only while `wake_ms` has passed, and repeat it for as long as that is so.
+        """
         due = Columns()
         time_ms, _, block = self._heap[0]
         if time_ms == block.floor and block.offsets:
@@ -528,7 +549,7 @@ class DueList(JobList):
         return due
 
     def _pop_block(self) -> None:
-        """Take the first item from the heap, and put its block back at its exact time."""
+        """Remove the heap's first item. Unless it is outdated, enter its block again at its earliest due time."""
         time_ms, _, block = heappop(self._heap)
         if time_ms == block.floor and block.offsets:
             block.floor = NEVER

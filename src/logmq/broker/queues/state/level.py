@@ -25,7 +25,9 @@ class Level:
         self.in_turn = JobList()
         """The jobs that take turns. Only the methods of this class may change this list."""
         self.unsent_count = NEVER
-        """If jobs have come back because a response was full, their number, which limits `front` until a turn ends.
+        """How many jobs have come back because a response was full; NEVER if none has.
+
+        `front` returns no more jobs than that, until a job that takes turns is removed.
 
         A response is filled in the order of offsets. Later turns may have lower offsets, and would otherwise push the
         same job out of each response."""
@@ -84,11 +86,11 @@ class Level:
         yield from remaining
 
     def first_turn_ms(self) -> int:
-        """Since when the job has been ready whose turn is next. Some job must take turns."""
+        """The time since which the job with the next turn has been ready. `in_turn` must not be empty."""
         return self._turns.blocks[0].values[0]
 
     def last_turn_ms(self) -> int:
-        """Since when the job has been ready whose turn is last. Some job must take turns."""
+        """The time since which the job with the last turn has been ready. `in_turn` must not be empty."""
         return self._turns.blocks[-1].values[-1]
 
     def add_in_turn(self, jobs: Columns) -> None:
@@ -100,7 +102,7 @@ class Level:
     def remove(self, offsets: list[int]) -> list[int]:
         """Remove jobs, and return the offsets of those that the level does not have."""
         missing = []
-        for offset in self.by_offset.remove(offsets):
+        for offset in self.by_offset.remove(offsets):  # the offsets that are not in that list
             if (job := self.in_turn.pop_one(offset)) is None:
                 missing.append(offset)
             else:
@@ -139,6 +141,7 @@ class _Turns:
             blocks.append(Columns.of([job]))
             return
 
+        # The first block that has a later time, or else the last block.
         number = min(bisect_right(blocks, time_ms, key=_last_time), len(blocks) - 1)
         block = blocks[number]
         index = bisect_right(block.values, time_ms)

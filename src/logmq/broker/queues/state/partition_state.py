@@ -54,7 +54,7 @@ class PartitionState(JobFacts):
         self.zones: list[Zone] = []
         """The unread messages that have been searched for priorities, in ascending order."""
         self.anchors: list[Anchor] = []
-        """An early anchor, and the latest."""
+        """An early anchor and the latest, by which the queue notices if the topic's files have been replaced."""
         self.ready: Jobs = JobList()
         """The ready jobs, with the time since which each has been ready."""
         self.blocked = JobList()
@@ -77,7 +77,7 @@ class PartitionState(JobFacts):
         """The dead letters of jobs that were sent back, and so are also in another collection. They stand in for
         messages that the topic no longer has."""
 
-        # Every job passes these, so they are looked up only once.
+        # `take_out` and `forget` need these collections of facts for every job, so they are looked up only once.
         self._failure_facts = self.facts_lasting(Lifetime.WHILE_FAILED)
         self._other_facts = self.facts_lasting(*_UNTIL_FAILED_OR_BURIED, Lifetime.UNTIL_FINISHED, Lifetime.BURIED)
 
@@ -88,7 +88,7 @@ class PartitionState(JobFacts):
 
     @property
     def parked_at_gate(self) -> list[RankedList]:
-        """The lists of parked jobs that hold no places of their keys. They are stored as gated jobs."""
+        """The lists of the parked jobs that have given up their places in limits, and so are stored as gated jobs."""
         return [jobs for key, jobs in self.parked.items() if key.is_gated]
 
     @property
@@ -122,21 +122,21 @@ class PartitionState(JobFacts):
         return any(jobs.count for jobs in self.revived.values())
 
     def rank(self) -> None:
-        """Let priorities and turns decide the order of the ready jobs from now on."""
+        """Turn `ready` into a `RankedList`, so that priorities and turns (level.py) decide the order from now on."""
         if isinstance(self.ready, JobList):
             self.ready = RankedList(self.ready, self)
 
     def turn_times_ms(self) -> tuple[int, int]:
-        """The earliest and the latest time of the ready jobs that take turns; NEVER and 0 if there are none."""
+        """Since when the first and the last ready job with a limit have been ready; NEVER and 0 if there are none."""
         return (NEVER, 0) if isinstance(self.ready, JobList) else self.ready.turn_times_ms()
 
     def most_urgent(self) -> tuple[int, JobList | Level]:
-        """The highest priority of the ready jobs, of which there must be some, and the jobs that have it.
+        """The highest priority among the ready jobs, and the jobs that have it. Some job must be ready.
 
-        Their `front` is in the order in which they start, so its offsets need not ascend.
+        `front` returns those jobs in the order in which they start, so their offsets need not ascend.
         """
         if isinstance(self.ready, JobList):
-            return (0, self.ready)
+            return (0, self.ready)  # in a plain list, all jobs have priority 0
         return self.ready.top()
 
     def has_ready_before(self, priority: int, offset: int, count: int) -> bool:
@@ -146,6 +146,7 @@ class PartitionState(JobFacts):
         else:
             levels = self.ready.levels()
 
+        # Count the jobs with higher priorities, and then those with the same priority and lower offsets.
         missing = count - sum([level.count for other, level in levels.items() if other > priority])
         if missing > 0 and priority in levels:
             missing -= len(levels[priority].by_offset.offsets_in(0, offset, missing))
@@ -180,7 +181,10 @@ class PartitionState(JobFacts):
         return None
 
     def may_resume(self, offset: int) -> bool:
-        """Whether a job may skip work that it has done before, so that it cannot stand for a later call."""
+        """Whether a job may skip work that it has done before, since it has a bookmark or its worker was stopped.
+
+        A later call of a unique task must not be merged into such a job.
+        """
         if offset in self.bookmarks.by_offset:
             return True
         return self.returns.count > 0 and self.returns.of(offset).was_stopped
@@ -203,9 +207,9 @@ class PartitionState(JobFacts):
         return self.failed_attempts(offset) > 0
 
     def failed_attempts(self, offset: int) -> int:
-        """How many attempts at a waiting or running job have failed."""
+        """How many attempts at a waiting or running job have failed; 0 for any other job."""
         if (lock := self.running.get(offset)) is not None:
-            return lock.attempts[offset] - 1
+            return lock.attempts[offset] - 1  # the running attempt has not failed
         return self.waiting_attempts(offset) or 0
 
     def has_read(self, offset: int) -> bool:
@@ -213,7 +217,7 @@ class PartitionState(JobFacts):
         return 0 <= offset < self.cursor and not any(start <= offset < end for start, end in self.gaps)
 
     def gaps_without(self, start: int, end: int) -> list[Range]:
-        """What would be left of the gaps without `[start, end)`."""
+        """The gaps that would be left once the offsets `[start, end)` have been read. This changes nothing."""
         parts = []
         for gap in self.gaps:
             before = Range(gap.start, min(gap.end, start))
@@ -230,7 +234,7 @@ class PartitionState(JobFacts):
     def start_offset(self) -> int:
         """The offset of the first message that the queue still needs.
 
-        The message of a job in the dead-letter topic is needed only if the job's letter is lost.
+        The message of a buried job is needed only if the job's dead letter is lost.
         """
         without_letters = [jobs for destination, jobs in self.buried.items() if destination.is_lost]
         firsts = [jobs.first_offset() for jobs in (*self.waiting, *without_letters)]
@@ -239,7 +243,11 @@ class PartitionState(JobFacts):
         return min(self.cursor, *firsts, min(self.running, default=NEVER), min(self.failed, default=NEVER))
 
     def take_out(self, offsets: list[int]) -> None:
-        """Remove jobs from whichever collection has them."""
+        """Remove jobs from whichever collection has them, and running jobs from their locks too.
+
+        The jobs keep their facts, except for those that last only while a job is failed. After each collection,
+        `offsets` has only the jobs that have not been found yet.
+        """
         if not self.running.keys().isdisjoint(offsets):
             running = self.running
             others = []
@@ -270,7 +278,7 @@ class PartitionState(JobFacts):
             values.remove(offsets)
 
     def fail(self, failures: dict[int, Failure]) -> None:
-        """Let jobs wait for their move to the dead-letter topic."""
+        """Move jobs to `failed`, where they wait for their dead letters, and drop the facts that end with a failure."""
         offsets = list(failures)
         self.take_out(offsets)
         for values in self.facts_lasting(Lifetime.UNTIL_FAILED):
@@ -280,6 +288,7 @@ class PartitionState(JobFacts):
     def bury(self, letters: Columns, destination: Destination) -> None:
         """Move failed jobs to the buried jobs of `destination`, where `letters` has the offset of each dead letter."""
         offsets = letters.offsets.tolist()
+        # The facts that a buried job keeps, each with the list that gets them back after the removals below.
         kept = [(values, values.get_many(offsets)) for values in self._failure_facts]
         kept += [(buried, values.get_many(offsets)) for values, buried in self.buried_counterparts]
 
@@ -292,7 +301,10 @@ class PartitionState(JobFacts):
         self.buried[destination].add(letters)
 
     def revive(self, offsets: list[int], time_ms: int) -> None:
-        """Make jobs from the dead-letter topic ready again. Those with conditions go to the gate instead."""
+        """Make buried jobs ready since `time_ms`, with 0 attempts and with the facts that were kept for them.
+
+        Jobs with conditions go to the gate instead.
+        """
         for values, buried in self.buried_counterparts:
             values.add(buried.pop(offsets))
         for values in (*self.buried.values(), *self._failure_facts):
@@ -306,7 +318,10 @@ class PartitionState(JobFacts):
             self.gated.add(self.ready.pop(with_conditions))
 
     def forget_buried(self, start: int) -> None:
-        """Remove the buried jobs from an offset on. Ordering: before `forget_waiting`, which has their other facts."""
+        """Remove the buried jobs from the offset `start` on, and the facts that only failed and buried jobs have.
+
+        Ordering: before `forget_waiting`, which removes the other facts of jobs that are gone.
+        """
         for values in (*self.buried.values(), *self.facts_lasting(Lifetime.WHILE_FAILED, Lifetime.BURIED)):
             values.remove_range(start)
 
@@ -315,6 +330,7 @@ class PartitionState(JobFacts):
         for waiting in self.waiting:
             waiting.remove_range(start, end)
 
+        # Running and failed jobs stay, so their facts are taken out and put back after the range has been removed.
         staying = sorted([*self.running, *self.failed])
         for values in (*self.revived.values(), *self.facts_lasting(*_UNTIL_FAILED_OR_BURIED)):
             kept = values.pop(staying if values.count else ())
@@ -324,7 +340,7 @@ class PartitionState(JobFacts):
             values.remove([offset for offset in values.offsets_in(start, end) if self.state_of(offset) is None])
 
     def locks(self) -> list[Lock]:
-        """The locks that hold jobs."""
+        """The locks of the running jobs, each only once."""
         return list(dict.fromkeys(self.running.values()))
 
     # -- moves that are not stored, because they follow from the time and from the messages ----------------------------
@@ -336,7 +352,10 @@ class PartitionState(JobFacts):
         return len(due.offsets)
 
     def note_unsent(self, count: int) -> None:
-        """Note that the last so many jobs of a new lock are ready again, since a response had no room for them."""
+        """Note that `count` jobs of a new lock are ready again, since the response had no room for them.
+
+        This matters only to jobs that take turns; see `Level.unsent_count`.
+        """
         if count and isinstance(self.ready, RankedList) and self.ready.count:
             _, level = self.ready.top()
             level.unsent_count = count
@@ -390,7 +409,10 @@ class PartitionState(JobFacts):
         return back.offsets.tolist()
 
     def relocate_letters(self, offsets: list[int], old: Destination, new: Destination) -> None:
-        """Note that the dead letters of these jobs are lost, or are back."""
+        """Move these jobs' letters from the lists of destination `old` to those of `new`.
+
+        One of the two is the `lost` counterpart of the other, so this marks the letters as lost, or as found again.
+        """
         for lists in (self.buried, self.revived):
             if old not in lists:
                 continue

@@ -28,7 +28,7 @@ class RankedList:
         """None of them is empty."""
 
     def top(self) -> tuple[int, Level]:
-        """The highest priority and its jobs. The list must not be empty."""
+        """The highest priority, and the level with its jobs. The list must not be empty."""
         priority = max(self._levels)
         return priority, self._levels[priority]
 
@@ -62,12 +62,12 @@ class RankedList:
         return min([jobs.lowest_value() for jobs in self._lists()], default=NEVER)
 
     def offsets_in(self, start: int, end: int, count_max: int = NEVER) -> list[int]:
-        """The first offsets in `[start, end)`."""
+        """The offsets in `[start, end)` of all priorities in ascending order, or only the lowest `count_max`."""
         offsets: list[int] = []
         for jobs in self._lists():
             offsets = sorted(offsets + jobs.offsets_in(start, end, count_max))[:count_max]
             if offsets and len(offsets) == count_max:
-                end = offsets[-1] + 1
+                end = offsets[-1] + 1  # in the remaining lists, only lower offsets can matter
         return offsets
 
     def offsets_before(self, end: int, count_max: int) -> list[int]:
@@ -85,7 +85,7 @@ class RankedList:
         return None if level is None else level.get(offset)
 
     def attempts_of(self, offset: int) -> int | None:
-        """The attempts of the job with this offset, if the list has it."""
+        """The attempts of the job with this offset; None if the list does not have the job."""
         entry = self.get(offset)
         return None if entry is None else entry[2]
 
@@ -96,7 +96,7 @@ class RankedList:
     # -- changing ----------------------------------------------------------------------------------------------------
 
     def add(self, jobs: Columns) -> None:
-        """Add jobs that the list does not have."""
+        """Add jobs that the list does not have, each to the level of its priority. Jobs with limits take turns."""
         self.count += len(jobs.offsets)
         in_turn = set(self._keys.taking_turns(jobs.offsets.tolist())) if self._keys.count else set()
         turns, others = jobs.split(in_turn)
@@ -106,18 +106,20 @@ class RankedList:
             self._levels[priority].by_offset.add(some)
 
     def _by_priority(self, jobs: Columns) -> list[tuple[int, Columns]]:
-        """Each priority that these jobs have, with its jobs."""
+        """Group jobs by their priorities, and return each priority with its jobs."""
         offsets = jobs.offsets
         if not offsets:
             return []
         start = offsets[0]
         end = offsets[-1] + 1
+        # How many of the partition's jobs in this range have a priority other than 0.
         ranked_count = self._priorities.count_in(start, end) if self._priorities.count else 0
         if not ranked_count:
             return [(0, jobs)]
 
         priorities: Iterable[int]
-        if ranked_count <= len(offsets):  # they are neighbors, as when they have just been read
+        # Copying the priorities of the whole range is quicker, unless the range has many other jobs.
+        if ranked_count <= len(offsets):
             by_offset = self._priorities.values_in(start, end)
             priorities = map(by_offset.get, offsets, repeat(0))
         else:
@@ -148,7 +150,7 @@ class RankedList:
             for offset in offsets:
                 parts[self._priorities.priority_of(offset)].append(offset)
         else:
-            parts[0] = offsets
+            parts[0] = offsets  # all jobs have priority 0
 
         missing = []
         for priority, part in parts.items():

@@ -17,7 +17,7 @@ _BOOKMARK_OVERHEAD = 250
 
 
 class Returns(NamedTuple):
-    """The runs of a job that have used no attempt. Millions of jobs may snooze, so it is an entry of a `JobList`:
+    """The runs of a job that have used no attempt. Millions of jobs may snooze, so this is kept in a `JobList`:
 
     value      was_stopped (1 bit) | interruptions (30 bits) | snoozes (30 bits)
     attempts   no_progress
@@ -124,7 +124,7 @@ class Bookmarks:
         return [offset for offset in self.by_offset if start <= offset < end]
 
     def packed(self) -> Iterator[dict[int, Bookmark]]:
-        """The bookmarks that it has now, in pieces."""
+        """The bookmarks of all jobs as they are now, with one piece for each row of a snapshot."""
         return in_pieces(self.by_offset, _BOOKMARKS_PER_ROW)
 
     def update_packed(self, bookmarks: Mapping[int, Bookmark | None]) -> None:

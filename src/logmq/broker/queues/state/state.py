@@ -3,6 +3,8 @@
 Some moves of jobs are not stored, because they follow from the time and from the messages: from `delayed` to `ready`,
 between `ready`, `blocked`, `paced`, `parked` and `unreadable`, and between a dead-letter topic and its `lost`
 counterpart. A parked job that has given up its place is stored as gated, and moves from there to `parked`.
+
+In the methods, `index` is the number of a partition, and `jobs` is that partition's `PartitionState`.
 """
 
 from collections import OrderedDict, defaultdict
@@ -99,7 +101,7 @@ class QueueState:
         self.errors: dict[JobId, str] = {}
         """Why the last attempt failed, for the jobs that failed most recently."""
         self.snooze_reasons: OrderedDict[JobId, str] = OrderedDict()
-        """Why they were put off, for the jobs that were snoozed most recently and have not started since."""
+        """The reasons that workers gave, for the jobs that were snoozed most recently and have not started since."""
         self.unmoved_results: dict[bytes, JobResult] = {}
         """The results that have yet to move to the results topic, by key, oldest first."""
         self.unmoved_size = 0
@@ -117,24 +119,28 @@ class QueueState:
         return self.result_keys(id.partition, [id.offset])[0]
 
     def result_keys(self, index: int, offsets: Iterable[int]) -> list[bytes]:
-        """The `result_key` of each of these jobs of a partition."""
+        """The `result_key` of each of these jobs of a partition, such as `b"0-17@<version>"`."""
         template = b"%d-%%d@%d" % (index, self.version)
         return [template % offset for offset in offsets]
 
     def end_keys(self, id: JobId) -> tuple[bytes, bytes]:
-        """The key of a job's record if it ends with a result, and if it ends without one."""
+        """The two keys that a job's last record may have: if the job ends with a result, and if it ends without one."""
         key = self.result_key(id)
         return key, key + b"!"
 
     def unrecorded_starts(self, except_for: Container[Place] = ()) -> dict[int, int]:
-        """For each partition, the first job that has no record in the results topic yet."""
+        """For each partition, the offset of the first job that has no record in the results topic yet.
+
+        That is an unfinished or unread job, or a job whose record has yet to be moved and is not in `except_for`.
+        """
         starts = {index: jobs.start_offset() for index, jobs in self.partitions.items()}
         for unmoved in self.unmoved_results.values():
             end = unmoved.end
+            # A result without a record does not count, and neither does a report that has followed an acknowledgement.
             if end is None or end.reported_finish_ms is not None:
                 continue
             index = end.partition
-            offset = end.offsets[0]
+            offset = end.offsets[0]  # the first of the jobs that share this record
             if offset < starts.get(index, 0) and (index, offset) not in except_for:
                 starts[index] = offset
         return starts
@@ -149,7 +155,7 @@ class QueueState:
         return lock is not None and lock.token == token
 
     def has_had_token(self, token: int) -> bool:
-        """Whether a lock of this queue is known to have had this token."""
+        """Whether this queue has issued a lock with this token, as far as it remembers."""
         return any(start <= token < end for start, end in self.tokens)
 
     def locks(self) -> list[Lock]:
@@ -157,7 +163,7 @@ class QueueState:
         return [lock for _, jobs in sorted(self.occupied.items()) for lock in jobs.locks()]
 
     def tidy_occupied(self) -> None:
-        """Drop the partitions from `occupied` whose last jobs have gone in another way than by being finished."""
+        """Drop the partitions from `occupied` that have no jobs left. No change but `Finished` does so itself."""
         for index in [index for index, jobs in self.occupied.items() if not jobs.is_occupied]:
             del self.occupied[index]
 
@@ -219,7 +225,10 @@ class QueueState:
                 self._refer_to_copies(jobs, *change.letters)
 
     def _refer_to_copies(self, jobs: PartitionState, destination: Destination, copies: dict[int, int]) -> None:
-        """Give the letters of buried and of revived jobs their new offsets."""
+        """Make buried and revived jobs refer to the copies of their dead letters.
+
+        `copies` has the offset of each copy in `destination`, by the offset of its job.
+        """
         for lists in (jobs.buried, jobs.revived):
             if (letters := lists.get(destination)) is not None:
                 known = letters.get_many(sorted(copies)).entries()
@@ -254,7 +263,7 @@ class QueueState:
     def _add_lock(self, jobs: PartitionState, lock: Lock) -> None:
         """Mark the jobs of a lock as running, and remember that the lock's token has been used."""
         jobs.running.update(dict.fromkeys(lock.attempts, lock))
-        if self.tokens and self.tokens[-1].end == lock.token:
+        if self.tokens and self.tokens[-1].end == lock.token:  # the usual case: it follows the newest range
             self.tokens[-1] = Range(self.tokens[-1].start, lock.token + 1)
         elif not self.has_had_token(lock.token):
             self.tokens = [*self._tokens_to_keep(), Range(lock.token, lock.token + 1)]
@@ -272,7 +281,10 @@ class QueueState:
         return [*in_use, *self.tokens[-newest_count:]]
 
     def _requeue(self, jobs: PartitionState, change: Requeued) -> None:
-        """Make jobs wait again as ready, delayed or gated, and note the error or the reason for their snooze."""
+        """Make jobs wait again as ready, delayed or gated, and note the error or the reason for their snooze.
+
+        If failed jobs are retried before their dead letters are stored, their trees count them as unfinished again.
+        """
         columns = Columns.unpack(change.jobs)
         if jobs.failed and jobs.members.count:
             self.trees.count_retried(Tally.of(jobs, columns.offsets.tolist()))
@@ -285,14 +297,17 @@ class QueueState:
             jobs.ready.add(columns)
 
         if change.error is not None:
-            for offset in columns.offsets[-JOB_ERRORS_KEPT_MAX:]:
+            for offset in columns.offsets[-JOB_ERRORS_KEPT_MAX:]:  # earlier ones would be forgotten at once
                 self._note_error(JobId(change.partition, offset), change.error)
         if change.snooze_reason:
             for offset in columns.offsets[-JOB_SNOOZE_REASONS_KEPT_MAX:]:
                 self._note_snooze(JobId(change.partition, offset), change.snooze_reason)
 
     def _add_jobs(self, jobs: PartitionState, change: MessagesRead) -> None:
-        """Enter newly read jobs as ready, delayed, gated or failed, and move the partition's cursor past them."""
+        """Enter newly read jobs as ready, delayed, gated or failed, and move the partition's cursor past them.
+
+        This also notes their priorities, trees and deduplication ids, and drops the jobs that were cancelled unread.
+        """
         jobs.cursor = change.cursor
         if change.gaps is not None:
             jobs.gaps = change.gaps
@@ -300,7 +315,7 @@ class QueueState:
         if jobs.zones:
             jobs.update_zones()
 
-        if change.priorities:
+        if change.priorities:  # before the jobs, since `ready` sorts each job by its priority
             self._rank(jobs)
             jobs.priorities.add(Columns.unpack(change.priorities))
         if change.ready:
@@ -322,8 +337,8 @@ class QueueState:
             self.trees.add_ids(change.tree_ids)
 
     def _drop_cancelled(self, jobs: PartitionState, change: MessagesRead) -> None:
-        """Remove the new jobs that were cancelled before their messages were read."""
-        if change.ready or change.delayed or change.failed:
+        """Remove the new jobs that were cancelled while unread, and forget the cancellations before the cursor."""
+        if change.ready or change.delayed or change.failed:  # otherwise the change has added no job
             offsets = jobs.cancelled.offsets_in(0, jobs.cursor)
             self.trees.count_finished(Tally.of(jobs, offsets), "cancelled")
             jobs.forget(offsets)
@@ -338,8 +353,9 @@ class QueueState:
     def _set_facts(self, jobs: PartitionState, change: FactsSet) -> None:
         """Set facts about jobs, such as their deadlines, from the packed lists in a change."""
         computed = change.facts.get("computed_headers")
+        # The gate may have cleared these jobs as if they had no keys. Now that they have some, that is undone.
         if isinstance(computed, dict):
-            jobs.cleared.remove(sorted(computed))  # the gate has cleared jobs with parents as if they had no keys
+            jobs.cleared.remove(sorted(computed))
         for name, packed in change.facts.items():
             jobs.fact(name).update_packed(packed)
 
@@ -351,9 +367,9 @@ class QueueState:
                 assert isinstance(packed, bytes)
                 add_stored_limits(jobs, packed_offsets(packed))
 
-        if jobs.dead_priorities.count:  # they may be sent back
+        if jobs.dead_priorities.count:  # buried jobs with priorities may be retried, and `ready` must sort them then
             self._rank(jobs)
-        if jobs.limit_keys.count:
+        if jobs.limit_keys.count:  # jobs with limits take turns, which only a `RankedList` can do
             self.has_turns = True
             jobs.rank()
 
@@ -386,7 +402,7 @@ class QueueState:
             self.duplicates_start = change.duplicates_start
         if change.summary is not None:
             self._update_summary(change.summary)
-        elif change.keys:
+        elif change.keys:  # an earlier release has moved these results without counting them
             self.summary.coverage = replace(self.summary.coverage, is_outdated=True)
 
     def _update_summary(self, update: SummaryUpdate) -> None:
@@ -427,9 +443,9 @@ class QueueState:
             self.snooze_reasons.pop(JobId(index, offset), None)
 
     def _finish(self, jobs: PartitionState, change: Finished) -> None:
-        """Remove finished jobs, and keep their results and records.
+        """Remove finished jobs, count them in their trees, and keep their results and records until those are moved.
 
-        Jobs that have not been read yet count as cancelled.
+        Jobs at or after the cursor have not been read yet. They go to `cancelled`, so that they are dropped when read.
         """
         offsets = change.offsets
         if self.snooze_reasons:
@@ -444,9 +460,9 @@ class QueueState:
         jobs.forget(offsets)
         if offsets and offsets[-1] >= jobs.cursor:
             unread = Columns()
-            unread.append_run([offset for offset in offsets if offset >= jobs.cursor], 0)
+            unread.append_run([offset for offset in offsets if offset >= jobs.cursor], 0)  # `cancelled` uses no values
             jobs.cancelled.add(unread)
-        if len(self.occupied) > 1 and not jobs.is_occupied:
+        if len(self.occupied) > 1 and not jobs.is_occupied:  # a single partition is left to `tidy_occupied`
             self.occupied.pop(change.partition, None)
 
     def _bury(self, jobs: PartitionState, change: Buried) -> None:
@@ -458,12 +474,12 @@ class QueueState:
             return
 
         jobs.revived[change.destination].add(letters)
-        if change.time_ms is not None:
+        if change.time_ms is not None:  # None in a snapshot, whose other rows restore the revived jobs
             self.trees.count_retried(Tally.of(jobs, letters.offsets.tolist()))
             jobs.revive(letters.offsets.tolist(), change.time_ms)
 
     def _purge(self, jobs: PartitionState, change: Purged) -> None:
-        """Drop all waiting jobs and unread gaps of a partition before the offset in the change."""
+        """Drop a partition's waiting jobs and gaps before `change.end`. Their trees count those jobs as cancelled."""
         members = Tally.of_range(jobs)
         jobs.forget_waiting(0, change.end)
         dropped = members.without(Tally.of_range(jobs))
@@ -484,8 +500,10 @@ class QueueState:
         self._forget_reasons(change.partition, start)
 
         move = self.move
+        # A move of dead letters is given up if any of its jobs has just been dropped.
         if move is not None and move.partition == change.partition and move.offsets[-1] >= change.offset:
             self.move = None
+        # If the cursor goes back, offsets that had jobs get new ones, to which old receipts must not apply.
         if change.offset < jobs.cursor:
             self.dedup_ids = DedupIds()  # otherwise messages that are read again would be duplicates of themselves
             self.trees.dedup_ids.clear()
@@ -499,7 +517,11 @@ class QueueState:
         self.version = change.version
 
     def _drop_jobs(self, jobs: PartitionState, change: Sought, start: int) -> None:
-        """For a seek, drop the unfinished jobs from `start` on, and the failed jobs from the new cursor on."""
+        """For a seek, drop the waiting and running jobs from `start` on, and the failed ones from the new cursor on.
+
+        Trees stop counting the members that will be read again, and count the other dropped members as cancelled.
+        """
+        # The members that will not be read again: those before the new cursor, or all if the later messages are lost.
         members = Tally.of_range(jobs, NEVER if change.keeps_earlier else change.offset)
         read_again = Tally.of_range(jobs).without(members)
         self.trees.uncount(read_again)
@@ -515,7 +537,7 @@ class QueueState:
         self.trees.count_finished(dropped, "cancelled")
 
     def _forget_reasons(self, index: int, start: int) -> None:
-        """Forget why the jobs of a partition from the offset `start` on have failed, or were snoozed."""
+        """Forget the errors and the reasons for snoozes of a partition's jobs, from the offset `start` on."""
         self.errors = {id: error for id, error in self.errors.items() if id.partition != index or id.offset < start}
         self._forget_snoozes(index, [id.offset for id in self.snooze_reasons if id.offset >= start])
 

@@ -9,7 +9,11 @@ SHORT_FORM_FACTS = ("cleared", "lines", "start_intervals")
 
 
 def add_stored_limits(jobs: JobFacts, offsets: list[int]) -> None:
-    """Derive the limits of those of these jobs that have none by name. The gate reads the names from their messages."""
+    """Fill `limit_keys` for those of these jobs that release 0.14 has cleared, which have no `limit_names`.
+
+    That release stores a limit as an exclusive key with several places, or with a rate. The gate reads the limits'
+    names from the jobs' messages later.
+    """
     named = set(jobs.limit_names.get_many(offsets).offsets)
     unnamed = [offset for offset in offsets if offset not in named]
 
@@ -18,7 +22,7 @@ def add_stored_limits(jobs: JobFacts, offsets: list[int]) -> None:
         if max_per_key > 1 or jobs.start_intervals.count:
             interval_s = jobs.start_intervals.interval_s(offset)
             rate = 1 / interval_s if interval_s else None
-            keys = translate_short_form("", key, max_per_key, rate)
+            keys = translate_short_form("", key, max_per_key, rate)  # the name is not known here
             if keys.limit is not None:
                 limits.append(offset, keys.limit.key, keys.limit.places)
     jobs.limit_keys.update(limits)

@@ -6,7 +6,10 @@ from logmq.records.job_keys import NO_KEY
 
 
 def adopt_usual_keys(jobs: JobFacts) -> None:
-    """Replace the exclusive keys of cleared jobs by their usual spellings."""
+    """Replace the key hashes in `cleared` by those that an earlier release has stored in `lines`.
+
+    A job that has no key in `cleared` keeps its entry in `lines`, for a later call.
+    """
     spelled = jobs.lines.offsets_in(0, NEVER)
     usual_keys = dict(jobs.lines.keys_of(spelled))
 

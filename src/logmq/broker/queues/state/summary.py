@@ -87,7 +87,7 @@ class Cell(Struct, frozen=True, array_like=True, gc=False):
         )
 
     def plus(self, other: Cell | None) -> Cell:
-        """The sum of two cells, or this one."""
+        """The sum of this cell and another; this cell itself if `other` is None."""
         return self if other is None else Cell.total([self, other])
 
     @property
@@ -102,7 +102,7 @@ class Cell(Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def attempt_count(self) -> int:
-        """All attempts. One of Celery counts when it is acknowledged."""
+        """How many attempts there were. That of a Celery task counts as soon as it is acknowledged."""
         return sum([self.outcomes.get(outcome, 0) for outcome in ("done", "retried", "failed", "acknowledged")])
 
 
@@ -165,7 +165,10 @@ class Summary(Struct):
         return replace(self, intervals=intervals, kinds=self.kinds.copy())
 
     def apply(self, update: SummaryUpdate) -> None:
-        """Make the part of an update that is not about single jobs."""
+        """Set or delete the cells and kinds in an update, and adopt its coverage and its handler if it has them.
+
+        `QueueState` applies the rest of the update, which is about single jobs.
+        """
         for start_ms, slot, cell in update.cells:
             cells = self.intervals.setdefault(start_ms, {})
             if cell is not None:

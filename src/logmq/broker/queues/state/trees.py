@@ -6,6 +6,9 @@ A count changes with the row that moves the member, so the counts fit the jobs a
                ^    |
                |    v
                failed --> cancelled
+
+A *tree* is a root job and all the jobs that it has started, which are its *members*. It is named by the uuid of its
+root. A tree is *open* until it is found to have ended.
 """
 
 from collections import Counter
@@ -31,7 +34,7 @@ class Tally(NamedTuple):
 
     @classmethod
     def of(cls, jobs: PartitionState, offsets: list[int]) -> Tally:
-        """Count the members among the jobs at these offsets."""
+        """Count the members among the jobs at these offsets. Failed and buried members both count as failed."""
         offsets = sorted(offsets)
         tally = cls(Counter(jobs.members.get_many(offsets).values), Counter())
         if jobs.dead_members.count:
@@ -42,14 +45,17 @@ class Tally(NamedTuple):
 
     @classmethod
     def of_range(cls, jobs: PartitionState, end: int = NEVER) -> Tally:
-        """Count the members before an offset."""
+        """Count the members among a partition's jobs before the offset `end`, and by default among all of them."""
         not_buried = Counter(jobs.members.between(0, end).values)
         buried = Counter(jobs.dead_members.between(0, end).values)
         tally = cls(not_buried, buried)
         return tally._with_failed(jobs, [offset for offset in jobs.failed if offset < end])
 
     def _with_failed(self, jobs: PartitionState, offsets: Iterable[int]) -> Tally:
-        """Count these jobs as failed, which are still in `members` since their letters have yet to be stored."""
+        """A copy of this tally in which the jobs at these offsets count as failed instead of unfinished.
+
+        A failed job stays in `members` until its dead letter is stored, so it is first counted as unfinished.
+        """
         failed = Counter(jobs.members.get_many(sorted(offsets)).values)
         return Tally(self.unfinished - failed, self.failed + failed)
 
@@ -79,7 +85,10 @@ class QueueTrees:
         return None if number is None else self.by_number[number].root
 
     def parts_now(self) -> list[TreePart]:
-        """All parts, as objects that later changes leave alone. Only those of open trees have to be copied."""
+        """All parts as they are now, for a snapshot.
+
+        Only the parts of open trees are copied. The part of an ended tree is never changed in place (`_changing`).
+        """
         return [copy(part) if part.ended_ms is None else part for part in self.by_number.values()]
 
     def apply(self, change: TreesSet | TreesExpired) -> None:
@@ -90,7 +99,7 @@ class QueueTrees:
             self._expire(change)
 
     def _set_parts(self, parts: list[TreePart]) -> None:
-        """Add or replace parts. A new part without a number gets the next one."""
+        """Add or replace parts with copies of these. A new part has the number 0, and gets the next free number."""
         for part in map(copy, parts):
             if not part.number:
                 highest = next(reversed(self.by_number), 0)
@@ -111,35 +120,38 @@ class QueueTrees:
             self.dedup_ids.setdefault(root, DedupIds()).update(times_ms, list(jobs.values()))
 
     def add_members(self, jobs: PartitionState, change: MessagesRead) -> None:
-        """Count the members that a queue has just read."""
+        """Add the members that a queue has just read to their trees' counts, and note the part of each in `members`."""
         entries = []
         for root, offsets in change.new_members.items():
-            self.news.setdefault(root, False)
-            if not offsets:
+            self.news.setdefault(root, False)  # the tree has changed, though not by a retry
+            if not offsets:  # its new messages were all duplicates
                 continue
             if root not in self.by_root:
                 self._set_parts([TreePart(root)])
             part = self._changing(self.by_root[root].number)
             part.unfinished += len(offsets)
             part.first_member = part.first_member or JobId(change.partition, offsets[0])
-            entries += [(offset, part.number, 0) for offset in offsets]
+            entries += [(offset, part.number, 0) for offset in offsets]  # the attempts are unused
         jobs.members.add(Columns.of(sorted(entries)))
         for root in change.roots:
             self.by_root[root].has_root = True
 
     def count_finished(self, tally: Tally, outcome: str) -> None:
-        """Count members that leave their queue with this outcome. A failed member can only be cancelled."""
+        """Count members that leave their queue with this outcome.
+
+        Members that had failed before count as cancelled, whatever the outcome.
+        """
         for number, count in tally.unfinished.items():
             part = self._changing(number)
             part.unfinished -= count
             match outcome:
                 case "done":
                     part.done += count
-                case "failed":
+                case "failed":  # without a dead letter, so they cannot be retried
                     part.discarded += count
                 case "expired":
                     part.expired += count
-                case "duplicate":
+                case "duplicate":  # merged into another job, so they no longer count at all
                     pass
                 case _:
                     part.cancelled += count
@@ -163,7 +175,7 @@ class QueueTrees:
             part.failed += count
 
     def count_retried(self, tally: Tally) -> None:
-        """Count failed members as unfinished again."""
+        """Count failed members as unfinished again, and note the retry in `news`."""
         for number, count in tally.failed.items():
             part = self._changing(number)
             part.failed -= count
@@ -171,9 +183,12 @@ class QueueTrees:
             self.news[part.root] = True
 
     def _changing(self, number: int) -> TreePart:
-        """The part whose counts are about to change, which opens its tree."""
+        """Return the part with this number for a change of its counts, and note the change in `news`.
+
+        If the tree had ended, it is open again.
+        """
         part = self.by_number[number]
-        if part.ended_ms is not None:  # a snapshot may still have this object
+        if part.ended_ms is not None:  # a snapshot may still have this object, so it is replaced by a copy
             part = self.by_root[part.root] = self.by_number[number] = replace(part, ended_ms=None)
         self.news.setdefault(part.root, False)
         return part

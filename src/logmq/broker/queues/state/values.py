@@ -49,7 +49,10 @@ class Destination(NamedTuple):
 
     @property
     def is_lost(self) -> bool:
-        """Whether it stands for the letters that are missing from the partition, although nobody deleted them."""
+        """Whether this destination stands for letters that are missing, although nobody has deleted them.
+
+        Such a destination has the topic id 0, which `lost` gives it.
+        """
         return not self.topic_id
 
     def lost(self) -> Destination:
@@ -119,6 +122,7 @@ class JobResult(Struct, frozen=True, array_like=True, gc=False):
         size = len(self.value or b"") + _RESULT_OVERHEAD
         if (end := self.end) is None:
             return size
+        # With letters, each job also has a pair of offsets there.
         offset_size = 3 * _OFFSET_SIZE if end.letters else _OFFSET_SIZE
         return size + len(end.error) + offset_size * len(end.offsets)
 
@@ -180,7 +184,7 @@ class ParkingKey(NamedTuple):
 
     task: str
     shape: str = ""
-    """The shape of its call, if a worker has refused this job or that shape."""
+    """A hash of its task and the number and names of its arguments, if a worker has refused the job or such calls."""
     refused_by: tuple[int, ...] = ()
     """The instances of the workers that have refused the values of its arguments."""
     is_gated: bool = False
@@ -223,7 +227,7 @@ class Lock(Struct, array_like=True, eq=False, gc=False):
         return self.keeps_attempts and not self.is_batch
 
     def start_ms_of(self, offset: int) -> int:
-        """When a job has started, as far as that is known."""
+        """When a job has started: as its worker has reported, or else when the lock was taken."""
         return self.late_starts_ms.get(offset, self.started_ms)
 
     def by_worker(self) -> dict[str, list[int]]:
@@ -253,7 +257,7 @@ type JobKeys = tuple[str | None, JobId | None]
 
 
 def in_pieces[K, V](items: dict[K, V], count: int = _ITEMS_PER_ROW) -> Iterator[dict[K, V]]:
-    """The items that a dictionary has now, with `count` of them for each row of a snapshot."""
+    """Capture the items of a dictionary now, and return an iterator of dictionaries with `count` of them each."""
     keys = list(items)
     values = list(items.values())
     starts = range(0, len(keys), count)

@@ -29,7 +29,7 @@ class Zone(NamedTuple):
 
     def is_like(self, other: Zone) -> bool:
         """Whether the two differ only in their offsets."""
-        return self[2:] == other[2:]
+        return self[2:] == other[2:]  # all fields after `start` and `end`
 
     def merged(self, following: Zone) -> Zone:
         """One zone for this one and the next."""
@@ -41,7 +41,10 @@ class Zone(NamedTuple):
 
 
 def append_zone(zones: list[Zone], new: Zone) -> None:
-    """Add a zone after the others."""
+    """Add a zone after the others, or extend the last zone if it adjoins the new one and is like it.
+
+    If there are too many zones, two of them are merged first.
+    """
     if zones and zones[-1].end == new.start and zones[-1].is_like(new):
         zones[-1] = zones[-1].merged(new)
         return
@@ -61,7 +64,7 @@ def _merge_shortest_pair(zones: list[Zone]) -> None:
 
 
 def zones_within(zones: list[Zone], ranges: Iterable[tuple[int, int]]) -> list[Zone]:
-    """The parts of the zones that lie in these ascending ranges."""
+    """The parts of the zones that lie in these ascending ranges. Zones that reach beyond a range are cut."""
     parts = []
     for start, end in ranges:
         first = bisect_right(zones, start, key=attrgetter("end"))

@@ -15,7 +15,10 @@ _TURN_JOB_COUNT = 1000
 
 
 async def merge_states(restored: dict[int, QueueState], current: dict[int, QueueState]) -> dict[int, QueueState]:
-    """The `current` queues, with what the `restored` ones know. Both are by number, and are changed."""
+    """Merge each of the `current` queues with its `restored` state, and return the results by queue number.
+
+    `restored` has the states from the rows that are back. The states in both arguments are changed in place.
+    """
     by_identity = {_identity(state): state for state in restored.values()}
     merged = {}
     for number, state in current.items():
@@ -30,7 +33,10 @@ def _identity(state: QueueState) -> tuple[str, str, int, int]:
 
 
 async def _merge(restored: QueueState, current: QueueState) -> QueueState:
-    """Return the state that has read further, without the jobs that the other state has finished."""
+    """Return the state that has read further, without the jobs that the other state has finished.
+
+    `current` wins if it is ahead in any partition. Otherwise `restored` takes over its number, pause and settings.
+    """
     cursors = {index: jobs.cursor for index, jobs in restored.partitions.items()}
     if any(jobs.cursor > cursors.get(index, -1) for index, jobs in current.partitions.items()):
         await _drop_finished(current, restored)
@@ -44,7 +50,7 @@ async def _merge(restored: QueueState, current: QueueState) -> QueueState:
 
 
 async def _drop_finished(state: QueueState, other: QueueState) -> None:
-    """Remove the jobs from `state` that `other` has finished."""
+    """Remove the running and waiting jobs from `state` that `other` has read and no longer has."""
     for index in state.partitions.keys() & other.partitions.keys():
         jobs = state.partitions[index]
         others = other.partitions[index]

@@ -114,9 +114,9 @@ _NOTE_FIELDS: dict[type[Untagged], tuple[str, ...]] = {
     TreesSet: ("tree_parts",),
     TreesExpired: ("expired_tree_ids", "expired_trees"),
 }
-"""For each kind of note, the fields of the row that have its own fields, in their order."""
+"""For each kind of note, the fields of `Scanned` that store the note's own fields, in the same order."""
 _SEPARATE_FACTS = [name for name in ROW_FACTS if name not in MessagesRead.__struct_fields__]
-"""The other facts are loaded as part of `MessagesRead`, with the same effect."""
+"""The facts that are loaded as a `FactsSet`. The others are fields of `MessagesRead`, with the same effect."""
 
 _EMPTY = Scanned(0, 0, 0)
 _facts_in = attrgetter(*_SEPARATE_FACTS)
@@ -154,12 +154,16 @@ def row_of(change: Untagged, cursor_of: Callable[[int], int]) -> Scanned:
         names = _NOTE_FIELDS[type(change)]
         own_values = astuple(change)[-len(names) :]  # without the queue and the partition
         fields = dict(zip(names, own_values, strict=True))
-    index = change.partition if isinstance(change, PartitionNote) else 0
+    index = change.partition if isinstance(change, PartitionNote) else 0  # a note on the queue uses partition 0
     return Scanned(change.queue, index, cursor_of(index), **fields)
 
 
 def changes_in(row: Scanned) -> Iterator[Untagged]:
-    """The changes that a row stores."""
+    """Yield the changes that a row stores.
+
+    The first is always a `MessagesRead`, which may only set the cursor. A `FactsSet` and notes follow if their fields
+    in the row differ from the defaults.
+    """
     queue = row.queue
     yield MessagesRead(
         queue,

@@ -61,6 +61,7 @@ def snapshot_of(state: QueueState) -> Iterator[Created | Tagged | Scanned]:
     )
     partitions = [_rows_of_partition(number, index, jobs) for index, jobs in state.partitions.items()]
     rest = _rows_of_queue(state)
+    # These rows finish no jobs, so their partition does not matter. They only carry the unmoved results.
     results = [Finished.of(number, 0, [], [result]) for result in state.unmoved_results.values()]
     trees = _rows_of_trees(state)
     return chain([first], *partitions, rest, trees, _rows_of_summary(state), results, [Moving(number, state.move)])
@@ -71,7 +72,7 @@ def _rows_of_trees(state: QueueState) -> Iterator[Scanned]:
     if not state.trees.by_root:
         return iter(())
     number = state.number
-    cursor = state.cursor_of(0)
+    cursor = state.cursor_of(0)  # rows about the whole queue repeat the cursor of partition 0 (rows.py)
     parts = state.trees.parts_now()
     counts = (TreesSet(number, parts[at : at + _TREES_PER_ROW]) for at in range(0, len(parts), _TREES_PER_ROW))
 
@@ -118,7 +119,7 @@ def _updates_for(summary: Summary) -> Iterator[SummaryUpdate]:
 
 
 def _rows_of_queue(state: QueueState) -> Iterator[Scanned]:
-    """The part of a snapshot that belongs to no partition."""
+    """The part of a snapshot for the deduplication ids, the settings, the recent outcomes, and `_details_of`."""
     number = state.number
     settings: list[Untagged] = []
     if state.settings is not None:
@@ -130,7 +131,7 @@ def _rows_of_queue(state: QueueState) -> Iterator[Scanned]:
     if not (state.dedup_ids or settings or has_outcomes or details):
         return iter(())
 
-    cursor = state.cursor_of(0)
+    cursor = state.cursor_of(0)  # rows about the whole queue repeat the cursor of partition 0 (rows.py)
     pieces = chain.from_iterable(map(in_pieces, state.dedup_ids.copies()))
     ids = (MessagesRead(number, 0, cursor, dedup_ids=times, dedup_jobs=jobs) for times, jobs in map(unpacked, pieces))
     outcomes = []
@@ -164,12 +165,19 @@ def _is_unfinished(state: QueueState, id: JobId) -> bool:
 
 
 def _rows(cursor: int, *changes: Iterable[Untagged]) -> Iterator[Scanned]:
-    """The rows that store these changes. They have this cursor, wherever the queue is by the time they are made."""
+    """The rows that store these changes, made lazily.
+
+    Every row repeats a cursor (rows.py). These get the one that was captured, since the queue may have read on since.
+    """
     return (row_of(change, lambda _: cursor) for change in chain(*changes))
 
 
 def _rows_of_partition(number: int, index: int, jobs: PartitionState) -> Iterator[Tagged | Scanned]:
-    """The part of a snapshot for one partition. It copies now only what is quick to copy."""
+    """The part of a snapshot for one partition: its dead letters, locks, cursor, facts and jobs.
+
+    `number` is that of the queue. The attempts of locks are copied now, and the long lists only if they change.
+    """
+    # Each item has a destination, its packed letters, and whether their jobs are revived.
     letters = [(one, listed.packed(), False) for one, listed in jobs.buried.items()]
     letters += [(one, listed.packed(), True) for one, listed in jobs.revived.items()]
     buried = (Buried(number, index, one, piece, is_revived) for one, pieces, is_revived in letters for piece in pieces)
@@ -181,6 +189,7 @@ def _rows_of_partition(number: int, index: int, jobs: PartitionState) -> Iterato
     position = Scanned(number, index, jobs.cursor, gaps=jobs.gaps, anchors=jobs.anchors, zones=list(jobs.zones))
     lists = _rows_of_lists(number, index, jobs)
     cancelled_pieces = jobs.cancelled.packed()
+    # Finishing a job beyond the cursor marks it as cancelled, so these rows come after the cursor's.
     cancelled = (Finished(number, index, packed_offsets(piece)) for piece in cancelled_pieces)
     return chain(buried, locked, [position], lists, cancelled)
 
@@ -190,6 +199,7 @@ def _rows_of_lists(number: int, index: int, jobs: PartitionState) -> Iterator[Sc
     facts = [(name, jobs.fact(name).packed()) for name in ROW_FACTS]
     failed = in_pieces(jobs.failed)
     parked_at_gate = jobs.parked_at_gate
+    # Blocked, paced and other such jobs are stored as ready, since those moves are worked out again after a load.
     ready = chain(*[one.packed() for one in reversed(jobs.due) if one not in parked_at_gate])
     delayed = jobs.delayed.packed()
     gated = chain(jobs.gated.packed(), *[one.packed() for one in parked_at_gate])
@@ -202,5 +212,5 @@ def _rows_of_lists(number: int, index: int, jobs: PartitionState) -> Iterator[Sc
         (read(failed=piece) for piece in failed),
         (read(ready=piece) for piece in ready),
         (read(delayed=piece) for piece in delayed),
-        (read(delayed=piece, gated=packed_offsets(piece)) for piece in gated),
+        (read(delayed=piece, gated=packed_offsets(piece)) for piece in gated),  # gated jobs count as delayed
     )

@@ -13,6 +13,8 @@ so even a short log gets a snapshot after some minutes.
 
 Unreadable rows may come back. Until they do, or the operator gives them up, snapshots are provisional: the rows before
 them are kept, and a later load merges the two states (merging.py).
+
+A row is *pending* until a write takes it. The *weight* of rows estimates how long they take to load.
 """
 
 import asyncio
@@ -104,14 +106,16 @@ class StateLog:
         self._is_write_due = False
         """Whether a write has to start as soon as possible."""
         self._joins_commit = False
+        """Whether the store will call `_join_commit` before its next commit."""
         self._writer: asyncio.Task[None] | None = None
-        """For a write that has to wait for more than its commit."""
+        """The task of a slow write: of a snapshot, or of rows that need several commits or wait for capacity."""
         self._timer: asyncio.TimerHandle | None = None
         self._sharing_timer: asyncio.TimerHandle | None = None
         self._weight = 0
         """The size of the rows since the last snapshot, with `_ROW_WEIGHT` for each."""
         self._snapshot_size = 0
         self._needs_snapshot = False
+        """Whether the next write is a snapshot. No rows are kept meanwhile, since it will include their changes."""
         self._has_old_rows = False
         """Whether the log may have rows from before its last snapshot."""
         self._saved_id_count = 0
@@ -123,7 +127,11 @@ class StateLog:
         self.is_closed = False
 
     async def load(self) -> None:
-        """Rebuild the queues from the log. Raises: Unavailable."""
+        """Rebuild the queues from the log, and set `damage` and `gap` if rows are unreadable. Raises: Unavailable.
+
+        A snapshot replaces the queues only once its end has been read. If rows that were unreadable are back, their
+        state is merged with that of the provisional snapshot after them.
+        """
         # Rows are applied to `target`: the queues, or those of a snapshot until it is complete. None after damage.
         target: dict[int, QueueState] | None = self.queues
         restored: dict[int, QueueState] | None = None  # the state from before a provisional snapshot
@@ -182,7 +190,7 @@ class StateLog:
             if task is not None:
                 task.cancel()
         waiting = [*(self._writing or ()), *self._waiting]
-        self._writing = []
+        self._writing = []  # not None, so that no further write starts
         self._waiting = []
         call_each(waiting, _not_stored(_CLOSED))
 
@@ -205,7 +213,7 @@ class StateLog:
             rows = [_encode(change)]
             _apply(self.queues, change)
         else:
-            state = self.queues.get(change.queue)
+            state = self.queues.get(change.queue)  # None if the queue has been deleted
             row: Tagged | Scanned
             if isinstance(change, Untagged):
                 row = row_of(change, state.cursor_of if state else _no_cursor)
@@ -217,7 +225,7 @@ class StateLog:
                 rows = [_encode(row)]
 
             if state is not None:
-                if not isinstance(row, Locked):
+                if not isinstance(row, Locked):  # a lock ends no job
                     self._pending_ends.note(state, row)
                 state.apply(change)
 
@@ -242,6 +250,7 @@ class StateLog:
         """
         if self.gap is not None or self._snapshot_size > size_max:
             return
+        # Deduplication ids expire without a row, so the last snapshot may have some that should be gone.
         if self._weight or self._has_old_rows or self._dedup_id_count() != self._saved_id_count:
             self.rewrite()
 
@@ -265,7 +274,11 @@ class StateLog:
         await future
 
     async def flush_end(self, queue: int, id: JobId) -> None:
-        """Wait until the changes that have ended one job are stored. `queue` is the number of the job's queue."""
+        """Wait until the changes that have ended one job are stored. `queue` is the number of the job's queue.
+
+        This returns at once if no unstored change can have ended the job. If only the write in progress can have, this
+        waits for that write alone. In any other case it is a `flush`. Raises: as `flush`.
+        """
         is_writing_slowly = self._writer is not None and not self._writer.done()
         if self.is_closed or self._needs_snapshot or is_writing_slowly or self._pending_ends.includes(queue, id):
             await self.flush()
@@ -282,7 +295,7 @@ class StateLog:
         if self.is_closed:
             stored(_not_stored(_CLOSED))
             return
-        if not (self._pending or self._needs_snapshot):
+        if not (self._pending or self._needs_snapshot):  # nothing is unstored, except for a write in progress
             if self._writing is None:
                 stored(None)
             else:
@@ -293,6 +306,7 @@ class StateLog:
         if not may_wait:
             self._request_write()
             return
+        # Join the store's next commit, or request one after `QUEUE_SHARING_DELAY_S` if none has come.
         if not self._joins_commit:
             self._joins_commit = True
             self._store.before_next_commit(self._join_commit)
@@ -332,7 +346,8 @@ class StateLog:
         """Start to store the pending rows, or a snapshot in their place if one is due.
 
         There is one write at a time, so that a failed write leaves no gap in the log. If another write is in progress,
-        this only notes that the next one is due.
+        this only notes that the next one is due. `at_once` is passed to `LogStore.append`, and is False if the rows
+        join a commit that is made anyway.
         """
         if self._writing is not None:
             self._is_write_due = True
@@ -347,6 +362,7 @@ class StateLog:
         self._is_write_due = False
 
         is_long = self._weight > max(QUEUE_LOG_SIZE_MIN, self._snapshot_size // _SNAPSHOT_FACTOR)
+        # While rows are unreadable, a snapshot would not shorten the log, since the older rows are kept.
         if self._needs_snapshot or (is_long and self.gap is None and not self._would_copy_results()):
             self._needs_snapshot = True  # so that no row is kept until the snapshot has begun
             self._writer = self._loop.create_task(self._write_slowly(None))
@@ -360,7 +376,7 @@ class StateLog:
     def _would_copy_results(self) -> bool:
         """Whether a snapshot should wait, since it would mostly repeat large results that are about to be moved."""
         size = sum([state.unmoved_size for state in self.queues.values()])
-        return size > 2 * MIB and 3 * size > self._weight
+        return size > 2 * MIB and 3 * size > self._weight  # over a third of the rows since the last snapshot
 
     def _appended(self, appending: Appending) -> None:
         """End the write in progress with the result of its append."""
@@ -386,7 +402,7 @@ class StateLog:
         """
         while rows:
             ends = list(accumulate(map(len, rows)))
-            count = max(1, bisect_right(ends, self._write_size_max))
+            count = max(1, bisect_right(ends, self._write_size_max))  # a row that is too large goes alone
             await self._append(rows[:count])
             del rows[:count]
 
@@ -406,7 +422,7 @@ class StateLog:
         """After a failed write, report the problem, drop the pending rows, and store a snapshot after a pause."""
         self._needs_snapshot = True
         self._pending = []
-        self._writing = []
+        self._writing = []  # not None, so that no write starts until `_allow_write`
         self._is_write_due = True
         self._loop.call_later(QUEUE_RETRY_S, self._allow_write)
         if not self._is_failing:
@@ -461,11 +477,14 @@ class StateLog:
 
         if self.gap is None:
             with suppress(LogMQError):  # the log keeps its length until the next snapshot
-                await self._store.trim(self._partition, first_offsets[0])
+                await self._store.trim(self._partition, first_offsets[0])  # up to the snapshot's start
                 self._has_old_rows = False
 
     def _snapshot(self) -> Iterator[Row | bytes]:
-        """Yield the rows of a snapshot, some of them encoded. Each queue is captured as it is when its turn comes."""
+        """Yield the rows of a snapshot. Each queue is captured as it is when its turn comes.
+
+        The changes that queues have made since their turns follow before the end, and are already encoded.
+        """
         yield SnapshotStart(is_provisional=self.gap is not None)
         for number in sorted(self._unsaved):
             self._unsaved.remove(number)

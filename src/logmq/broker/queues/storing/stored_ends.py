@@ -13,6 +13,9 @@ job_index.py.
 An expired end is copied to the end of the topic if a child still needs it, or if it is that of a duplicate whose
 original is still known. The copy has the same key, value and time, and the header `logmq-copied`, with the time of the
 copy in milliseconds. Only the lookups of parents and duplicates use it.
+
+An *end* is one of those messages. A Celery worker acknowledges a job without saying how the run went, and sends a
+*report* afterwards. The record of that acknowledgement is *provisional* until the report replaces it.
 """
 
 import re
@@ -35,7 +38,7 @@ HEADER = "logmq-record"
 REPORTED = b"!run"
 PREFETCHED = b"?"
 FAILED_BATCH = b"*" + PREFETCHED
-"""It ends like the other, since such a record does not count as an attempt either."""
+"""Ends the key of the record of a failed batch. It ends with `PREFETCHED`, since that is no attempt either."""
 DUPLICATE_MARKER = b'"duplicate_of":'
 """A batch without these bytes has no record that names an original."""
 _COPIED = "logmq-copied"
@@ -138,7 +141,7 @@ class StoredEnd(msgspec.Struct, gc=False):
 
     @property
     def is_lost_prefetch(self) -> bool:
-        """Whether it only says that the job was prefetched by a worker that was then lost."""
+        """Whether the record stands for no attempt: a lost worker had prefetched the job, or its batch failed."""
         return self.key.endswith(PREFETCHED)
 
     @property
@@ -158,7 +161,7 @@ class StoredEnd(msgspec.Struct, gc=False):
 
     @property
     def is_provisional(self) -> bool:
-        """Whether it only stands in for the report of its run."""
+        """Whether it is the record of an acknowledgement, which the worker's report of the run will replace."""
         return self.outcome == "acknowledged"
 
     @property
@@ -167,14 +170,16 @@ class StoredEnd(msgspec.Struct, gc=False):
         return self.is_provisional or (self.is_reported and self.outcome == "retried")
 
     def is_final(self, version: int) -> bool:
-        """Whether its job can have no later end while the queue has this version."""
-        is_last = self.record is None or self.record.outcome in _FINAL or self.is_reported
+        """Whether no later end of the same job can replace this one. `version` is the queue's present version."""
+        is_last = self.record is None or self.record.outcome in _FINAL or self.is_reported  # None: a bare result
         return is_last and self.version == version
 
     def replaces(self, earlier: StoredEnd, version: int) -> bool:
-        """Whether it counts instead of one that comes before it in the topic, and has the same id or uuid.
+        """Whether this end counts instead of `earlier`, which precedes it in the topic and has the same id or uuid.
 
-        It may be the older of the two, if a broker that has been replaced was still storing it.
+        A later message normally wins, but not against a final end of the same job: a broker that has been replaced may
+        still have been storing an older record. A copy wins only against the same record, or an older one. `version` is
+        the queue's present version.
         """
         if self.copied_ms is not None:
             is_same_record = self.key == earlier.key and self.time_ms == earlier.time_ms
@@ -193,7 +198,10 @@ def headers_of(ends: Iterable[StoredEnd]) -> list[tuple[tuple[str, bytes], ...]]
 
 
 def stored_end_of(message: BatchRecord, *, accepts_copy: bool = False) -> StoredEnd | None:
-    """What a message of a results topic says; None if it is about no job, or is a copy that is not wanted."""
+    """Decode a message of a results topic.
+
+    Returns None if the message is about no job, or if it is the copy of an expired end and `accepts_copy` is False.
+    """
     if (match := _KEY.fullmatch(message.key or b"")) is None:
         return None
 
@@ -209,18 +217,22 @@ def stored_end_of(message: BatchRecord, *, accepts_copy: bool = False) -> Stored
         return None
 
     id = JobId(int(match["partition"]), int(match["offset"]))
-    result = None if match["mark"] else message.value
+    result = None if match["mark"] else message.value  # a key with "!" or "#" has no result
     return StoredEnd(match[0], id, message.timestamp_ms, result, record, copied_ms=copied_ms)
 
 
 def keys_of(message: BatchRecord) -> JobKeys:
-    """The uuid and the id by which a message of a results topic is found."""
+    """The uuid and the id by which a message of a results topic is found; two Nones if it is about no job."""
     end = stored_end_of(message, accepts_copy=True)
     return (None, None) if end is None else end.keys()
 
 
 def copies_of(messages: Iterable[BatchRecord], now_ms: int) -> list[BatchRecord]:
-    """A batch with copies of these messages. It starts with an empty one, so that retention and holds see it as new."""
+    """Make the batch that copies these messages to the end of their topic.
+
+    The copies keep their old times. So the batch starts with an empty message of the time `now_ms`, which makes
+    retention and holds treat the batch as new.
+    """
     batch = [BatchRecord(0, now_ms, _COPIES_KEY, b"")]
     for message in messages:
         headers = [(name, value) for name, value in message.headers if name != _COPIED]
@@ -229,7 +241,7 @@ def copies_of(messages: Iterable[BatchRecord], now_ms: int) -> list[BatchRecord]
 
 
 def jobs_of(*unmoved: JobResult) -> set[Place]:
-    """The jobs whose messages `ends_of` needs."""
+    """The jobs whose messages `ends_of` needs for these results: their own jobs, and the originals of duplicates."""
     ends = [one.end for one in unmoved if one.end is not None]
     own = {(end.partition, offset) for end in ends for offset in end.offsets}
     return own.union([end.original for end in ends if end.original is not None])
@@ -240,7 +252,7 @@ def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
 
     The records are completed with what the messages of their jobs say.
     """
-    if (end := unmoved.end) is None:
+    if (end := unmoved.end) is None:  # the queue keeps no records, so there is only the result
         stored = stored_end_of(BatchRecord(0, unmoved.time_ms, unmoved.key, unmoved.value))
         return [] if stored is None else [stored]
 
@@ -277,13 +289,13 @@ def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
             enqueued_by=message.enqueued_by,
         )
 
-        waited_ms = None if end.is_restart else _waited_ms(record, message)
-        if end.reported_finish_ms is not None:
+        waited_ms = None if end.is_restart else _waited_ms(record, message)  # it had started before
+        if end.reported_finish_ms is not None:  # a worker's report of a run
             if not message.expects_report:  # nobody may rewrite the outcome of another kind of job
                 continue
             record = replace(record, finished_ms=end.reported_finish_ms)
             waited_ms = None  # it was counted with the acknowledgement
-        elif message.expects_report:
+        elif message.expects_report:  # the acknowledgement, which a report will follow
             record = _provisional(record)
 
         key = unmoved.key
@@ -291,6 +303,7 @@ def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
             _, _, after_id = key.partition(b"@")
             key = b"%s@%s" % (id_text.encode(), after_id)
 
+        # A job that has a dead letter has failed before.
         is_repeat = end.attempts != 1 or message.is_retry or bool(end.letters)
         is_first = not is_repeat and record.outcome in {"done", "retried", "failed"}
         ends.append(StoredEnd(key, id, unmoved.time_ms, unmoved.value, record, waited_ms, is_first=is_first))

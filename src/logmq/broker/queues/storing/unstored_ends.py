@@ -20,17 +20,18 @@ class UnstoredEnds:
         """Both are by queue and partition. From these offsets on, jobs may have ended without being named."""
 
     def note(self, state: QueueState, change: Tagged | Scanned) -> None:
-        """Note which jobs the row of a change may end. Ordering: before the change is applied."""
+        """Note which jobs the row of a change may end. Other kinds of rows end none. Ordering: before it is applied."""
         match change:
             case Finished():
                 self._named[change.queue, change.partition].update(change.offsets)
-            case Scanned() if not change.cancellations:  # a message that it has read may be a duplicate, or malformed
+            # The row may have read messages, and duplicates and malformed ones among them end at once.
+            case Scanned() if not change.cancellations:
                 jobs = state.partitions[change.partition]
                 first_unread = jobs.gaps[0].start if jobs.gaps else jobs.cursor
                 self._include_from(change, first_unread)
             case Failed():
                 self._named[change.queue, change.partition].update(change.failures)
-            case Scanned() | Purged() | Sought():
+            case Scanned() | Purged() | Sought():  # cancellations, a purge or a seek may end any job
                 self._include_from(change, 0)
 
     def _include_from(self, change: Scanned | Purged | Sought, offset: int) -> None:

@@ -21,11 +21,11 @@ class Cancelling:
         self._sweeping = BackgroundWork(f"cancelling the members of trees in group {group}", self._run, problems)
 
     def close(self) -> None:
-        """Stop the background work. The marks are stored, so whoever loads the queues goes on."""
+        """Stop the background work. Cancellations of trees are stored, so whoever loads the queues continues it."""
         self._sweeping.cancel()
 
     def sweep(self, parts: Mapping[Queue, TreePart]) -> None:
-        """Have all unfinished members cancelled that these parts of a tree have now."""
+        """Start to cancel the unfinished members of a tree in the background. `parts` has its part in each queue."""
         for queue, part in parts.items():
             if part.unfinished:
                 self._wanted.setdefault(queue, set()).add(part.root)
@@ -44,13 +44,19 @@ class Cancelling:
             self._tell_workers()
 
     async def _run(self) -> None:
-        """Sweep all queues at once, since any of them may be handing members out meanwhile."""
+        """Cancel the members of the trees that `sweep` has noted, until none is left.
+
+        All queues are handled at the same time, since any of them may be handing members out meanwhile.
+        """
         while wanted := self._wanted:
             self._wanted = {}
             await asyncio.gather(*[self._sweep_queue(queue, roots) for queue, roots in wanted.items()])
 
     async def _sweep_queue(self, queue: Queue, roots: set[str]) -> None:
-        """Cancel the running members first, so that they stop adding others, and then the rest in order."""
+        """Cancel the unfinished members of these trees in one queue, in steps.
+
+        The running members come first, so that they stop adding others, and then the rest in the order of offsets.
+        """
         parts = queue.state.trees.by_root
         numbers = {parts[root].number for root in roots if root in parts}
         for index, jobs in list(queue.state.partitions.items()):

@@ -8,6 +8,9 @@
 
 Any change of the tree's members starts this again. Members in a topic without a queue may never run, so they hold
 their tree open only for some seconds, and then make it fail.
+
+A quiet tree is *due* when step 3 is next, and *held* if that step has found a reason to wait. An *obstacle* says in
+words what a tree waits for.
 """
 
 import asyncio
@@ -33,13 +36,13 @@ _TREES_PER_STEP = 500
 
 
 class _Quiet(Struct, eq=False):
-    """One period in which a tree has no unfinished member."""
+    """One period in which a tree has no unfinished member. Each change of the members starts a new one."""
 
     outbox_check: OutboxCheck | None = None
 
     @property
     def obstacle(self) -> str | None:
-        """In words, why members may be in an outbox."""
+        """In words, why members may be in an outbox; None if step 2 has passed or is not needed."""
         return None if self.outbox_check is None else self.outbox_check.obstacle
 
 
@@ -90,7 +93,11 @@ class Endings:
         self._unsure.update(roots)
 
     def note(self, root: str) -> None:
-        """Note that the members of a tree have changed."""
+        """Start the checks of a tree again, because its members have changed.
+
+        A tree with unfinished members is only noted as active. A quiet tree goes on to step 2, or straight to step 3 if
+        it has used no outbox.
+        """
         quiet = self._quiet.pop(root, None)
         if quiet is not None and quiet.outbox_check is not None:
             quiet.outbox_check.is_withdrawn = True
@@ -100,7 +107,7 @@ class Endings:
             self._active.add(root)
             return
         self._active.discard(root)
-        if not parts:
+        if not parts:  # no queue knows the tree
             return
 
         quiet = _Quiet()
@@ -116,7 +123,11 @@ class Endings:
         self._checking.start()
 
     def _outboxes_of(self, root: str) -> Collection[str]:
-        """The outboxes to which runs of a tree's members may have written, or which may still have its root."""
+        """The outboxes to which runs of a tree's members may have written, or which may still have its root.
+
+        The result includes `ALL_OUTBOXES` if the root has not been read, or if a crash or a loss of data may have
+        erased the traces of some runs.
+        """
         named = frozenset[str]().union(*[part.outboxes for part in self._ledger.parts_of(root).values()])
         is_sure = root not in self._unsure and self._ledger.has_root(root) and not self._ledger.is_older_than_loss(root)
         return named if is_sure else named | {ALL_OUTBOXES}
@@ -131,7 +142,7 @@ class Endings:
     # -- what the gate and the tools ask -------------------------------------------------------------------------------
 
     def unchecked(self) -> list[str]:
-        """The first trees for which a check is in progress or due."""
+        """The roots of the trees that are being checked, and of up to `_TREES_PER_STEP` that are due next."""
         return [*self._in_check, *islice(self._due, _TREES_PER_STEP)]
 
     def ended_ms(self, root: str) -> int | None:
@@ -144,7 +155,7 @@ class Endings:
             return True
         if root in self._quiet:
             return self.obstacle(root) is not None
-        return bool(self._outboxes_of(root))
+        return bool(self._outboxes_of(root))  # it is not quiet, so its outboxes have not been checked
 
     def obstacle(self, root: str) -> str | None:
         """In words, what keeps a tree without unfinished members from ending, if anything."""
@@ -163,7 +174,10 @@ class Endings:
     # -- checking ------------------------------------------------------------------------------------------------------
 
     async def _run(self) -> None:
-        """Check the trees that are due, or at least search the unread messages once."""
+        """The background task: check the due trees in steps, and retry after an error.
+
+        If no tree is due, this still searches the unread messages once.
+        """
         while True:
             roots = list(islice(self._due, _TREES_PER_STEP))
             self._in_check = roots
@@ -180,9 +194,13 @@ class Endings:
             await asyncio.sleep(0)
 
     async def check(self, roots: list[str]) -> None:
-        """Search the unread messages, and end those of these trees that nothing holds open. Raises: LogMQError."""
+        """Do step 3: search the unread messages, and end those of these trees that nothing holds open.
+
+        A tree that is held open is checked again after the next `tidy`. Trees that have not passed steps 1 and 2, or
+        whose members change during the search, are passed over. Raises: LogMQError.
+        """
         queues = self._queues()
-        if not queues:
+        if not queues:  # the group's queues are not all loaded yet
             self._held |= dict.fromkeys(roots)
             return
 
@@ -204,7 +222,10 @@ class Endings:
         self._end([root for root in unchanged if root not in held])
 
     def _mark_lost_members(self) -> None:
-        """Store which open trees have members that no queue reads, since those messages may be deleted at any time."""
+        """Mark the open trees as incomplete that have members in a topic for which no queue has come.
+
+        The mark is stored, since those messages may be deleted at any time.
+        """
         found = self._unqueued.lost
         for root in sorted((found & self._active) | (found & self._quiet.keys())):
             if self._ledger.parts_of(root):
@@ -212,25 +233,32 @@ class Endings:
                 found.remove(root)
 
     def _is_unchanged(self, root: str, quiet: _Quiet | None) -> bool:
-        """Whether a tree is known, and none of its members has changed since this period began."""
+        """Whether a tree is known, and is still in the period `quiet`. None stands for a tree that had ended before."""
         return self._quiet.get(root) is quiet and root not in self._active and bool(self._ledger.parts_of(root))
 
     def _is_held(self, root: str) -> bool:
-        """Whether unread messages are members of a tree, or may be members of a tree that has not ended yet."""
+        """Whether a tree has unread members, or has not ended and may have more that no queue can read.
+
+        Those may be among damaged messages, or in a topic that has no queue yet.
+        """
         is_in_doubt = bool(self._unread.damage) or self._unqueued.is_waiting(root)
         return root in self._unread.counts or (is_in_doubt and self._ledger.ended_ms(root) is None)
 
     def _may_have_lost_rows(self, root: str) -> bool:
-        """Whether a loss of data may have undone runs of a tree, and with them members that have left an outbox.
+        """Whether a tree that has used an outbox is older than a loss of the broker's data, and so may lack members.
 
-        Nothing says which outboxes those runs have used, and a repeated run may skip what its database shows as done.
+        The loss may have undone runs of the tree, and with them members that had left an outbox. Nothing says which
+        outboxes those runs have used, and a repeated run may skip what its database shows as done.
         """
         quiet = self._quiet.get(root)
         has_outbox = quiet is not None and quiet.outbox_check is not None and quiet.outbox_check.concerns_outbox
         return has_outbox and self._ledger.is_older_than_loss(root)
 
     def _end(self, roots: list[str]) -> None:
-        """Store the ends of trees that have passed a check, and announce them."""
+        """Store the ends of the trees that have passed a check, and schedule their expiry.
+
+        `on_ended` gets all these roots, including those of trees whose ends were stored before.
+        """
         for root in roots:
             if self._may_have_lost_rows(root):
                 self._ledger.mark_incomplete(root)

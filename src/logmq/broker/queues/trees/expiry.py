@@ -37,12 +37,15 @@ class Expiry:
         """A heap, with the end that expires next first."""
 
     def add(self, root: str, ended_ms: int) -> None:
-        """Note that a tree has ended. Its earlier ends no longer count."""
+        """Schedule the expiry of a tree that has ended. If it had ended before, that earlier end is ignored later."""
         heappush(self._ends, _End(retained_from_ms=ended_ms, ended_ms=ended_ms, root=root))
 
     async def tidy(self, now_ms: int, is_needed: Callable[[str, int], bool]) -> None:
-        """Forget what has expired. `is_needed` gets the root of a tree and the time of its end."""
-        turns = Turns(1)
+        """Forget the trees whose retention has passed, in steps.
+
+        `is_needed` takes the root of a tree and the time of its end, and returns whether its counts have to be kept.
+        """
+        turns = Turns(1)  # other clients get a turn after each step
         while self._ends and self._ledger.queues:
             if self._ends[0].retained_from_ms > now_ms - self._retention_ms():
                 return
@@ -64,12 +67,12 @@ class Expiry:
         ids_of = defaultdict[Queue, list[str]](list)
         parts_of = defaultdict[Queue, list[str]](list)
         for ended_ms, root in due:
-            if self._ledger.ended_ms(root) != ended_ms:
+            if self._ledger.ended_ms(root) != ended_ms:  # the tree has been opened again since, or is forgotten
                 continue
             parts = self._ledger.parts_of(root)
             has_failed = any(part.failed for part in parts.values())  # when the last of them goes, the tree ends anew
             is_kept = has_failed or is_needed(root, ended_ms)
-            if is_kept and not has_failed:
+            if is_kept and not has_failed:  # date its retention so that it expires again after a pause
                 pause_ms = 1 + round((now_ms - ended_ms) * _PAUSE_SHARE)
                 heappush(self._ends, _End(before_ms + pause_ms, ended_ms, root))
             for queue in parts:

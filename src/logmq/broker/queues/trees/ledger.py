@@ -1,4 +1,7 @@
-"""What the queues of a group store about each tree, seen as a whole."""
+"""What the queues of a group store about each tree, seen as a whole.
+
+Each queue stores its own *part* of a tree (state/trees.py). `root` is the uuid of the tree's root job.
+"""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
@@ -30,7 +33,7 @@ class Ledger:
         return any(part.has_root for part in self.parts_of(root).values())
 
     def is_cancelled(self, root: str) -> bool:
-        """Whether a tree has the mark of a cancellation."""
+        """Whether a tree has been cancelled. Any one of its parts may store that."""
         return any(part.is_cancelled for part in self.parts_of(root).values())
 
     def may_lack_members(self, root: str) -> bool:
@@ -88,7 +91,7 @@ class Ledger:
             _store(queue, parts)
 
     def mark_incomplete(self, root: str) -> None:
-        """Store that a known tree may lack members."""
+        """Store that a tree may lack members, which makes it fail. The tree must have a part, and any part will do."""
         queue = next(iter(self.parts_of(root)))
         self.change(queue, root, may_lack_members=True)
 
@@ -98,9 +101,10 @@ class Ledger:
         _store(queue, [replace(part, cancelled=part.cancelled + count, ended_ms=None) for part, count in parts])
 
     def take_over(self, queue: Queue, *, deleted: Queue, unread: Counter[str], ends: list[PartitionEnd]) -> list[str]:
-        """Add the parts of a deleted queue to those of another queue, and return their roots.
+        """Add the parts of a deleted queue to those of `queue`, and return the roots of their trees.
 
-        The members that the deleted queue held or had not read count as cancelled. They are those before `ends`.
+        The deleted queue's unfinished, failed and unread members count as cancelled. `unread` has the numbers of the
+        unread ones by root, and `ends` says up to where its partitions have been counted.
         """
         roots = list(dict.fromkeys([*deleted.state.trees.by_root, *unread]))
         parts = [_joined(_part_in(queue, root), _part_in(deleted, root), unread[root], ends) for root in roots]
@@ -120,7 +124,7 @@ def _is_older_than_loss(queue: Queue, part: TreePart) -> bool:
     topic = logs.topics.by_name.get(queue.state.topic)
     if first is None or topic is None:
         return False
-    epoch = logs.epochs.epoch_of(first.offset + 1, topic, first.partition)
+    epoch = logs.epochs.epoch_of(first.offset + 1, topic, first.partition)  # when the log had grown past that member
     return logs.epochs.is_before_loss(epoch)
 
 
@@ -131,8 +135,9 @@ def _store(queue: Queue, parts: list[TreePart]) -> None:
 
 
 def _joined(own: TreePart, deleted: TreePart, unread_count: int, ends: list[PartitionEnd]) -> TreePart:
-    """The sum of a queue's own part of a tree and the part in a deleted queue."""
+    """The sum of a queue's own part of a tree and the part in a deleted queue. See `Ledger.take_over`."""
     lost_count = deleted.unfinished + deleted.failed + unread_count
+    # The tree keeps its end unless members are lost here, or the own part is open. A part with the number 0 is new.
     is_unchanged = not lost_count and (own.ended_ms is not None or not own.number)
     return replace(
         own,

@@ -1,4 +1,8 @@
-"""Asks whether a group's outboxes have members of a tree, until a relay has checked and found none."""
+"""Asks whether a group's outboxes have members of a tree, until a relay has checked and found none.
+
+A *relay* moves the rows of an outbox to the broker. A *question* asks about one tree. Its answer is an *obstacle*,
+which says in words what the tree waits for, or None if the outboxes have no member.
+"""
 
 import asyncio
 from collections.abc import Callable, Collection
@@ -32,6 +36,7 @@ class OutboxCheck(Struct, eq=False):
     concerns_outbox: bool = False
     """Whether an outbox had to answer. If the group has none, the first answer is already no."""
     is_withdrawn: bool = False
+    """Set by whoever no longer needs the answer. The question is then dropped, and `on_clear` is not called."""
 
 
 class _Due(NamedTuple):
@@ -57,8 +62,12 @@ class OutboxChecks:
         )
 
     def ask(self, root: str, outboxes: Collection[str], on_clear: Callable[[], None]) -> OutboxCheck:
-        """Call `on_clear` after checks of these outboxes that begin after this call have shown no member of a tree."""
+        """Start to ask whether these outboxes have members of a tree, and call `on_clear` once they have none.
+
+        Only checks that relays begin after this call count. The result shows what the tree waits for meanwhile.
+        """
         now_s = self._context.clock.monotonic()
+        # With a new ticket.
         check = OutboxCheck(TreeQuestion(root, RANDOM.getrandbits(53), sorted(outboxes)), now_s, on_clear)
         self._repeat(check, now_s)
         self._has_news.set()
@@ -75,7 +84,7 @@ class OutboxChecks:
         heappush(self._due, _Due(due_s, check.question.ticket, check))
 
     async def _run(self) -> None:
-        """Ask the questions that are due, until none is left."""
+        """The background task: ask each question when it is due, until none is left. A new question ends a pause."""
         while self._due:
             self._has_news.clear()
             pause_s = self._due[0].time_s - self._context.clock.monotonic()
@@ -87,7 +96,10 @@ class OutboxChecks:
             await asyncio.sleep(0)
 
     def _pop_due(self) -> list[OutboxCheck]:
-        """Remove and return the next questions. Those that are nearly due go along, so that calls stay few."""
+        """Remove and return the questions that are due, without the withdrawn ones.
+
+        Questions that are nearly due go along, so that calls stay few.
+        """
         until_s = self._context.clock.monotonic() + _PAUSE_MIN_S / 2
         checks: list[OutboxCheck] = []
         while self._due and self._due[0].time_s <= until_s and len(checks) < _QUESTIONS_AT_ONCE:

@@ -1,4 +1,7 @@
-"""The trees of one group. This module listens to the group's queues, and answers the gate and the tools."""
+"""The trees of one group. This module listens to the group's queues, and answers the gate and the tools.
+
+A tree is a root job and all the jobs that it has started, which are its *members*. `root` is the root job's uuid.
+"""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -79,7 +82,11 @@ class Trees:
     # -- listening to the queues ---------------------------------------------------------------------------------------
 
     def load(self) -> None:
-        """Take up the trees that the group's queues have, once all of them have been loaded."""
+        """Take up the trees that the group's queues have, once all of those queues have been loaded.
+
+        Trees that have ended are scheduled to expire. The others are checked again, in all outboxes, since a crash may
+        have erased the traces of their last runs.
+        """
         queues = [queue for queue in self._queues() if queue.state.trees.by_root]
         if not queues:
             return
@@ -108,7 +115,7 @@ class Trees:
         queue.owner.after(MessagesRead, partial(self._cancel_arrivals, queue))
 
     def _note_news(self, queue: Queue, change: object) -> None:
-        """Tell `endings` of the trees whose members a change has moved."""
+        """After a change to a queue, tell `endings` of the trees whose counts have changed (`QueueTrees.news`)."""
         trees = queue.state.trees
         news = trees.news
         if not news:
@@ -124,7 +131,11 @@ class Trees:
             self._note_changed(root, may_have_grown=were_retried)
 
     def _note_changed(self, root: str, *, may_have_grown: bool = False) -> None:
-        """Note that a tree's members have changed. If a cancelled tree may have more members, cancel those too."""
+        """Have a tree checked again, because its members have changed.
+
+        `may_have_grown` says that it may have unfinished members that a cancellation has not reached, as after a retry
+        or a load. If the tree is cancelled, those are cancelled too.
+        """
         self.endings.note(root)
         if may_have_grown and self.ledger.is_cancelled(root):
             self._cancelling.sweep(self.ledger.parts_of(root))
@@ -136,11 +147,16 @@ class Trees:
                 self._cancelling.cancel(queue, change.partition, offsets)
 
     def _note_ended(self, roots: list[str]) -> None:
+        """Wake the requests that wait for these trees, and call `on_ended`."""
         self._waiters.wake(roots)
         self._on_ended(roots)
 
     def note_last_step(self, queue: Queue, id: JobId, root: str, ended_ms: int) -> None:
-        """Store that a job has just failed because a tree has, so that the job is retried with the tree."""
+        """Store that a job has just failed because the tree `root` has, so that the job is retried with the tree.
+
+        The job refers to the tree by the number of its queue's part. If the queue has none, it gets an empty part that
+        has ended at `ended_ms`, like the tree.
+        """
         if id.offset not in queue.state.partitions[id.partition].failed:  # its queue keeps no failed jobs
             return
         self.follow(queue)
@@ -150,7 +166,11 @@ class Trees:
         queue.apply(FactsSet(queue.state.number, id.partition, {"last_steps": packed}))
 
     async def tidy(self, has_child: Callable[[str, int], bool] | None) -> None:
-        """Do the periodic work. `has_child` takes a root and the end of its tree, and says whether a job needs it."""
+        """Check the waiting trees again, and forget the expired ones.
+
+        `has_child` takes a root and the time of its tree's end, and says whether a job that runs after the tree still
+        needs it. None stands for no such jobs.
+        """
 
         def is_needed(root: str, ended_ms: int) -> bool:
             return root in self._unread.counts or (has_child is not None and has_child(root, ended_ms))
@@ -185,17 +205,22 @@ class Trees:
     async def prepare_deletion(self, queue: Queue) -> None:
         """Count the unread members of a queue that is about to be deleted, as far as its topic can be read."""
         if self._may_have_members(queue):
-            with suppress(LogMQError):
+            with suppress(LogMQError):  # an unreadable topic must not prevent the deletion
                 await self._unread.search([queue])
 
     def _may_have_members(self, queue: Queue) -> bool:
-        """Whether a queue's unread messages are worth a search. Among tasks, they may have the group's first root."""
+        """Whether a queue's unread messages are worth a search for members.
+
+        They are if the group has trees. A queue with records, such as one of tasks, may also have the group's first
+        root.
+        """
         return queue.settings.keeps_records or self.is_in_use
 
     def note_deleted(self, queue: Queue) -> None:
         """Let another queue of the group take over the counts of a queue that is about to be closed for good.
 
-        Ordering: before the deletion is stored, so that no crash lets a tree end as done without those members.
+        If the group has no other queue, the counts are dropped. Ordering: before the deletion is stored, so that no
+        crash lets a tree end as done without those members.
         """
         ends = self._unread.ends_of(queue)
         self._unqueued.skip(ends)
@@ -213,7 +238,7 @@ class Trees:
     # -- what the tools ask --------------------------------------------------------------------------------------------
 
     async def report(self, root: str, wait_ms: int = 0) -> TreeReport:
-        """A tree as it is when it has ended, or after `wait_ms`. Raises: UnknownJob, LogMQError."""
+        """Wait until a tree has ended, but at most `wait_ms`, and describe it. Raises: UnknownJob, LogMQError."""
         with self._waiters.waiting([root]) as ended:
             report = await self._report_now(root)
             if report.outcome is not None or not wait_ms:
@@ -225,7 +250,7 @@ class Trees:
         """Check a tree, and describe it as it is now. Raises: as `report`."""
         if not await self._is_known(root):
             obstacle = await self._wait_for_arrival(root)
-            if obstacle is not None:
+            if obstacle is not None:  # the tree is still unknown, but may be in an outbox
                 return TreeReport(root, TreeCounts(), is_exact=False, waits_for=obstacle)
 
         endings = self.endings
@@ -235,7 +260,7 @@ class Trees:
             raise UnknownJob(f"group {self._group} has no tree {root}: some jobs name it, but it is not a known root")
 
         queues = [*self.ledger.parts_of(root), *self._unread.queues_with(root)]
-        may_have_more = not has_ended and endings.may_have_more(root)
+        may_have_more = not has_ended and endings.may_have_more(root)  # members that no queue has read
         return TreeReport(
             root,
             self.ledger.counts_of(root, self._unread.counts[root]),
@@ -248,7 +273,7 @@ class Trees:
         )
 
     async def _is_known(self, root: str) -> bool:
-        """Bring a tree up to date, and return whether any queue has a member or a mark of it."""
+        """Check whether a tree has ended, and return whether any queue has a part of it, or an unread member."""
         queues = self._queues()
         await self.endings.check([root])
         for queue in queues:
@@ -266,6 +291,7 @@ class Trees:
         try:
             while self._context.clock.monotonic() < deadline_s:
                 await asyncio.sleep(_UNKNOWN_PAUSE_S)
+                # Before the search, since a member may leave its outbox meanwhile.
                 is_in_no_outbox = check.obstacle is None
                 if await self._is_known(root):
                     return None
@@ -289,7 +315,7 @@ class Trees:
         queue = next(iter(candidates))
         self.follow(queue)
         self.ledger.change(queue, root, is_cancelled=True, ended_ms=None)
-        if not parts:
+        if not parts:  # no queue has read a member, so any outbox may have some
             self.endings.doubt_outboxes([root])
         self._note_changed(root, may_have_grown=True)
         return await self._report_now(root)

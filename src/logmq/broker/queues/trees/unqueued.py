@@ -46,7 +46,7 @@ class UnqueuedMembers:
         """The version of the broker's topics from which those names are."""
 
     def skip(self, ends: Iterable[PartitionEnd]) -> None:
-        """Leave out the messages before these ends."""
+        """Mark the messages before these ends as searched, so that later searches begin there."""
         for topic_id, index, offset in ends:
             self._ends[topic_id, index] = max(offset, self._ends.get((topic_id, index), 0))
 
@@ -55,7 +55,10 @@ class UnqueuedMembers:
         return any(root in waiting.roots for waiting in self._waiting.values())
 
     async def search(self, queues: Sequence[Queue]) -> None:
-        """Search the new messages in the topics that none of the group's `queues` reads. Raises: LogMQError."""
+        """Search the new messages in those topics of the group's tasks that none of its `queues` reads.
+
+        Trees whose members have waited too long for a queue are added to `lost`. Raises: LogMQError.
+        """
         topics = self._context.logs.topics
         if topics.version != self._topics_version:
             self._topics_version = topics.version
@@ -65,13 +68,16 @@ class UnqueuedMembers:
         if not names:
             self.lost.clear()
         for topic in list(map(topics.get, sorted(names))):
-            if topic.format is not Format.PLAIN:
+            if topic.format is not Format.PLAIN:  # a plain topic has no headers, and so no members
                 await self._search_topic(topic)
         if self._waiting:
             self._end_waits({queue.state.topic_id for queue in queues})
 
     def _end_waits(self, served_ids: set[int]) -> None:
-        """Leave the members in these topics to their queues, and give up those that have waited for too long."""
+        """Stop waiting for topics that have got a queue, and add the trees that have waited too long to `lost`.
+
+        `served_ids` has the ids of the topics that have a queue now.
+        """
         for topic_id, waiting in list(self._waiting.items()):
             if topic_id in served_ids:
                 del self._waiting[topic_id]
@@ -79,10 +85,10 @@ class UnqueuedMembers:
                 self.lost |= self._waiting.pop(topic_id).roots
 
     async def _search_topic(self, topic: TopicMetadata) -> None:
-        """Search the messages of a topic that have arrived since its last search."""
+        """Search the messages that a topic has got since its last search, and note the trees with members there."""
         logs = self._context.logs
         partitions = list(topic.partitions())
-        await reveal_acknowledged(logs, partitions)
+        await reveal_acknowledged(logs, partitions)  # so that the ends below include every confirmed send
 
         for partition in partitions:
             end = logs.records.bounds(partition).high_watermark
@@ -94,7 +100,10 @@ class UnqueuedMembers:
                 await asyncio.sleep(0)
 
     def _note_members(self, topic: TopicMetadata, roots: Collection[str]) -> None:
-        """Wait for a queue that reads these members of trees. The wait begins with the topic's first members."""
+        """Note that these trees have members in a topic without a queue.
+
+        The topic's first members start a wait of `_PATIENCE_S` for a queue, which later members do not extend.
+        """
         if roots:
             new = _Waiting(self._context.clock.monotonic() + _PATIENCE_S, set())
             self._waiting.setdefault(topic.id, new).roots.update(roots)

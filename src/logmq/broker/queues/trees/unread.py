@@ -38,7 +38,9 @@ class _Search:
         self.end = 0
         """The messages from here on are neither searched nor pending."""
         self.pending = deque[Range]()
+        """The ranges that have yet to be searched."""
         self.chunks: list[Chunk] = []
+        """The searched chunks that have members, or are damaged."""
 
 
 class UnreadMembers:
@@ -53,12 +55,15 @@ class UnreadMembers:
         self._lock = asyncio.Lock()
 
     async def search(self, queues: Sequence[Queue]) -> None:
-        """Take all messages into account that were acknowledged before this call. Raises: LogMQError."""
+        """Update `counts` and `damage` from the unread messages of these queues. Raises: LogMQError.
+
+        The search covers every message whose producer was answered before this call.
+        """
         partitions = {(queue, one.index): one for queue in queues for one in _partitions_of(queue)}
         if not partitions:
             return
         logs = queues[0].context.logs
-        await reveal_acknowledged(logs, partitions.values())
+        await reveal_acknowledged(logs, partitions.values())  # so that the ends below include those messages
 
         async with self._lock:
             for (queue, index), partition in partitions.items():
@@ -76,7 +81,7 @@ class UnreadMembers:
             for chunk in list(search.chunks):
                 if chunk.span.end <= end:
                     counts += chunk.counts
-                elif chunk.span.start < end:
+                elif chunk.span.start < end:  # only a part of the chunk counts, so that part is searched again
                     first = await _search_chunk(queue, index, Range(chunk.span.start, end))
                     counts += first.counts
         return counts
@@ -89,7 +94,7 @@ class UnreadMembers:
         return [queue for (queue, _), search in searches if any(root in chunk.counts for chunk in search.chunks)]
 
     def ends_of(self, queue: Queue) -> list[PartitionEnd]:
-        """Up to where the members in an open queue have been read or found."""
+        """For each partition of an open queue, the offset before which all members have been read, or found unread."""
         ends = []
         for index, jobs in queue.state.partitions.items():
             search = self._searches.get((queue, index))
@@ -110,9 +115,9 @@ class UnreadMembers:
 
     async def _search_partition(self, queue: Queue, index: int, end: int) -> None:
         """Search the new messages of a partition, and again what is left of the chunks that were partly read."""
-        queue.topic()  # a closed queue has forgotten its cursors
+        queue.topic()  # raises if the queue is closed, and so has forgotten its cursors
         jobs = queue.state.partitions[index]
-        if (queue, index) not in self._searches and jobs.cursor >= end and not jobs.gaps:
+        if (queue, index) not in self._searches and jobs.cursor >= end and not jobs.gaps:  # nothing is unread
             return
         search = self._searches.setdefault((queue, index), _Search(queue.state.version))
         self._drop_outdated(search, jobs, queue.state.version)
@@ -122,7 +127,7 @@ class UnreadMembers:
 
         while search.pending:
             span = _first_unread(jobs, search.pending[0])
-            if span is None:
+            if span is None:  # the queue has read all of this range
                 search.pending.popleft()
                 continue
             chunk = await _search_chunk(queue, index, span)
@@ -134,7 +139,11 @@ class UnreadMembers:
             await asyncio.sleep(0)
 
     def _drop_outdated(self, search: _Search, jobs: PartitionState, version: int) -> None:
-        """Have those chunks searched again that were unreadable, or of which the queue has read any message."""
+        """Have the chunks searched again that were damaged, or of which the queue has read any message.
+
+        If the queue has a new version, all chunks are dropped instead, and the search starts over with `search.end` at
+        0.
+        """
         if search.version != version:  # the cursor may have been moved back
             search.version = version
             search.end = 0

@@ -68,6 +68,15 @@ async def test_jobs_behind_an_open_transaction_are_counted_and_listed(rig: Rig) 
     assert await rig.values() == [b"open", b"plain", b"later", b"committed"]
 
 
+@on_one_broker
+async def test_a_large_batch_with_priorities_is_counted_behind_an_open_transaction(rig: Rig) -> None:
+    await rig.create()
+    await begin(rig, "open")
+    await rig.send(*[b"urgent"] * 600, priority=5)
+    assert await rig.take() == []
+    assert await rig.counts() == (600, 0, 0, 0)
+
+
 @pytest.mark.parametrize("has_snapshot", [False, True])
 @on_one_broker
 async def test_a_job_behind_an_open_transaction_can_be_cancelled(

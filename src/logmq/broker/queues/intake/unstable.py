@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.intake.backlog import Backlog
-from logmq.broker.queues.messages.scanning import Found, KeyedRun, Message, Run, scan
+from logmq.broker.queues.messages.scanning import Found, KeyedRun, Message, RankedRun, Run, scan
 from logmq.broker.queues.state.changes import Sought
 from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, JobList
 from logmq.broker.queues.state.values import Range
@@ -48,7 +48,7 @@ class UnstableJobs:
 
         The 0 in each entry is the job's attempts.
         """
-        if isinstance(item, Run | KeyedRun):
+        if isinstance(item, Run | RankedRun | KeyedRun):
             run = Columns()
             run.append_run(item.offsets, _arrival_ms(item.time_ms, now_ms))
             self.ready.add(run)

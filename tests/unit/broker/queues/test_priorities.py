@@ -550,11 +550,12 @@ async def test_all_delayed_jobs_of_a_backlog_can_be_run_now(rig: Rig) -> None:
 async def test_a_job_that_is_handed_out_alone_is_not_overtaken_from_another_partition(rig: Rig) -> None:
     await rig.create(partitions=2)
     await rig.configure(queue_backoff_ms=0)
-    await rig.send(b"failed twice", priority=5)
+    await rig.send(b"lost twice", priority=5)
     for _ in range(2):
-        await rig.ack(*await rig.take(), outcome=Outcome.RETRY)
+        assert await rig.take(lock_ms=1000)
+        await asyncio.sleep(2)
     await rig.send(ranked(b"urgent", 9), b"usual", partition=1)
-    assert [await rig.values(3) for _ in range(3)] == [[b"urgent"], [b"failed twice"], [b"usual"]]
+    assert [await rig.values(3) for _ in range(3)] == [[b"urgent"], [b"lost twice"], [b"usual"]]
 
 
 @pytest.mark.parametrize(

@@ -24,10 +24,10 @@ class Acks:
 
     async def acknowledge(self, group: str, worker: str, acks: Sequence[Ack]) -> list[LogMQError | None]:
         """Apply acknowledgements, and return the error of each. Durability: when it returns. Raises: Unavailable."""
-        failing: list[ServedQueue] = []
+        failing: list[ServedQueue] = []  # `apply` adds the queues in which these acknowledgements make dead letters
         errors = self.apply(group, worker, acks, failing)
 
-        # While tasks keep arriving, acknowledgements can be stored in the commit of the next task, which saves one.
+        # While tasks keep arriving, acknowledgements can share the commit of the next task, which saves a commit.
         if acks and not (failing or any(errors)):
             last = acks[-1]
             senders = self._directory.queues[group, last.topic].senders
@@ -73,7 +73,7 @@ class Acks:
         results = {ack.offsets[0]: ack.json for ack in alike if ack.json is not None}
         if 0 < len(results) < len(alike):  # only some have results
             return False
-        return self._apply(group, worker, merged, [], results) is None
+        return self._apply(group, worker, merged, failing=[], results=results) is None
 
     def _apply(
         self, group: str, worker: str, ack: Ack, failing: list[ServedQueue], results: Mapping[int, bytes] | None = None
@@ -95,7 +95,7 @@ class Acks:
         return None
 
 
-def _is_plain_return(ack: Ack) -> bool:
+def _only_returns(ack: Ack) -> bool:
     """Whether an acknowledgement that returns jobs asks for nothing else."""
     return not (ack.duration_ms or ack.is_snooze or ack.is_interrupted) and ack.json is None
 
@@ -103,14 +103,15 @@ def _is_plain_return(ack: Ack) -> bool:
 def _merged(alike: list[Ack]) -> Ack | None:
     """One acknowledgement in place of several, without their results, if they finish or return different jobs."""
     outcome = alike[0].outcome
-    are_plain_returns = outcome is Outcome.RETURN and all(map(_is_plain_return, alike))
-    if len(alike) == 1 or not (outcome is Outcome.DONE or are_plain_returns):
+    are_simple_returns = outcome is Outcome.RETURN and all(map(_only_returns, alike))
+    if len(alike) == 1 or not (outcome is Outcome.DONE or are_simple_returns):
         return None
 
     offsets: list[int] = []
     ran_ms: list[int] = []
     for ack in alike:
-        if ack.builds_on or ack.outboxes != alike[0].outboxes:  # that has to be checked for each job
+        # A saved bookmark (`builds_on`) and differing outboxes have to be handled job by job.
+        if ack.builds_on or ack.outboxes != alike[0].outboxes:
             return None
         offsets += ack.offsets
         ran_ms += ack.ran_ms

@@ -44,7 +44,8 @@ async def take_ready(
         if handout.failure is not None and not handout.taken:
             raise handout.failure
 
-        # A worker names its unanswered takes only until it gets a response, so a crash must not undo their return.
+        # The request may have given back the jobs of earlier takes whose responses were lost (`names_unanswered`). The
+        # worker stops naming those takes after this response, so their return has to be stored first.
         if (handout.taken and needs_commit) or request.names_unanswered:
             await _wait_until_stored(handout, log)
         is_too_late = handout.is_too_late()
@@ -56,7 +57,7 @@ async def take_ready(
             raise Unavailable("the queue moved to another broker while jobs were being taken") from error
         raise
     finally:
-        handout.deliver()
+        handout.deliver()  # also after `give_back`, since it releases the handout's memory
 
     for served in queues:
         served.queue.wake()
@@ -89,11 +90,11 @@ async def _collect(
     for served in queues:
         if handout.is_full:
             break
-        count = len(handout.taken)
+        count_before = len(handout.taken)
         await take(served, handout)
         needs_commit |= served.queue.settings.is_ordered
-        if len(handout.taken) > count:
-            needs_commit |= has_conditions(served.queue, handout.taken[count:])
+        if len(handout.taken) > count_before:
+            needs_commit |= has_conditions(served.queue, handout.taken[count_before:])
             served.queue.note_served()
     return needs_commit
 

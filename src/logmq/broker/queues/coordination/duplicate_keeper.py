@@ -8,7 +8,8 @@ that are still needed to the end of the topic, and the release point moves on to
     after     | expired: . . D . . d . | not expired: . . D . | D
                                                           ^ release point
 
-So duplicates take no memory, and a queue that has none needs no pass.
+So duplicates take no memory, and a queue that has none needs no pass. The *range* is the offsets of the results topic
+that may have records of duplicates.
 """
 
 import asyncio
@@ -60,7 +61,7 @@ class DuplicateKeeper:
         self._results = served.results
         self._range = served.results.duplicates
         self._partition = TopicPartition(results_topic(queue.state.group, queue.state.topic), 0)
-        self._before_ms = 0
+        self._expired_before_ms = 0
         """What was stored before this time has expired, and no child needs it."""
         self._next_pass_ms = 0
         self._passing = queue.background_work("copying the records of duplicates", self._pass)
@@ -72,42 +73,42 @@ class DuplicateKeeper:
         now_ms = self._queue.context.clock.now_ms()
         if now_ms >= self._next_pass_ms:
             self._next_pass_ms = now_ms + max(_INTERVAL_MIN_MS, self._results.release_step_ms)
-            self._before_ms = needed_from_ms - _GRACE_MS
+            self._expired_before_ms = needed_from_ms - _GRACE_MS
             self._passing.start()
 
     async def _pass(self) -> None:
         """Move the start of the range of duplicates forward, and report a problem while that fails."""
         try:
-            await self._move_on()
+            await self._advance_range()
         except LogMQError as error:
             problem = f"expired results are kept, since the records of duplicates cannot be copied: {error}"
             self._queue.report_problem(_PROBLEM, problem)
         else:
             self._queue.problems.pop(_PROBLEM, None)
 
-    async def _move_on(self) -> None:
+    async def _advance_range(self) -> None:
         """Move the start of the range to the first duplicate that has not expired, or to damage that may hide one.
 
         The expired duplicates on the way are copied to the end of the topic if they are still needed.
         """
-        start = passed = self._range.start
+        start = passed = self._range.start  # `expired` has the duplicates with offsets in `[start, passed)`
         expired: dict[int, StoredEnd] = {}
         async with aclosing(self._batches(start)) as stored:
             async for header, duplicates, follows_damage in stored:
-                if (duplicates or follows_damage) and header.max_timestamp_ms >= self._before_ms:
+                if (duplicates or follows_damage) and header.max_timestamp_ms >= self._expired_before_ms:
                     break
                 expired |= duplicates
                 passed = header.next_offset
                 if passed >= self._range.end:
                     break
                 if len(expired) >= _RECORDS_PER_STEP:
-                    await self._let_go(start, passed, expired)
+                    await self._copy_and_release(start, passed, expired)
                     start = passed
                     expired = {}
         if passed > start:
-            await self._let_go(start, passed, expired)
+            await self._copy_and_release(start, passed, expired)
 
-    async def _let_go(self, start: int, end: int, duplicates: dict[int, StoredEnd]) -> None:
+    async def _copy_and_release(self, start: int, end: int, duplicates: dict[int, StoredEnd]) -> None:
         """Copy the `duplicates` that are still needed, and take their offsets `[start, end)` out of the range."""
         await self._copy_needed(duplicates)
         if self._range.start == start:  # it has another start if the topic was deleted meanwhile
@@ -123,26 +124,27 @@ class DuplicateKeeper:
             try:
                 chunk = await read(self._queue.context.logs, self._partition, offset, READ_SIZE)
             except OffsetOutOfRange as error:
-                following = error.log_start_offset
+                next_offset = error.log_start_offset
             except Damaged as error:
-                following = error.next_offset
+                next_offset = error.next_offset
                 follows_damage = True
             else:
-                following = chunk.next_offset
+                next_offset = chunk.next_offset
                 for position, header in batches.headers(chunk.data):
                     data = chunk.data[position : position + header.size]
                     yield _Batch(header, _duplicates_in(header, data), follows_damage)
                     follows_damage = False
-            if following <= offset:
+            if next_offset <= offset:  # the end of the topic
                 return
-            offset = following
+            offset = next_offset
 
     async def _copy_needed(self, ends: dict[int, StoredEnd]) -> None:
         """Copy those of these duplicates whose originals are still known, or all if damage may hide an original."""
+        # By the offset of each duplicate's record, a reference to its original.
         references = {at: Reference(self._served, end.duplicate_of) for at, end in ends.items() if end.duplicate_of}
         damage: list[Damaged] = []
         originals = await find_originals(self._queues(), references.values(), damage)
-        known = {reference for reference, original in originals.items() if original.outlives(self._before_ms)}
+        known = {reference for reference, original in originals.items() if original.outlives(self._expired_before_ms)}
 
         needed = {offset: ends[offset] for offset, one in references.items() if damage or one in known}
         if needed:

@@ -90,7 +90,7 @@ class Entries:
             return
 
         async with self.changing:
-            entry = self._registry.of_group(group).get(topic, entry)
+            entry = self._registry.of_group(group).get(topic, entry)  # it may have changed during the wait
             known = entry.secret_parameters | announced
             size = sum([len(task) + len(parameter) + 1 for task, parameter in known])
             if size > QUEUE_SECRET_PARAMETERS_SIZE_MAX:
@@ -126,7 +126,7 @@ class Entries:
 
     def new_copy(self, state: QueueState, *, kafka_only: bool) -> SettingsCopy | None:
         """A copy of the group's settings for a queue; None if the queue's copy is up to date, or it needs none."""
-        if not self._logs.alone:  # a cluster cannot lose Meta alone
+        if not self._logs.alone:  # only a single broker can lose Meta and keep the state log
             return None
         old = state.settings
         values = dict(self._context.group_settings.own(state.group))

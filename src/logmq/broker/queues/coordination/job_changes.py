@@ -62,7 +62,7 @@ class JobChanges:
             try:
                 return await self._retry(served, choice, is_fresh=is_fresh)
             except JobFinished:
-                # A finished job may be a merged call, whose original is then retried instead.
+                # A finished job may be a duplicate that was merged into another job. That original is retried instead.
                 target, originals = await duplicates.jobs_to_retry(
                     self._queues_of(group), served, choice.ids or [], held_as(choice.states), other_topics
                 )
@@ -75,7 +75,7 @@ class JobChanges:
         return self._directory.group(group).gate.queues()
 
     async def _retry(self, served: ServedQueue, choice: JobChoice, *, is_fresh: bool) -> int:
-        """Retry jobs of one queue. Its dead letters are held first, as they may have to stand in for their jobs."""
+        """Retry jobs of one queue, and keep retention from the dead letters, which may replace deleted messages."""
         async with self._holding_letters([served] if "failed" in choice.states else []):
             return await changing.retry(served, choice, is_fresh=is_fresh)
 
@@ -139,7 +139,7 @@ class JobChanges:
         while (found := self._cancellations(group, worker)).version == version:
             with self._directory.cancellation_waiters.waiting([group]) as woken:
                 await asyncio.wait([woken], timeout=deadline - loop.time())
-            if not woken.done():
+            if not woken.done():  # the time is up
                 break
         if found.jobs:
             await self._log.flush()

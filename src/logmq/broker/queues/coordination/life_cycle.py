@@ -60,6 +60,7 @@ class LifeCycle:
         served = self._directory.queues.get((group, topic))
         if served is not None and served not in self.deleting and not self._is_stale(served):
             entry = self._registry.of_group(group).get(topic)
+            # The first client that is not Kafka's has to change an entry that is `kafka_only`.
             if entry is not None and (is_kafka or not entry.kafka_only):
                 return served
         return await uninterrupted(self._open(group, topic, is_kafka=is_kafka))
@@ -106,7 +107,7 @@ class LifeCycle:
             raise NotCoordinator(group)
 
         served = self._directory.serve(self._directory.new_queue(state))
-        with suppress(LogMQError):  # it is tried again before the first letter
+        with suppress(LogMQError):  # this is tried again before the first dead letter is written
             await served.dead_letters.choose_name()
             await store_ownership(served.queue, served.dead_letters.topic_name())
         return served
@@ -164,7 +165,7 @@ class LifeCycle:
         """Stop handing out a queue's jobs, or start again. Durability: when it returns."""
         served = self._directory.find(group, topic)
         async with self._entries.changing:
-            served.queue.topic()
+            served.queue.topic()  # it may have been deleted during the wait for the lock
             served.queue.set_paused(is_paused)
             await self._log.flush()
             await self._registry.update(group, topic, is_paused=is_paused)
@@ -180,7 +181,7 @@ class LifeCycle:
         async with self._entries.changing, served.intake.lock, served.dead_letters.lock:
             queue.topic()  # it may have been deleted during the wait for the locks
             self._check_idle(served)
-            await queue.trees.give_up_unread(queue, offsets)
+            await queue.trees.give_up_unread(queue, offsets)  # the skipped members of trees count as cancelled
 
             version = self._entries.next_version(queue.state.version)
             for index, offset in offsets.items():
@@ -244,7 +245,7 @@ class LifeCycle:
         if served is None or not self._is_stale(served):
             return
 
-        await self._logs.topics.refresh()
+        await self._logs.topics.refresh()  # this broker may have been behind, so the check is repeated below
         async with self._entries.changing:
             if self._directory.queues.get((group, topic)) is not served or not self._is_stale(served):
                 return

@@ -44,13 +44,13 @@ class Loading:
         async for key in in_turns(sorted({*states, *registered}), _LOADED_PER_TURN):
             loaded.append(await self._load(key, states.get(key), registered.get(key)))
 
-        # Only now, as the defaults of a group depend on all its entries.
+        # The queues are served only now, since the default settings of a group depend on all its entries.
         async for state, recovery in in_turns(loaded, _LOADED_PER_TURN):
             await self._serve(state, recovery, has_restored_settings=state.group in restored_groups)
 
         self._directory.is_loaded = True
         groups = list(self._directory.groups.values())
-        for group in groups:  # at once, since a tree that is not known yet would seem to have expired
+        for group in groups:  # without an `await`, since a tree that is not loaded yet would seem to have expired
             group.trees.load()
         async for group in in_turns(groups):
             group.gate.restart()
@@ -68,26 +68,29 @@ class Loading:
         if is_lost or self._log.damage is not None:
             cause = "is missing" if self._log.damage is None else f"is incomplete, since {self._log.damage}"
             recovery.problems["state"] = f"finished jobs may run again: the queue's stored state {cause}"
-        version = state.version
-        await recovery.run(entry, self._entries.next_version(version))
-        if state.version != version:  # before new messages get the offsets from which a cursor has moved back
-            with suppress(LogMQError):  # then the entry is newer than the stored state, which repeats jobs
+        loaded_version = state.version
+        await recovery.run(entry, self._entries.next_version(loaded_version))
+        if state.version != loaded_version:
+            # The recovery has moved a cursor back. That has to be stored before new messages get those offsets.
+            # If this fails, the entry becomes newer than the stored state, so the next load at worst repeats jobs.
+            with suppress(LogMQError):
                 await self._log.flush()
 
         # An entry has the topic id 0 while the files of the topic are missing.
         topic_id = 0 if recovery.awaits_topic else state.topic_id
         if entry is None or entry.version != state.version or entry.topic_id != topic_id:
-            # The queue keeps Kafka's defaults only if its entry or its copy of the settings says so, and neither denies
-            # it.
-            known = [one.kafka_only for one in (entry, state.settings) if one is not None]
-            kafka_only = bool(known) and all(known)
+            # The queue keeps Kafka's defaults only if its entry and its copy of the settings agree on that, as far as
+            # they exist.
+            kafka_only_flags = [one.kafka_only for one in (entry, state.settings) if one is not None]
+            kafka_only = bool(kafka_only_flags) and all(kafka_only_flags)
             await self._entries.register(state, kafka_only=kafka_only, awaits_topic=recovery.awaits_topic)
         return state, recovery
 
     async def _start_again(self, group: str, topic: str, old: QueueState | None, entry: Registration) -> QueueState:
         """Replace a missing or outdated state by a new one, which begins where the entry says."""
         starts = dict(entry.starts)
-        with suppress(LogMQError):  # then what has been deleted since is reported as lost
+        # Skip the messages that retention has deleted since. If that fails, the queue later reports them as lost.
+        with suppress(LogMQError):
             partitions = self._logs.topics.get(topic).partitions()
             await self._logs.refresh_bounds(partitions)
             for one in partitions:

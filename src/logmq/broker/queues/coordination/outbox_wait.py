@@ -39,8 +39,9 @@ async def wait_until_relayed(context: QueueContext, group: str, since_s: float) 
             waited_ms = round(1000 * (context.lock_clock.monotonic() - since_s))
             with suppress(LogMQError):
                 ages_ms = await context.outbox_ages(group)
+                # A row that is younger than this wait was added after `since_s`.
                 if _are_younger(ages_ms, min(waited_ms, UNATTENDED_TIME_MAX_MS)):
-                    return bool(ages_ms)
+                    return bool(ages_ms)  # there is one age for each outbox
 
             if waited_ms >= OUTBOX_WAIT_MAX_MS:
                 _log.warning("results expire again, although an outbox has not caught up", extra={"group": group})

@@ -112,8 +112,9 @@ class ParentKeeper:
         if not served.queue.may_hold:
             # This queue may not keep results beyond their retention, not even for children.
             return served.results.expired_ms()
-        unexpired_ms = self._oldest_need_ms() - served.queue.settings.result_retention_ms
-        return max(unexpired_ms, self._copied_before_ms.get(served, 0))
+        # A child may need all that had not expired when it arrived, except for what the last pass has copied.
+        expired_for_all_ms = self._oldest_need_ms() - served.queue.settings.result_retention_ms
+        return max(expired_for_all_ms, self._copied_before_ms.get(served, 0))
 
     def _oldest_need_ms(self) -> int:
         """Since when the group has had a child or a tree that may still need a record."""
@@ -125,7 +126,7 @@ class ParentKeeper:
         if ended_ms < self._oldest_child_ms - retention_ms:
             # The tree had expired before the oldest child arrived.
             return False
-        # The last pass has found out which of the trees that had expired by then are awaited. Any later tree may be.
+        # For the trees that had expired at the last pass, `_awaited_roots` tells. Any later tree may still be awaited.
         return root in self._awaited_roots or ended_ms >= min(self._copied_before_ms.values(), default=0)
 
     def released_before_ms(self, served: ServedQueue) -> int:
@@ -197,6 +198,7 @@ class ParentKeeper:
         if has_read_outboxes and unfinished_ms == failed_ms == NEVER:
             self._may_have_late_children = False
         if self._may_have_late_children:  # any child may then need a result of any age
+            # So each kind of child that exists counts as having arrived at time 0.
             unfinished_ms = NEVER if unfinished_ms == NEVER else 0
             failed_ms = NEVER if failed_ms == NEVER else 0
         if self._has_failed_for_long:
@@ -215,32 +217,33 @@ class ParentKeeper:
             return
 
         states = [served.queue.state for served in self._queues]
-        trees = [state.trees.by_root for state in states if state.trees.by_root]
+        roots_by_queue = [state.trees.by_root for state in states if state.trees.by_root]
         awaited_roots = set[str]()
         have_all_ended = True
         try:
             async for uuids in self._parents_in_steps():
-                awaited_roots.update([uuid for parts in trees for uuid in uuids if uuid in parts])
+                awaited_roots.update([uuid for roots in roots_by_queue for uuid in uuids if uuid in roots])
                 have_all_ended &= await _copy_ends(uuids, expired_before_ms)
-            for uuids in _other_roots_in_steps(trees, awaited_roots):
+            for uuids in _other_roots_in_steps(roots_by_queue, awaited_roots):
                 await _copy_ends(uuids, expired_before_ms)
                 await asyncio.sleep(0)
         except LogMQError as error:
-            self._note_failure(error)
+            self._note_failed_pass(error)
             return
 
         self._failing_since_ms = NEVER
         self._has_failed_for_long = False
         self._queues[0].queue.problems.pop(_PROBLEM, None)
 
-        # A parent that has not been read may turn out to be the duplicate of any job that has ended.
-        # So the pass counts only if all parents have ended, or if no unread message can be a duplicate.
+        # A parent whose message is still unread may turn out to be a duplicate, and then needs the end of its original,
+        # which was not copied. So the release points move on only if all parents have ended, or if no unread message
+        # can be a duplicate.
         if have_all_ended or not any(unread.may_have_duplicates for unread in self._unread.values()):
             self._copied_before_ms = expired_before_ms
             self._awaited_roots = awaited_roots
             self._may_have_late_children = False
 
-    def _note_failure(self, error: LogMQError) -> None:
+    def _note_failed_pass(self, error: LogMQError) -> None:
         """Note that a pass has failed and for how long passes have been failing, and report the problem."""
         now_ms = self._clock.now_ms()
         self._failing_since_ms = min(self._failing_since_ms, now_ms)
@@ -308,7 +311,7 @@ async def _parents_of_jobs(served: ServedQueue, index: int) -> AsyncIterator[lis
         offsets = [offset for offset, arrived_ms in arrivals if arrived_ms != NEVER]
         async for offset, message in served.dead_letters.each_message(index, offsets):
             if message is not None:
-                yield read_conditions(message.headers, 0).parents()
+                yield read_conditions(message.headers, 0).parents()  # the due time, 0, does not matter here
             elif any(one.get(offset) for one in lists):
                 # The child is still there, but its parents cannot be told without its message.
                 raise Damaged(str(TopicPartition(served.queue.state.topic, index)), offset, offset + 1)
@@ -316,7 +319,10 @@ async def _parents_of_jobs(served: ServedQueue, index: int) -> AsyncIterator[lis
 
 
 async def _copy_ends(uuids: list[str], expired_before_ms: dict[ServedQueue, int]) -> bool:
-    """Copy the expired ends of these jobs, and of those that did their work. Returns whether each job has an end."""
+    """Copy the expired ends of these jobs to the end of their topics. Returns whether each job has an end.
+
+    If a job was a duplicate, the next round does the same for its original.
+    """
     seen = set[str]()
     ended = set[str]()
     wanted = set(uuids)

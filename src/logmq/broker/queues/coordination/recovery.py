@@ -71,12 +71,13 @@ class Recovery:
         `registration` is the queue's entry in Meta, or None if Meta has none.
         """
         state = self._state
-        # Meta has known the topic if it has the queue. Then a topic that is gone was deleted.
-        is_known = not self._logs.alone or (registration is not None and registration.topic_id == state.topic_id)
+        # If Meta has the queue with this topic id, Meta was not lost, and so a missing topic was really deleted. A
+        # cluster is never taken to have lost Meta.
+        was_registered = not self._logs.alone or (registration is not None and registration.topic_id == state.topic_id)
         try:
             topic = self._logs.topics.get(state.topic)
         except UnknownTopic:
-            if not is_known:
+            if not was_registered:
                 self.awaits_topic = True
                 self.problems["topic"] = (
                     "the topic's files are missing; put them back and restart the broker, or delete the queue"
@@ -84,7 +85,7 @@ class Recovery:
             return
 
         has_new_id = topic.id != state.topic_id
-        if has_new_id and (is_known or not may_have_had_id(topic, state.topic_id)):
+        if has_new_id and (was_registered or not may_have_had_id(topic, state.topic_id)):
             return  # another topic has the name now
 
         with suppress(LogMQError):  # a partition of a cluster may have no leader
@@ -97,10 +98,10 @@ class Recovery:
             self.problems["topic"] = "meta.sqlite was lost or replaced; the queue continues with the topic's files"
 
     async def _check_partition(self, topic: TopicMetadata, index: int, version: int, *, has_new_id: bool) -> None:
-        """Move the cursor back to before the first message that may not be the one that the queue has read there.
+        """Compare a partition with what the queue has read, and move the cursor back if messages are missing or differ.
 
         `has_new_id` says that the topic has another id than the state remembers, because Meta was lost or replaced. A
-        partition that the topic no longer has is removed from the state.
+        partition that the topic no longer has is removed from the state. The state gets `version` if the cursor moves.
         """
         jobs = self._state.partitions[index]
         is_missing = index >= topic.partition_count
@@ -115,7 +116,8 @@ class Recovery:
         differs_at = min([offset for offset, match in matches.items() if match is False], default=end)
         confirmed = [offset for offset, match in matches.items() if match and offset < differs_at]
 
-        if jobs.zones and jobs.zones[-1].end > end:  # other messages will get these offsets
+        # Zones are ranges that were searched for priorities. Beyond the end, other messages will get those offsets.
+        if jobs.zones and jobs.zones[-1].end > end:
             jobs.zones = []
             self._log.rewrite()
         if jobs.cursor > end:
@@ -125,18 +127,18 @@ class Recovery:
                 f" not {jobs.cursor}"
             )
 
-        offset = min(jobs.cursor, end)
+        new_cursor = min(jobs.cursor, end)
         may_be_other_topic = has_new_id and jobs.cursor > end and jobs.anchors and not confirmed
         if differs_at < end or may_be_other_topic:
-            offset = min(confirmed, default=start)
+            new_cursor = min(confirmed, default=start)
             self.problems["replaced"] = (
                 f"finished jobs may run again: partition {index} does not have the messages that the queue has read,"
-                f" so it is read again from offset {offset}"
+                f" so it is read again from offset {new_cursor}"
             )
-        if offset < jobs.cursor:
-            self._log.change(Sought(self._state.number, index, offset, version, keeps_earlier=True))
+        if new_cursor < jobs.cursor:
+            self._log.change(Sought(self._state.number, index, new_cursor, version, keeps_earlier=True))
 
-        if offset < end:
+        if new_cursor < end:
             self.unread_ends[index] = end
         if is_missing:
             del self._state.partitions[index]
@@ -151,5 +153,5 @@ class Recovery:
             return None
         if not window.offsets:
             return False
-        found = window.anchor(0)
+        found = window.anchor(0)  # the anchor of the first message that was read
         return None if found is None else found == anchor

@@ -45,7 +45,7 @@ class Roster:
         self._resting: dict[ServedQueue, _Rest] = {}
         self._first_end_s = 0.0
         """No rest ends before this time."""
-        self._round_ms = 0
+        self._last_round_ms = 0
         """When the periodic work last began."""
         self._settings_version = -1
         self._topics_version = -1
@@ -94,9 +94,9 @@ class Roster:
     def _wake_up(self, served: ServedQueue) -> None:
         """Mark a sleeping queue as awake, and let its workers wait there again."""
         if served in self._resting:
-            # The queue had read everything at the last periodic round. That limits how old a producer's clock can make
-            # the next message seem.
-            served.intake.admission.idle_ms = self._round_ms
+            # A resting queue had no unread message at the last periodic round. So its next message has arrived since
+            # then, even if the producer's clock has given it an earlier time.
+            served.intake.admission.idle_ms = self._last_round_ms
         self.add(served)
         served.recall_workers()
 
@@ -118,7 +118,7 @@ class Roster:
     def to_tidy(self) -> list[ServedQueue]:
         """The queues whose periodic work is due. A rest also ends when settings, entries or its topic change."""
         context = self._context
-        self._round_ms = context.clock.now_ms()
+        self._last_round_ms = context.clock.now_ms()
         now_s = context.clock.monotonic()
         settings_version = context.group_settings.version + context.registry.altered_version
         if settings_version != self._settings_version:

@@ -48,7 +48,7 @@ class Takes:
         self._acks = acks
         self._logs = context.logs
         self._kept_polls = KeptPolls()
-        self._given_up: OrderedDict[tuple[str, int], None] = OrderedDict()
+        self._given_up_takes: OrderedDict[tuple[str, int], None] = OrderedDict()
         """The groups and ids of the latest takes that workers have named as unanswered. A stream's start is a take."""
         self._running_takes = KeyedWaiters[tuple[str, int], None]()
         """By group and id. A take is notified if the broker that has forwarded it no longer waits for the answer."""
@@ -67,11 +67,12 @@ class Takes:
         key = (group, request.id)
         with self._running_takes.waiting([key]) as abandoned:
             taken = await self._take_or_wait(group, request)
-        if not (abandoned.done() or key in self._given_up):
+        if not (abandoned.done() or key in self._given_up_takes):
             return taken
 
-        for one in taken:  # not by the take's id, which a later take may have too
-            self._acks.apply(group, "", one.returns(), [])
+        # The jobs are given back by their tokens, and not by the take's id, which a later take may have too.
+        for one in taken:
+            self._acks.apply(group, "", one.returns(), [])  # with tokens, no worker's name is needed
         self._wake_queues(group, request.topics)
         return []
 
@@ -79,6 +80,8 @@ class Takes:
         """Take the jobs that are ready, or else wait at the queues for up to `wait_ms`."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + request.wait_ms / 1000
+        # Only polls of several queues are kept. A poll `is_over` if it has jobs or has timed out; otherwise it was
+        # woken to make a take.
         may_resume = len(request.topics) > 1 and not self._life_cycle.deleting
         poll = self._kept_polls.resume(group, request) if may_resume else None
         if poll is not None:
@@ -134,9 +137,9 @@ class Takes:
         try:
             await poll.wait(poll.queues)
         except asyncio.CancelledError:
-            poll.wake()  # the poll still waits at its queues if it has just timed out
+            poll.wake()  # this makes the poll leave its queues, where it would stay if it has just timed out
             for taken in poll.taken:
-                self._acks.apply(group, "", taken.returns(), [])
+                self._acks.apply(group, "", taken.returns(), [])  # with tokens, no worker's name is needed
             poll.wake_others()
             raise
         finally:
@@ -162,16 +165,16 @@ class Takes:
                 demand.register(served.queue.state.topic, served.queue.workers.registered)
 
         queues = self._roster.awake(group, topics)
-        if not demand.credit:
+        if not demand.credit:  # the worker may have been woken for a job that it can no longer take, so wake others
             for served in queues:
-                served.queue.wake()  # it may have been woken for a job, and lost its credit before it took it
-        if (group, demand.request.id) in self._given_up:
+                served.queue.wake()
+        if (group, demand.request.id) in self._given_up_takes:
             demand.end()
         try:
             await demand.wait(queues)
         except asyncio.CancelledError:
             for served in self._roster.awake(group, topics):
-                served.queue.wake()  # it may have been woken for a job that it will not take
+                served.queue.wake()  # the worker may have been woken for a job that it will not take
             raise
 
     def has_backlog(self, group: str, topics: Collection[str]) -> bool:
@@ -201,9 +204,9 @@ class Takes:
     def _note_given_up(self, group: str, request_ids: list[int]) -> None:
         """Remember the takes that a worker no longer waits for, and forget the oldest of them beyond the limit."""
         for request_id in filter(None, request_ids):  # 0 is the id of every take that has none
-            self._given_up[group, request_id] = None
-        while len(self._given_up) > GIVEN_UP_TAKES_MAX:
-            self._given_up.popitem(last=False)
+            self._given_up_takes[group, request_id] = None
+        while len(self._given_up_takes) > GIVEN_UP_TAKES_MAX:
+            self._given_up_takes.popitem(last=False)
 
     def _end_lost_streams(self, group: str, request: TakeRequest) -> None:
         """End the streams that a worker has given up. After a silent drop they look alive, and would be sent jobs."""

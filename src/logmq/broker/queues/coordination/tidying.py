@@ -87,7 +87,7 @@ class Tidying:
         served.intake.tidy()
         served.uuids.tidy()
         served.unknown_tasks.tidy(served.task_names)
-        if await served.damage.recheck():
+        if await served.damage.recheck():  # some damaged messages can be read again
             served.intake.restart()
 
     async def _tidy_topics(self, served: ServedQueue, keeper: ParentKeeper | None) -> None:

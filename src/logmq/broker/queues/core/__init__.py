@@ -1,6 +1,8 @@
 """One queue at work. Every decision is made and applied without an `await` in between.
 
 Throughout, `index` is the index of a partition, and `jobs` is usually that partition's `PartitionState`.
+`state.occupied` has the partitions that may have jobs. NEVER is the largest integer, and also stands for "no limit".
+Many conditions begin with a test such as `jobs.deadlines.count`, which only saves work while that list is empty.
 
 queue.py holds the state and the parts together. These hand jobs out:
 

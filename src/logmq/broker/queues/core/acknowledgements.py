@@ -2,6 +2,7 @@
 
 Each lock has a *token*, which the worker sends back. The queue remembers recent *endings*: how the attempts with a
 token have ended without success. A *follower* is a job that its worker holds behind another job with the same key.
+A worker *refuses* a job that its code cannot run. A job *snoozes* if it is returned with a delay, and uses no attempt.
 """
 
 from collections.abc import Collection, Mapping
@@ -49,7 +50,8 @@ def acknowledge(
         return
 
     held = _held(queue, worker, ack)
-    # A run that has saved a bookmark, or may have added members to a tree, relies on data that may have been lost.
+    # The broker may have lost data, as in a restore. That matters to a run that has saved a bookmark (`builds_on`),
+    # and to a run from before the loss that may have added members to a tree.
     if ack.builds_on or (queue.runs.tokens_before_loss and _finishes_members(queue, ack)):
         _check_nothing_lost(queue, ack, held)
     if ack.outcome is Outcome.EXTEND and not queue.settings.may_renew:
@@ -77,21 +79,23 @@ def _apply(
     outcomes = queue.outcomes
     for lock, offsets in held.items():
         if ack.ran_ms:
-            _note_starts(lock, ack, queue.context.clock.now_ms())
+            _note_start_times(lock, ack, queue.context.clock.now_ms())
+        # While batches keep failing, a single job counts too: its success shows that the handler works again.
         if lock.is_batch or queue.batches.failures.failed_count:
-            _note_call(queue, lock, offsets, ack)
+            _note_batch_result(queue, lock, offsets, ack)
 
         if ack.outcome is Outcome.DONE:
             outcomes.done(lock, offsets, results)
         elif ack.outcome is Outcome.RETRY:
-            _note_refusal(queue, ack)
+            _note_if_refused(queue, ack)
             if has_left:
                 queue.runs.count_crash(lock, offsets)
             else:
                 queue.runs.note_survived(lock, offsets)
             now_ms = queue.context.clock.now_ms()
             reason = ack.reason or "released by the worker"
-            outcomes.retry(lock, offsets, reason, delay_ms=ack.duration_ms, failed_ms=now_ms, has_stopped=not has_left)
+            has_stopped = not has_left  # a worker that has left may still be running the jobs
+            outcomes.retry(lock, offsets, reason, delay_ms=ack.duration_ms, failed_ms=now_ms, has_stopped=has_stopped)
             # Without a token, the broker may be speaking for a worker that has left. The lock then counts as lost.
             outcomes.note_ending(lock, offsets, ack.outcome if ack.token else None)
         elif ack.outcome is Outcome.REJECT:
@@ -100,7 +104,7 @@ def _apply(
             outcomes.note_ending(lock, offsets, ack.outcome)
         elif ack.outcome is Outcome.EXTEND:
             queue.locks.extend(lock, offsets, ack.duration_ms or lock.duration_ms)
-            if ack.reason:  # the attempt has failed, but its thread still runs
+            if ack.reason:  # an EXTEND with a reason says that the attempt has failed, but its thread still runs
                 queue.runs.note_stuck(JobId(lock.partition, offsets[0]), lock.token)
         else:  # RETURN
             _return(queue, lock, offsets, ack)
@@ -118,17 +122,17 @@ def _return(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
         send_to_gate(queue, lock, offsets, ack.keys)
         return
 
-    is_refused = _note_refusal(queue, ack)
+    is_refused = _note_if_refused(queue, ack)
     if ack.splits_batch:
         _split(queue, lock, offsets, ack)
     if ack.is_snooze or ack.is_interrupted:
         queue.runs.count_return(lock, offsets, ack)
-        if not is_refused:
+        if not is_refused:  # the jobs have run without killing their worker
             queue.runs.note_survived(lock, offsets)
-    queue.outcomes.give_back(lock, offsets, ack.duration_ms, ack.reason, is_refused=is_refused)
+    queue.outcomes.give_back(lock, offsets, delay_ms=ack.duration_ms, reason=ack.reason, is_refused=is_refused)
 
 
-def _note_call(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
+def _note_batch_result(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
     """Note whether a call of a handler that takes batches has worked. The queue pauses if many fail in a row."""
     if ack.is_rejected_batch:  # the handler has rejected a job, which is no sign of an outage
         return
@@ -136,7 +140,7 @@ def _note_call(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
     if ack.outcome is Outcome.DONE:
         failures.note_succeeded(lock.partition, offsets)
     elif ack.outcome is Outcome.REJECT and not ack.is_out_of_attempts:
-        failures.resume()  # the job is to blame, not an outage; with pauses, many bad jobs would take days
+        failures.resume()  # end the pauses: the job is to blame, and many bad jobs would otherwise take days
     elif lock.is_batch and (ack.splits_batch or ack.outcome in {Outcome.RETRY, Outcome.REJECT}):
         failures.note_failed(lock)
 
@@ -146,14 +150,14 @@ def _split(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
     queue.batches.failures.halve(lock.partition, offsets)
     queue.counters.failed_batches += 1
     # One record, that of the batch's first job, stands for the whole batch.
-    queue.records.note_failed_batch(lock, offsets[0], shortened(ack.reason, 1))
+    queue.records.note_failed_batch(lock, offsets[0], shortened(ack.reason, job_count=1))
 
 
-def _note_refusal(queue: Queue, ack: Ack) -> bool:
-    """Note that a worker has snoozed a job because its code cannot run the job, so that such jobs are parked.
+def _note_if_refused(queue: Queue, ack: Ack) -> bool:
+    """If an acknowledgement is a refusal, note it so that such jobs are parked. Returns whether it is one.
 
-    If the job has failed or has snoozed itself instead, some worker has its code, and earlier refusals are forgotten.
-    Returns whether the acknowledgement is a refusal.
+    Otherwise, if the job has failed or has snoozed itself, this worker was able to run the job. Earlier refusals of
+    that job are then forgotten.
     """
     if ack.json and ack.duration_ms:  # a refusal is the `json` of a snooze, and names only one job
         refusal = refusal_in(ack.json)
@@ -168,7 +172,7 @@ def _note_refusal(queue: Queue, ack: Ack) -> bool:
     return False
 
 
-def _note_starts(lock: Lock, ack: Ack, now_ms: int) -> None:
+def _note_start_times(lock: Lock, ack: Ack, now_ms: int) -> None:
     """Work out from the reported running times when the jobs of a lock started, if they had to wait for a slot.
 
     No start is put before the time of the lock, whatever the worker says.
@@ -211,7 +215,7 @@ def note_runs(queue: Queue, report: RunReport) -> None:
                 attempts=run.attempt,
                 started_ms=max(0, started_ms + shift_ms),
                 worker=report.worker,
-                error=shortened(run.error, 1),
+                error=shortened(run.error, job_count=1),
                 reported_finish_ms=max(0, finished_ms + shift_ms),
                 release=report.release,
             )
@@ -249,10 +253,12 @@ def _finishes_members(queue: Queue, ack: Ack) -> bool:
 def _check_nothing_lost(queue: Queue, ack: Ack, held: dict[Lock, list[int]]) -> None:
     """Check that the broker still has the bookmarks and the output on which a run relies. Raises: LockLost.
 
-    If it may have, the job goes back to the queue without using an attempt, and resumes at its stored bookmark.
+    If any of that may be lost, the job goes back to the queue without using an attempt, and resumes at its stored
+    bookmark.
     """
     for lock, offsets in held.items():
         if queue.runs.may_have_lost_work(lock, ack):
+            # The run counts as interrupted, and may have written to any outbox.
             queue.outcomes.note_outboxes(lock.partition, offsets, [ALL_OUTBOXES])
             queue.runs.count_return(lock, offsets, replace(ack, is_interrupted=True))
             queue.outcomes.give_back(lock, offsets)
@@ -306,7 +312,7 @@ def _held(queue: Queue, worker: str, ack: Ack) -> dict[Lock, list[int]]:
     held: dict[Lock, list[int]] = {}
     unchecked = set(ack.offsets)
     for offset in sorted(unchecked):
-        if offset not in unchecked:  # it is in the lock of an earlier job
+        if offset not in unchecked:  # it was checked together with an earlier job of the same lock
             continue
 
         lock = jobs.running.get(offset)
@@ -315,7 +321,7 @@ def _held(queue: Queue, worker: str, ack: Ack) -> dict[Lock, list[int]]:
         elif lock is not None and not ack.token and lock.workers.get(offset, lock.worker) == worker:
             held[lock] = sorted(unchecked.intersection(lock.by_worker()[worker]))
         else:
-            raise _refusal(queue, jobs, JobId(ack.partition, offset), ack.token)
+            raise _not_held_error(queue, jobs, JobId(ack.partition, offset), ack.token)
 
         unchecked.difference_update(held[lock])
         if not unchecked:
@@ -323,9 +329,9 @@ def _held(queue: Queue, worker: str, ack: Ack) -> dict[Lock, list[int]]:
     return held
 
 
-def _refusal(queue: Queue, jobs: PartitionState, id: JobId, token: int) -> LogMQError:
+def _not_held_error(queue: Queue, jobs: PartitionState, id: JobId, token: int) -> LogMQError:
     """The error that tells a worker why it does not hold a job, according to what has become of the job."""
-    # The token looks real, but this queue does not know it.
+    # The token is in the range that brokers give out, but this queue does not know it, as after a loss of data.
     if token >= TOKEN_MIN and not queue.state.has_had_token(token):
         return unknown_attempt(queue.state.topic, id)
     job = f"job {id} of topic {queue.state.topic}"

@@ -52,7 +52,7 @@ class BatchFailures:
         """The token of the newest batch's lock."""
         self._round_token = 0
         """The newest token when the pause last grew. Failures of locks up to this one do not make it grow again."""
-        self._probed: set[int] = set()
+        self._just_probed: set[int] = set()
         """The partitions whose last call was a probe."""
         self._successes: Counter[int] = Counter()
         """By partition, the calls with limited jobs that have succeeded since the last failure."""
@@ -66,7 +66,7 @@ class BatchFailures:
 
     def is_probe_next(self, index: int) -> bool:
         """Whether the next call of a partition should be a probe, provided that the queue is pacing."""
-        return index not in self._probed
+        return index not in self._just_probed
 
     def pause_left_s(self) -> float:
         """How long the next call has to wait."""
@@ -77,7 +77,7 @@ class BatchFailures:
         self._latest_token = lock.token
         if self._pause_s:
             self._paused_until_s = self._clock.monotonic() + self._pause_s
-            self._probed ^= {lock.partition}  # probes and other calls alternate
+            self._just_probed ^= {lock.partition}  # add or remove it, so that probes and other calls alternate
 
     def note_failed(self, lock: Lock) -> None:
         """Note that the call for a batch has failed. The batch may have a single job.
@@ -87,6 +87,7 @@ class BatchFailures:
         """
         self._successes.pop(lock.partition, None)
         self.failed_count += 1
+        # A call that had started before the pause last grew belongs to the round that has been counted already.
         is_new_round = not self._pause_s or lock.token > self._round_token
         if self.failed_count >= _QUICK_FAILURES and is_new_round:
             self._round_token = self._latest_token
@@ -106,7 +107,7 @@ class BatchFailures:
         """Stop pausing between calls, since the handler works."""
         self.failed_count = 0
         self._pause_s = 0.0
-        self._probed.clear()
+        self._just_probed.clear()
 
     # -- the limits ----------------------------------------------------------------------------------------------------
 
@@ -159,12 +160,12 @@ def _may_be_lifted(limit: BatchLimit) -> bool:
 
 def _size_after_loss(old: BatchLimit, lock: Lock) -> int:
     """The batch limit of a job that has lost its worker with this lock, by the table at the top of this module."""
-    if not lock.is_batch:  # the job was prefetched: it goes alone next, or is a suspect if it had to already
+    if not lock.is_batch:  # a prefetched job goes alone next; if its limit was 1 already, it becomes a suspect
         return 0 if old.size <= 1 else 1
 
-    count = len(lock.attempts)
-    if count == 1 and (old.losses or old.size <= 1):
+    batch_size = len(lock.attempts)
+    if batch_size == 1 and (old.losses or old.size <= 1):  # alone, after an earlier loss or failure: a suspect
         return 0
     if old.losses:
-        return min(old.size, ceil(count / _PARTS_AFTER_LOSS))
+        return min(old.size, ceil(batch_size / _PARTS_AFTER_LOSS))
     return min(old.size, JOBS_BATCHED_MAX)  # a first loss is no evidence, so any batch is still allowed

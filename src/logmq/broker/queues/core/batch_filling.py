@@ -83,6 +83,7 @@ class BatchFilling:
             return due_count >= count
 
         known_end = self._chains.known_end(index)
+        # While the obstacles stay the same, the last count can only have grown, by at most the jobs that have arrived.
         obstacles = (len(jobs.running), jobs.delayed.count, jobs.gated.count, known_end, count)
         last = self._counts.get(index)
         if last is not None and last.obstacles == obstacles and due_count >= last.due_count:
@@ -92,6 +93,7 @@ class BatchFilling:
             if last.joinable_count + arrived_count < count:
                 return False
 
+        # Count anew: the ready jobs whose keys have been read, and the blocked jobs that follow those in key order.
         ready = jobs.ready.offsets_in(0, known_end, count)
         joinable_count = len(ready)
         if jobs.blocked.count and 0 < len(ready) < count:

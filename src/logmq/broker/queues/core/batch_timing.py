@@ -36,12 +36,12 @@ def batch_wait_s(queue: Queue, index: int, request: TakeRequest, batching: Batch
     if not may_delay(queue, batching):
         return 0
     capacity = queue.capacity
-    room = capacity.of_partition(queue.state.partitions[index])
+    free_count = capacity.of_partition(queue.state.partitions[index])
     if queue.settings.running_max is not None:
-        room = min(room, queue.settings.running_max - capacity.running_count())
+        free_count = min(free_count, queue.settings.running_max - capacity.running_count())
 
     full_count = full_batch_count(queue, index, request, batching)
-    wait_s = queue.batches.wait_s(index, batching, full_count, room)
+    wait_s = queue.batches.wait_s(index, batching, full_count, free_count)
     if capacity.rate is None:
         return wait_s
     return max(wait_s, capacity.rate.batch_wait_s(queue.context.clock.monotonic()))

@@ -74,8 +74,8 @@ class Batches:
             return 0
 
         _, most_urgent = self._state.partitions[index].most_urgent()
-        (first,), (tried,) = most_urgent.front(1)  # the next job's offset and used attempts
-        if self._limit_of(index, first, tried) != NEVER:  # the job goes alone or in a smaller batch anyway
+        (next_offset,), (tried,) = most_urgent.front(1)  # `tried` is the number of that job's used attempts
+        if self._batch_limit_of(index, next_offset, tried) != NEVER:  # it goes alone or in a smaller batch anyway
             return 0
         return self.filling.wait_left_s(index, batching.wait_ms, full_count)
 
@@ -91,7 +91,7 @@ class Batches:
         start. The oldest jobs are chosen first. The batch is empty if the first job has to run without a batch.
         """
         if self.failures.is_pacing:
-            ready = self._while_pacing(index, count) or ready
+            ready = self._candidates_while_pacing(index, count) or ready
 
         jobs = self._state.partitions[index]
         has_followers = jobs.blocked.count > 0 and self._chains.orders is not None
@@ -99,31 +99,33 @@ class Batches:
         if not (has_followers or has_limits or any(ready.values())):
             return Batch(attempts=dict.fromkeys(ready, 1), after={})  # all are in their first attempt
 
-        if jobs.conditional.get(next(iter(ready))):  # a job with conditions is never in a batch
+        if jobs.conditional.get(next(iter(ready))):  # the first job has conditions, so it cannot be in a batch
             return Batch(attempts={}, after={})
-        # Only jobs with conditions can be out of offset order. Without them, `ready` is sorted, and so is a valid heap.
+        # Leave out the other jobs with conditions. The rest is in offset order, which the next call relies on.
         if jobs.conditional.count:
             ready = {offset: tried for offset, tried in ready.items() if not jobs.conditional.get(offset)}
-        return self._choose_singly(index, ready, count, has_followers=has_followers, has_limits=has_limits)
+        return self._choose_job_by_job(index, ready, count, has_followers=has_followers, has_limits=has_limits)
 
-    def _choose_singly(
+    def _choose_job_by_job(
         self, index: int, ready: dict[int, int], count: int, *, has_followers: bool, has_limits: bool
     ) -> Batch:
-        """Fill a batch job by job, with the lowest offset first, within the batch limit of each job.
+        """Fill a batch of up to `count` jobs, with the lowest offset first, within the batch limit of each job.
 
-        Choosing a job makes the next job of its key a candidate too.
+        `ready` has the used attempts of the candidates, by ascending offset. With `has_followers`, choosing a job makes
+        its *follower*, the next job of its key, a candidate too. `has_limits` says that some jobs may have batch
+        limits.
         """
         jobs = self._state.partitions[index]
-        priority = jobs.priorities.priority_of(next(iter(ready)))
+        batch_priority = jobs.priorities.priority_of(next(iter(ready)))
         batch = Batch(attempts={}, after={})
 
-        # Each candidate has its offset, its used attempts, and the chosen job that it follows, if any.
-        heap: list[tuple[int, int, int | None]] = [(offset, tried, None) for offset, tried in ready.items()]
+        # A heap. Each candidate has its offset, its used attempts, and the chosen job that it follows, if any.
+        candidates: list[tuple[int, int, int | None]] = [(offset, tried, None) for offset, tried in ready.items()]
         chains: dict[int, Iterator[int]] = {}  # the followers of the last chosen job of each key
-        while heap and len(batch.attempts) < count:
-            offset, tried, previous = heappop(heap)
+        while candidates and len(batch.attempts) < count:
+            offset, tried, previous = heappop(candidates)
             if tried or has_limits:
-                limit = self._limit_of(index, offset, tried)
+                limit = self._batch_limit_of(index, offset, tried)
                 if batch.attempts and limit <= len(batch.attempts):
                     continue  # this batch is too large for the job, which waits for a later one
                 if not limit:  # the first job has to run without a batch
@@ -131,25 +133,26 @@ class Batches:
                 count = min(count, limit)
 
             if previous is not None:
-                if jobs.priorities.count and jobs.priorities.priority_of(offset) < priority:  # it is less urgent
+                if jobs.priorities.count and jobs.priorities.priority_of(offset) < batch_priority:
                     continue
                 batch.after[offset] = previous
-            batch.attempts[offset] = 1
+            batch.attempts[offset] = 1  # every job of a batch is in its first attempt
 
             if has_followers:
+                # The first job of a key starts an iterator over its followers, and each chosen follower takes it over.
                 chain = self._chains.next_in_chain(index, offset, count) if previous is None else chains.pop(previous)
                 chains[offset] = chain
                 follower = next(chain, None)
                 # `attempts_of` returns None if the follower is not blocked, as when it is delayed. It then cannot join.
-                used = None if follower is None else jobs.blocked.attempts_of(follower)
-                if follower is not None and used is not None:
-                    heappush(heap, (follower, used, offset))
+                follower_tried = None if follower is None else jobs.blocked.attempts_of(follower)
+                if follower is not None and follower_tried is not None:
+                    heappush(candidates, (follower, follower_tried, offset))
         return batch
 
-    def _while_pacing(self, index: int, count: int) -> dict[int, int]:
-        """Choose up to `count` jobs for the next batch while all calls fail, in the form of `ready` in `choose`.
+    def _candidates_while_pacing(self, index: int, count: int) -> dict[int, int]:
+        """Choose up to `count` jobs for the next batch while all calls fail. Returns 0 used attempts for each offset.
 
-        Calls alternate between the oldest jobs and a probe, which has the newest of the jobs that have failed least.
+        Calls alternate between the oldest jobs and a *probe*, which has the newest of the jobs that have failed least.
         Jobs that have used an attempt are left out, so that an outage does not use up their attempts.
         """
         limits = self._limits_of_ready(index)
@@ -174,10 +177,10 @@ class Batches:
             offsets = offsets[:known_count]
             offsets = sorted(set(offsets).difference(self._chains.followers(index, offsets)))
 
-        limits = {offset: self._limit_of(index, offset, tried[offset]) for offset in offsets}
+        limits = {offset: self._batch_limit_of(index, offset, tried[offset]) for offset in offsets}
         return {offset: limit for offset, limit in limits.items() if limit}
 
-    def _limit_of(self, index: int, offset: int, tried: int) -> int:
+    def _batch_limit_of(self, index: int, offset: int, tried: int) -> int:
         """The size of the largest batch that a job with `tried` used attempts may be in.
 
         Returns 0 if the job has to run without a batch, and NEVER if it has no limit.

@@ -18,7 +18,7 @@ class CancelledJobs:
         self._owner = owner
         self._clock = clock
         self._retention_ms = retention_ms
-        self._attempts: dict[str, dict[JobId, int]] = {}
+        self._still_running: dict[str, dict[JobId, int]] = {}
         """By worker, the jobs that were cancelled while it ran them, with their tokens. Some may have ended since."""
         for index, jobs in state.partitions.items():
             if jobs.cancellations.count:
@@ -33,7 +33,7 @@ class CancelledJobs:
         """Store that the jobs at these ascending offsets are cancelled, and note which workers still run any."""
         if offsets:
             jobs = Columns()
-            jobs.append_run(offsets, self._clock.now_ms() + self._retention_ms())
+            jobs.append_run(offsets, self._clock.now_ms() + self._retention_ms())  # the time at which to forget them
             self._owner.apply(FactsSet(self._state.number, index, {"cancellations": jobs.pack()}))
             self._note_attempts(index, offsets)
 
@@ -44,11 +44,11 @@ class CancelledJobs:
             lock = running.get(offset)
             if lock is not None:
                 worker = lock.workers.get(offset, lock.worker)
-                self._attempts.setdefault(worker, {})[JobId(index, offset)] = lock.token
+                self._still_running.setdefault(worker, {})[JobId(index, offset)] = lock.token
 
     def held_by(self, worker: str) -> list[CancelledJob]:
         """The cancelled jobs that a worker still holds. Those whose attempts have ended are forgotten here."""
-        attempts = self._attempts.get(worker, {})
+        attempts = self._still_running.get(worker, {})
         ended = [id for id, token in attempts.items() if not self._state.is_running(id, token)]
         for id in ended:
             del attempts[id]
@@ -56,9 +56,9 @@ class CancelledJobs:
 
     def forget_old(self, now_ms: int) -> None:
         """Forget the cancellations whose time is up, except those of running jobs."""
-        for worker in list(self._attempts):
+        for worker in list(self._still_running):
             if not self.held_by(worker):  # which also drops the attempts that have ended
-                del self._attempts[worker]
+                del self._still_running[worker]
 
         for index, jobs in self._state.partitions.items():
             while jobs.cancellations.wake_ms() <= now_ms:

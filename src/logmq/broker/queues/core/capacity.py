@@ -68,7 +68,7 @@ class Capacity:
         if self.rate is not None:
             now_s = self._clock.monotonic()
             count = self.rate.allowed_in_batch(now_s) if is_batch else self.rate.allowed(now_s)
-        if state.unmoved_size > TRANSIT_SMALL_SIZE:
+        if state.unmoved_size > TRANSIT_SMALL_SIZE:  # only then can any of the unmoved results be large
             count = min(count, self._room_for_results())
         if settings.running_max is not None:
             count = min(count, settings.running_max - self.running_count())
@@ -115,15 +115,15 @@ class Capacity:
     def _room_for_results(self) -> int:
         """How many more jobs may start before their results would exceed the memory for unmoved results.
 
-        This assumes that their results are as large as the newest ones, and returns NEVER if those are small. Outcomes
+        This expects results as large as the largest of the newest ones, and returns NEVER if that is small. Outcomes
         never wait for memory, so the start of a job is the last point at which results can be limited.
         """
         newest = islice(reversed(self._state.unmoved_results.values()), _RESULTS_SAMPLED)
-        size = max([len(result.value) for result in newest if result.value], default=0)
-        if size <= TRANSIT_SMALL_SIZE:
+        expected_size = max([len(result.value) for result in newest if result.value], default=0)
+        if expected_size <= TRANSIT_SMALL_SIZE:
             return NEVER
         free_size = self._queue.context.logs.transit.results_size_max - self._state.unmoved_size
-        return max(1, free_size // size) - self.running_count()
+        return max(1, free_size // expected_size) - self.running_count()  # the running jobs will have results too
 
     def check_room_for(self, results: Collection[bytes]) -> None:
         """Check that the queue has memory for these results until they are moved. Raises: Throttled.

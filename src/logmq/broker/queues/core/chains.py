@@ -33,7 +33,7 @@ class Chains:
         """The ends of the partitions in each generation but the last."""
         self._is_paused = False
         """Whether a boundary may be missing, because the topic is being changed."""
-        self._awaited: set[Sequence[int]] = set()
+        self._awaited_boundaries: set[Sequence[int]] = set()
         """The boundaries after which jobs were blocked, whatever their keys, because earlier messages were unread."""
 
     def follow(self, boundaries: Sequence[Boundary], *, is_paused: bool) -> None:
@@ -51,7 +51,7 @@ class Chains:
     def forget(self) -> None:
         """Drop the chains. Jobs that are blocked stay so."""
         self.orders = None
-        self._awaited.clear()
+        self._awaited_boundaries.clear()
 
     @property
     def has_reached_boundary(self) -> bool:
@@ -59,7 +59,7 @@ class Chains:
 
         The caller then rebuilds the chains, which releases those jobs.
         """
-        return any(map(self._has_read, self._awaited))
+        return any(map(self._has_read, self._awaited_boundaries))
 
     @property
     def is_complete(self) -> bool:
@@ -71,9 +71,9 @@ class Chains:
         return not self._incomplete
 
     def known_end(self, index: int) -> int:
-        """The offset before which it is known whether key order lets a job of a partition start.
+        """The offset in a partition up to which enough keys have been read to tell which jobs may start.
 
-        Returns 0 if that is known for no job, and NEVER if it is known for all.
+        Returns 0 if that can be told for no job, and NEVER if it can be told for all.
         """
         if self.orders is None or self._is_paused:
             return 0
@@ -103,7 +103,7 @@ class Chains:
 
     def is_follower(self, index: int, offset: int) -> bool:
         """Whether a job is known to be behind another with the key of its message."""
-        return self.first_before(index, offset) is not None or offset in self._behind_others(index, [offset])
+        return self.first_before(index, offset) is not None or offset in self._behind_other_partitions(index, [offset])
 
     def first_before(self, index: int, offset: int) -> int | None:
         """The first job in a job's chain within its partition; None if that is the job itself, or is unknown."""
@@ -130,7 +130,7 @@ class Chains:
         followers = self.orders[index].followers(offsets)
         if not self._boundaries:
             return followers
-        return sorted({*followers, *self._behind_others(index, offsets)})
+        return sorted({*followers, *self._behind_other_partitions(index, offsets)})
 
     def next_in_chain(self, index: int, offset: int, count: int) -> Iterator[int]:
         """Yield the offsets of up to `count` jobs that follow a job in the chain of its key.
@@ -143,33 +143,34 @@ class Chains:
         for later in islice(self.orders[index].behind(offset), max(0, count)):
             if not offset < later < known_end:
                 return
-            if self._boundaries and later in self._behind_others(index, [later]):
+            if self._boundaries and later in self._behind_other_partitions(index, [later]):
                 return
             yield later
             offset = later
 
-    def _behind_others(self, index: int, offsets: list[int]) -> Iterator[int]:
+    def _behind_other_partitions(self, index: int, offsets: list[int]) -> Iterator[int]:
         """The given jobs whose keys may have unfinished jobs of earlier generations in other partitions."""
         if self.orders is None or index not in self.orders:
             return
         own = self.orders[index]
 
-        # Each job is checked against the latest boundary that lies before it.
+        # Each job is checked against the latest boundary that lies before it. So each round handles the jobs after one
+        # boundary, and leaves the earlier ones in `offsets` for the next round.
         for ends in reversed(self._boundaries):
-            count = bisect_left(offsets, _end_in(ends, index))
-            later = offsets[count:]
-            offsets = offsets[:count]
-            if not later:
+            before_count = bisect_left(offsets, _end_in(ends, index))
+            after_boundary = offsets[before_count:]
+            offsets = offsets[:before_count]
+            if not after_boundary:
                 continue
             if not self._has_read(ends):  # the unread messages may have any key, so every job with a key waits
-                self._awaited.add(ends)
-                yield from [offset for offset in later if own.hash_of(offset) is not None]
+                self._awaited_boundaries.add(ends)
+                yield from [offset for offset in after_boundary if own.hash_of(offset) is not None]
                 continue
 
             for other, order in self.orders.items():
                 end = _end_in(ends, other)
                 if other != index and order.has_jobs_before(end):
-                    yield from [offset for offset in later if self._holds_up(other, own.hash_of(offset), end)]
+                    yield from [offset for offset in after_boundary if self._holds_up(other, own.hash_of(offset), end)]
 
     def _holds_up(self, index: int, hashed: int | None, end: int) -> bool:
         """Whether the key with this hash has an unfinished job before `end` in a partition. None stands for no key.
@@ -182,7 +183,8 @@ class Chains:
         first = self.orders[index].first_of(hashed)
         if first is None or first >= end:
             return False
-        return self._state.partitions[index].gated.attempts_of(first) != 0  # None if the job is not at the gate
+        gated_attempts = self._state.partitions[index].gated.attempts_of(first)
+        return gated_attempts != 0  # also True for None, which means that the job is not at the gate
 
     def _has_read(self, ends: Sequence[int]) -> bool:
         """Whether the queue has read every partition up to a boundary. A partition that ended at 0 needs no read."""
@@ -198,11 +200,11 @@ class Chains:
 
         # The key of a job from before the last boundary may have its later jobs in another partition.
         moved_end = _end_in(self._boundaries[-1], index) if self._boundaries else 0  # with 0, no key has moved
-        moved = [order.hash_of(offset) for offset in finished if offset < moved_end]
+        moved_hashes = [order.hash_of(offset) for offset in finished if offset < moved_end]
 
         for first in order.finish(finished):
             jobs.unblock_one(first)
-        for hashed in moved:
+        for hashed in moved_hashes:
             if hashed is not None:
                 self._release_everywhere(hashed)
 

@@ -31,11 +31,12 @@ def next_ordinary_jobs(
 ) -> list[int]:
     """The offsets of up to `count` jobs that a worker gets next from a partition; empty if they need a take.
 
-    A take is needed to compare priorities, to offer parked jobs, and for a job that has had an attempt, which may
-    have to run alone. A take also waits for a commit if a job has passed the gate, or the queue runs keys in order.
-    With `will_commit`, the caller does so for jobs that have passed the gate. Unique jobs still need a take, which
-    first reads the calls that may be merged into them. With `batching`, the jobs are one batch, unless a take has
-    to choose the jobs of that batch or its time.
+    A take is needed for a batch that may have to wait or be chosen job by job, for key order, to compare priorities,
+    and to offer parked jobs. It is also needed for a job that has had an attempt, which may have to run alone, and for
+    a job that has passed the gate, whose lock has to be committed before the job is sent.
+
+    `will_commit` says that the caller waits for that commit itself. Of the jobs that have passed the gate, only unique
+    jobs then need a take, which first reads the calls that may be merged into them.
 
     Call `Queue.advance` before choosing the worker. Nothing may wake that worker until `start_ordinary` has served it.
     """
@@ -80,13 +81,14 @@ def _may_have_ranked_jobs(queue: Queue) -> bool:
 def _choose(queue: Queue, index: int, count: int, *, is_batch: bool = False) -> tuple[list[int], list[int]]:
     """The offsets and the used attempts of up to `count` of a partition's most urgent jobs that can start now.
 
-    The jobs are in the order in which they start. Ready jobs whose keys are at their rate limits are paced. If that
-    takes too long, no jobs are returned, and another call goes on.
+    The jobs are in the order in which they start. A ready job whose key is at its rate limit is *paced*: it leaves the
+    ready jobs to wait, and the choice is made again. If that takes too long, no jobs are returned, and the next call
+    continues the work.
     """
     jobs = queue.state.partitions[index]
     count_max = min(count, queue.capacity.eligible_count(jobs, is_batch=is_batch))
-    budget = JOBS_PER_STEP
-    while count_max > 0 and jobs.ready.count and budget > 0:
+    work_left = JOBS_PER_STEP
+    while count_max > 0 and jobs.ready.count and work_left > 0:
         if queue.settings.is_ordered or queue.chains.orders is not None:
             offsets, attempts = _front_in_key_order(queue, index, count_max)
         else:
@@ -97,7 +99,7 @@ def _choose(queue: Queue, index: int, count: int, *, is_batch: bool = False) -> 
         has_paced_some = jobs.limit_keys.count and queue.gate.rates.hold_back(jobs, offsets, queue.wake)
         if not has_paced_some:
             return offsets, attempts
-        budget -= _PACING_WEIGHT * (jobs.paced.count - paced_before) + len(offsets)
+        work_left -= _PACING_WEIGHT * (jobs.paced.count - paced_before) + len(offsets)
     return [], []
 
 
@@ -112,14 +114,15 @@ def _front_in_key_order(queue: Queue, index: int, count_max: int) -> tuple[list[
     offsets, attempts = ready.front(count_max)
 
     has_blocked_some = chains.orders is not None and chains.block_followers(index, sorted(offsets))
-    if has_blocked_some:  # more followers are likely, so a whole step of jobs is checked
+    if has_blocked_some:  # more jobs probably have to be blocked, so check many at once, and then choose again
         checked, _ = ready.front(count_max + JOBS_PER_STEP)
         chains.block_followers(index, sorted(checked))
         offsets, attempts = ready.front(count_max)
         _keep_while(set(checked).__contains__, offsets, attempts)  # only those that were checked
 
     if queue.settings.is_ordered:
-        _keep_while(chains.known_end(index).__gt__, offsets, attempts)  # those before the first unknown key
+        is_before_unread_keys = chains.known_end(index).__gt__
+        _keep_while(is_before_unread_keys, offsets, attempts)
     return offsets, attempts
 
 

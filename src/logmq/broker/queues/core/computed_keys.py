@@ -33,14 +33,14 @@ def send_to_gate(queue: Queue, lock: Lock, offsets: list[int], keys: ComputedKey
     number = queue.state.number
     index = lock.partition
     jobs = queue.state.partitions[index]
-    earlier = jobs.computed_headers.of(offset)  # a worker of another release may have computed only some
+    earlier_headers = jobs.computed_headers.of(offset)  # a worker of another release may have computed only some
     limit = keys_of(None, conditions).limit
 
-    has_keys = bool(jobs.cleared.exclusive_keys(offsets) or jobs.unique_keys.get(offset))
-    if has_keys and (limit is None or conditions.unique or conditions.exclusive):
+    had_keys = bool(jobs.cleared.exclusive_keys(offsets) or jobs.unique_keys.get(offset))
+    if had_keys and (limit is None or conditions.unique or conditions.exclusive):
         raise InvalidJobRequest("the job already has keys")
     gets_second_limit = limit is not None and jobs.limit_keys.get(offset)
-    repeated_headers = dict(earlier).keys() & dict(keys.headers)
+    repeated_headers = dict(earlier_headers).keys() & dict(keys.headers)
     if gets_second_limit or repeated_headers:
         raise InvalidJobRequest("the job already has a limit, or one of these keys")
 
@@ -49,17 +49,19 @@ def send_to_gate(queue: Queue, lock: Lock, offsets: list[int], keys: ComputedKey
         queue.outcomes.give_back(lock, offsets)  # which ends the job
         return
 
-    # A crash may cut the log after any of these changes. The job then passes without keys, and gets them again.
+    # A crash may cut the log after any of the following changes. The job then passes the gate without keys, and a
+    # worker computes them again.
     due_ms = min(max(0, keys.due_ms), queue.context.clock.now_ms()) + (conditions.debounce_ms or 0)
-    waiting = Columns.of([(offset, due_ms, lock.attempts[offset] - 1)])
-    if jobs.conditional.get(offset) is None:  # its value NEVER will say that the job has no parents
+    waiting = Columns.of([(offset, due_ms, lock.attempts[offset] - 1)])  # the running attempt is not used up
+    if jobs.conditional.get(offset) is None:  # list it as a job with conditions; NEVER means "without parents"
         queue.apply(FactsSet(number, index, {"conditional": pack_run(offsets, NEVER)}))
     queue.outcomes.keep_keys(index, offsets)
     queue.apply(Requeued(number, index, waiting.pack(), is_delayed=True, is_gated=True))
 
-    facts: dict[str, Any] = {"computed_headers": ComputedHeaders.pack(offset, [*earlier, *keys.headers])}
-    if has_keys and limit is not None:
-        # New computed headers take a job out of `cleared`, so this puts it back, with its new limit.
+    facts: dict[str, Any] = {"computed_headers": ComputedHeaders.pack(offset, [*earlier_headers, *keys.headers])}
+    if had_keys and limit is not None:
+        # The job has only gained a limit, and stays cleared. Storing computed headers takes a job out of `cleared`, so
+        # the same change puts it back.
         lists = {"cleared": jobs.cleared.get_many(offsets), **limit_facts([(offset, limit)])}
         facts |= {name: columns.pack() for name, columns in lists.items()}
     queue.apply(FactsSet(number, index, facts))

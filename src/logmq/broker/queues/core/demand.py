@@ -95,7 +95,7 @@ class Demand(ABC):
 
     async def wait(self, queues: Sequence[DemandQueue]) -> None:
         """Wait at these queues until `wake` is called. Meanwhile, ordinary jobs are passed to `receive`."""
-        has_joined = self.is_between_polls  # a repeated poll has never left its queues
+        has_joined = self.is_between_polls  # an empty poll that its worker repeats is still at its queues
         self.is_between_polls = False
         self.is_waiting = True
         self._queues = dict.fromkeys(queues)
@@ -107,7 +107,8 @@ class Demand(ABC):
                 self._join()
             await woken
         finally:
-            if not self.is_between_polls:  # otherwise it stays at its queues for the worker's next request
+            # `wake` leaves the queues. A poll that has ended empty stays there for the worker's next request.
+            if not self.is_between_polls:
                 self.wake()
 
     def add_queue(self, queue: DemandQueue) -> bool:

@@ -86,9 +86,10 @@ class Followers:
         running = self._state.partitions[index].running
         followers = list(set(self.behind(index, offsets)).difference(offsets))
         followers.sort(key=lambda offset: (running[offset].token, offset), reverse=True)
+        # With the links removed first, `give_back` below finds no followers to recall again.
         self.remove(index, offsets + followers)
 
-        by_lock = [(lock, sorted(own)) for lock, own in groupby(followers, key=running.__getitem__)]
-        for lock, own in by_lock:
-            self._outcomes.give_back(lock, own)
-            self._outcomes.note_ending(lock, own, None)  # None: the worker has lost the lock
+        by_lock = [(lock, sorted(lock_offsets)) for lock, lock_offsets in groupby(followers, key=running.__getitem__)]
+        for lock, lock_offsets in by_lock:
+            self._outcomes.give_back(lock, lock_offsets)
+            self._outcomes.note_ending(lock, lock_offsets, None)  # None: the worker has lost the lock

@@ -112,8 +112,8 @@ class Holds:
         """Held until an answer is noted, so that an earlier answer cannot replace a later one."""
         self._changed_s: dict[str, float] = {}
         """The topics whose owners have changed lately, each with the time at which `update_all` saw that."""
-        self._due_s = 0.0
-        self._limits_due_s = 0.0
+        self._next_full_update_s = 0.0
+        self._next_limits_update_s = 0.0
         self._silent_since_s: dict[str, float] = {}
         """The groups whose coordinators did not answer the last time, by the clock of locks."""
 
@@ -124,25 +124,28 @@ class Holds:
         of retention. The offsets at which limited holds begin are updated once for each such check.
         """
         now_s = self._context.clock.monotonic()
+        # Drop the topics whose owners changed too long ago, and add those whose owners have changed since the last
+        # call.
         self._changed_s = {name: at_s for name, at_s in self._changed_s.items() if now_s < at_s + _FIRST_UPDATES_S}
         self._changed_s |= dict.fromkeys(sorted(self._registry.pop_reset_topics()), now_s)
-        if now_s < self._due_s:  # the next update of all topics is not due yet
+        if now_s < self._next_full_update_s:  # the next update of all topics is not due yet
             await self.update(self._changed_s)
             return
 
-        self._due_s = now_s + self._config.retention_check_interval_ms / 1000 * _PAUSE_SHARE
+        self._next_full_update_s = now_s + self._config.retention_check_interval_ms / 1000 * _PAUSE_SHARE
         deletable = self._deletable(self._registry.owned_topics())
         topics = [topic for topic in deletable if self._was_written(topic)]
         self._registry.forget_releases(except_for={topic.name for topic in topics})
         silent_groups = await self._update(topics)
         self._note_silence(silent_groups)
 
+        # Less often, find out from which offsets on the limited holds apply.
         now_s = self._context.clock.monotonic()
-        if now_s >= self._limits_due_s:
-            self._limits_due_s = now_s + self._config.retention_check_interval_ms / 1000
+        if now_s >= self._next_limits_update_s:
+            self._next_limits_update_s = now_s + self._config.retention_check_interval_ms / 1000
             async for topic in in_turns(topics):
                 if any(entry.is_limited for entry in self._registry.of_topic(topic.name).values()):
-                    self._registry.set_limits(topic, await self._limits_of(topic))
+                    self._registry.set_limits(topic, await self._limited_hold_starts(topic))
 
     async def update(self, names: Collection[str]) -> None:
         """Ask for the release points of these topics."""
@@ -209,7 +212,7 @@ class Holds:
             lasts=lambda: group in self._silent_since_s,
         )
 
-    async def _limits_of(self, topic: TopicMetadata) -> Mapping[int, int]:
+    async def _limited_hold_starts(self, topic: TopicMetadata) -> Mapping[int, int]:
         """By partition, the first offset that is young enough for a limited hold to keep it.
 
         Partitions that another broker leads, or that cannot be searched now, are left out.

@@ -14,7 +14,7 @@ def job_state(queue: Queue, id: JobId) -> JobState | None:
     state = jobs.state_of(id.offset) if id.offset < jobs.cursor else None
     if state is not None:
         return state
-    if jobs.has_read(id.offset) or jobs.cancelled.get(id.offset):
+    if jobs.has_read(id.offset) or jobs.cancelled.get(id.offset):  # finished, or cancelled before it was read
         return None
     bounds = queue.context.logs.records.bounds(TopicPartition(queue.state.topic, id.partition))
     return None if id.offset < bounds.log_start_offset else JobState.READY

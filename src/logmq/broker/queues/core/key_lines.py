@@ -7,6 +7,8 @@ All lines are one sorted sequence of rows, in blocks. So a job can join its line
 longer for a long line or for many keys. Keys with the same hash merely wait for each other.
 
 A bound such as `start` or `end` is a row, or only its first numbers. So `(key,)` is where the line of a key begins.
+A block has one array for each column. So `block[0]` has the keys, and its length is the block's number of rows.
+`number` is the number of a block, and `index` is a position in that block.
 """
 
 from array import array
@@ -83,11 +85,14 @@ class KeyLines:
 
     def count_before(self, end: Row) -> int:
         """How many rows in the line of the key `end[0]` are below `end`."""
-        first_number, first_index, is_there = self._find(end[:1])
-        if not is_there and first_index < len(self._blocks[first_number][0]):  # the line is empty
+        start_number, start_index, has_first_row = self._find(end[:1])
+        # If another key's row is where the line would begin, the line is empty. At the end of a block, the line may
+        # still begin in the next block.
+        if not has_first_row and start_index < len(self._blocks[start_number][0]):
             return 0
-        number, index, _ = self._find(end)
-        return sum([len(block[0]) for block in self._blocks[first_number:number]]) + index - first_index
+        end_number, end_index, _ = self._find(end)
+        # The rows from the start of the line's first block to `end`, less those of that block that precede the line.
+        return sum([len(block[0]) for block in self._blocks[start_number:end_number]]) + end_index - start_index
 
     def add(self, row: Row) -> bool:
         """Insert a row. Returns False if it is there already."""
@@ -105,6 +110,7 @@ class KeyLines:
         """
         if len(places) > 1:
             number, index, _ = self._find((key, places[0]))
+            # The last new row belongs at the same position as the first, and is not there yet.
             fits_one_gap = self._find((key, places[-1])) == (number, index, False)
             if fits_one_gap:
                 keys, column = self._blocks[number]
@@ -119,6 +125,7 @@ class KeyLines:
         """Insert ascending rows. If no existing row lies between them, they go in as one slice, which is quicker."""
         if len(rows) > 1:
             number, index, _ = self._find(rows[0])
+            # The last new row belongs at the same position as the first, and is not there yet.
             fits_one_gap = self._find(rows[-1]) == (number, index, False)
             if fits_one_gap:
                 new_columns = zip(*rows, strict=True)

@@ -3,8 +3,9 @@
 The unfinished jobs of a key form a chain, of which only the first may run. The chains are kept in memory only: they are
 rebuilt from the messages when a queue is loaded, as far as workers need them. Messages without a key are in no chain.
 
-A chain is a line of key_lines.py, in the order of offsets. There is one exception. An earlier job may join while a
-later job is running, as when a failed job is retried. The running job then *leads*: it stays ahead of the earlier job.
+A chain is a line of key_lines.py. Each job has a *row* there: the hash of its key, and its *place* in the line.
+The places are in the order of offsets, with one exception. An earlier job may join while a later job is running, as
+when a failed job is retried. The running job then *leads*: it stays ahead of the earlier job.
 """
 
 from collections import defaultdict
@@ -28,7 +29,7 @@ def _hash(key: bytes) -> int:
     return hash(key) & NEVER
 
 
-def _row(offset: int, hashed: int, *, leads: bool = False) -> Row:
+def _row_of(offset: int, hashed: int, *, leads: bool = False) -> Row:
     """A job's row in the lines: the hash of its key, and its place."""
     return hashed, offset if leads else _IN_TURN | offset
 
@@ -44,12 +45,12 @@ class KeyOrder:
         self.knows_running = True
         """Whether all running jobs are in their chains, even those whose offsets are within `unread`."""
         self._hashes = KeyHashes()
-        """For each job, the hash of its key, and 1 as its attempts if it leads."""
-        self._lines = KeyLines(2)
+        """Entries of (offset, hash of the key, leads). The third column, called `attempts` in job lists, is 1 or 0."""
+        self._lines = KeyLines(width=2)  # the hash of the key, and the place
 
     def lacking(self, offsets: list[int]) -> list[int]:
         """The given jobs that are in no chain. There must be some offsets, in ascending order."""
-        if self._hashes.first_offset(offsets[0]) > offsets[-1]:
+        if self._hashes.first_offset(offsets[0]) > offsets[-1]:  # no job in this range of offsets is in a chain
             return offsets
         return list(filterfalse(self._hashes.get, offsets))
 
@@ -74,12 +75,12 @@ class KeyOrder:
 
         `running` has the offsets of the partition's running jobs, which stay ahead of the others.
         """
-        leading = running & keys.keys()
+        leading = running & keys.keys()  # the new jobs that are running already
         by_key: defaultdict[bytes | None, list[int]] = defaultdict(list)
         for offset, key in keys.items():
             by_key[key].append(offset)
         hashes: dict[bytes | None, int] = {key: _hash(key) for key in by_key if key is not None}
-        if None in by_key:
+        if None in by_key:  # from here on, leave out the jobs without a key
             keys = {offset: key for offset, key in keys.items() if key is not None}
 
         for key, hashed in hashes.items():
@@ -88,11 +89,12 @@ class KeyOrder:
                 self._keep_running_ahead(hashed, offsets[0], running)
             if leading:
                 for offset in offsets:
-                    self._lines.add(_row(offset, hashed, leads=offset in leading))
+                    self._lines.add(_row_of(offset, hashed, leads=offset in leading))
             else:
                 self._lines.add_many(hashed, [_IN_TURN | offset for offset in offsets])
 
-        leads = [offset in leading for offset in keys] if leading else bytes(2 * len(keys))  # a column of zeros
+        # Without leading jobs, zero bytes are a quicker way to fill this column, which has two bytes for each job.
+        leads = [offset in leading for offset in keys] if leading else bytes(2 * len(keys))
         job_hashes = list(map(hashes.__getitem__, keys.values()))
         self._hashes.add(Columns(list(keys), job_hashes, leads))
 
@@ -124,19 +126,21 @@ class KeyOrder:
         entry = self._hashes.get(offset)
         if entry is not None:
             _, hashed, leads = entry
-            yield from self._from(_row(offset + 1, hashed, leads=bool(leads)))
+            just_after_job = _row_of(offset + 1, hashed, leads=bool(leads))
+            yield from self._offsets_from(just_after_job)
 
     def count_with_followers(self, offsets: list[int], count_max: int) -> int:
         """How many jobs these are together with the rest of their chains. It stops counting at `count_max`."""
         chained = self._hashes.get_many(offsets)
-        count = len(offsets) - len(chained.offsets)
+        count = len(offsets) - len(chained.offsets)  # the jobs that are in no chain
         for hashed in set(chained.values):
             if count >= count_max:
                 break
-            count += self._lines.count_before((hashed, _IN_TURN | NEVER))  # the length of the whole chain
+            chain_end = (hashed, _IN_TURN | NEVER)  # beyond the place of any job
+            count += self._lines.count_before(chain_end)
         return count
 
-    def _from(self, start: Row) -> Iterator[int]:
+    def _offsets_from(self, start: Row) -> Iterator[int]:
         """The offsets of the jobs in a chain, from this row on."""
         return map(NEVER.__and__, self._lines.places_from(start))  # which removes `_IN_TURN`
 
@@ -161,13 +165,14 @@ class KeyOrder:
         """Before the job at `offset` joins a chain, let the running jobs at the front of that chain lead."""
         if self.first_of(hashed) not in running:
             return
-        firsts = list(takewhile(running.__contains__, self._from((hashed,))))
-        if max(firsts) < offset:  # they stay ahead anyway
+        running_at_front = list(takewhile(running.__contains__, self._offsets_from((hashed,))))
+        if max(running_at_front) < offset:  # they stay ahead anyway
             return
-        for first in firsts:
-            self._remove(first)
-            self._hashes.put(first, hashed, attempts=1)  # 1 marks a job that leads
-            self._lines.add(_row(first, hashed, leads=True))
+        # Take each of them out of the chain, and put it back as a leading job.
+        for running_offset in running_at_front:
+            self._remove(running_offset)
+            self._hashes.put(running_offset, hashed, attempts=1)  # 1 marks a job that leads
+            self._lines.add(_row_of(running_offset, hashed, leads=True))
 
     def _remove(self, offset: int) -> int | None:
         """Take a job out of its chain, and return the hash of its key; None if the job is in no chain."""
@@ -175,5 +180,5 @@ class KeyOrder:
         if entry is None:
             return None
         _, hashed, leads = entry
-        self._lines.discard(_row(offset, hashed, leads=bool(leads)))
+        self._lines.discard(_row_of(offset, hashed, leads=bool(leads)))
         return hashed

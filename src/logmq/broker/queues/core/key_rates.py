@@ -70,7 +70,7 @@ class KeyRates:
         """For each key with paced jobs, a heap of them."""
         self._checks: list[tuple[float, int]] = []
         """A heap with one item for each key in `_allowed_s`: when to release its next job, or to forget the key."""
-        self._numbers = count()
+        self._serial_numbers = count()
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s = inf
 
@@ -82,39 +82,41 @@ class KeyRates:
         if not self._limit_numbers.may_have_rates(jobs):
             return False
         now_s = self._clock.monotonic()
-        allowed_s: dict[int, float] = {}  # as it will be once the jobs so far have started
-        paced_count = jobs.paced.count
-        for offset, key, interval_s in self._limited(jobs, offsets):
-            next_s = allowed_s.get(key) or self._allowed_s.get(key)
+        planned_s: dict[int, float] = {}  # by key, when it will allow a start after the jobs that this loop lets pass
+        paced_before = jobs.paced.count
+        for offset, key, interval_s in self._jobs_with_rates(jobs, offsets):
+            next_s = planned_s.get(key) or self._allowed_s.get(key)
             first = self._first_in_line(key)
             rank = _rank_of(jobs, offset)
             is_behind_others = first is not None and first.rank < rank
             if is_behind_others or _is_too_early(next_s, now_s):
-                self._watch(key, now_s)
-                paced = _Paced(rank, next(self._numbers), jobs, wake)
+                self._start_tracking(key, check_s=now_s)
+                paced = _Paced(rank, next(self._serial_numbers), jobs, wake)
                 heappush(self.lines.setdefault(key, []), paced)
                 jobs.pace(offset)
             else:
-                allowed_s[key] = _after_start(next_s, now_s, interval_s)
-        return jobs.paced.count > paced_count
+                planned_s[key] = _next_allowed_s(next_s, now_s, interval_s)
+        return jobs.paced.count > paced_before
 
     def spend(self, jobs: PartitionState, offsets: Iterable[int]) -> None:
         """Note that these jobs of a partition start now, so that their keys allow no other start for an interval."""
         now_s = self._clock.monotonic()
-        for offset, key, interval_s in self._limited(jobs, offsets):
+        for offset, key, interval_s in self._jobs_with_rates(jobs, offsets):
             name = jobs.limit_names.key_of(offset) or 0  # the hash of the limit's name, or 0 if that is unknown
-            self._last_starts[key] = _Start(name, jobs.start_intervals.interval_s(offset), interval_s)
-            next_s = _after_start(self._allowed_s.get(key), now_s, interval_s)
-            self._watch(key, next_s)
+            self._last_starts[key] = _Start(
+                name, own_interval_s=jobs.start_intervals.interval_s(offset), interval_s=interval_s
+            )
+            next_s = _next_allowed_s(self._allowed_s.get(key), now_s, interval_s)
+            self._start_tracking(key, check_s=next_s)
             self._allowed_s[key] = next_s
 
     def refund(self, jobs: PartitionState, offsets: Iterable[int]) -> None:
         """Give their keys the intervals back that `spend` has just charged, since these jobs will not start."""
-        for _, key, interval_s in self._limited(jobs, offsets):
+        for _, key, interval_s in self._jobs_with_rates(jobs, offsets):
             if key in self._allowed_s:
                 self._allowed_s[key] -= interval_s
 
-    def _limited(self, jobs: PartitionState, offsets: Iterable[int]) -> Iterator[tuple[int, int, float]]:
+    def _jobs_with_rates(self, jobs: PartitionState, offsets: Iterable[int]) -> Iterator[tuple[int, int, float]]:
         """Yield the offset, the key and the interval of each of these jobs that has a rate."""
         for offset in offsets:
             interval_s = self._limit_numbers.interval_s(jobs, offset)
@@ -131,6 +133,7 @@ class KeyRates:
             interval_s = start.own_interval_s if override is None or override.rate is None else 1 / override.rate
             self._allowed_s[key] += interval_s - start.interval_s
             self._last_starts[key] = start._replace(interval_s=interval_s)
+        # The times have moved, so the heap is made anew. A sorted list is a valid heap.
         self._checks = sorted([(allowed_s, key) for key, allowed_s in self._allowed_s.items()])
         self._set_timer()
 
@@ -163,7 +166,7 @@ class KeyRates:
     def advance(self) -> None:
         """Make the jobs ready whose keys now allow a start, and forget the idle keys. The timer calls this too."""
         now_s = self._clock.monotonic()
-        wakes: dict[Callable[[], None], None] = {}
+        wakes: dict[Callable[[], None], None] = {}  # an ordered set of the functions that wake a queue's workers
         for _ in range(_KEYS_PER_TURN):
             if not self._checks or _is_too_early(self._checks[0][0], now_s):  # the time of the earliest check
                 break
@@ -183,7 +186,8 @@ class KeyRates:
     def _release(self, key: int, now_s: float) -> dict[Callable[[], None], None]:
         """Make as many jobs of a line ready as may start now, and return the functions that wake their workers.
 
-        The next job does not wait until these have started, since their queue may be paused or have no worker.
+        The key's next check is set as if these jobs started now. It does not wait for their real starts, since their
+        queue may be paused or have no worker.
         """
         wakes: dict[Callable[[], None], None] = {}
         next_s = self._allowed_s[key]
@@ -192,7 +196,7 @@ class KeyRates:
             if first is None:
                 break
             first.jobs.unpace(first.rank.offset)
-            next_s = _after_start(next_s, now_s, self._limit_numbers.interval_s(first.jobs, first.rank.offset))
+            next_s = _next_allowed_s(next_s, now_s, self._limit_numbers.interval_s(first.jobs, first.rank.offset))
             wakes[first.wake] = None
         heappush(self._checks, (max(next_s, now_s + _RECHECK_MIN_S), key))
         return wakes
@@ -210,7 +214,7 @@ class KeyRates:
         del self.lines[key]
         return None
 
-    def _watch(self, key: int, check_s: float) -> None:
+    def _start_tracking(self, key: int, check_s: float) -> None:
         """Begin to track a key, unless it is tracked already. It allows a start now, and is checked at `check_s`."""
         if key not in self._allowed_s:
             self._allowed_s[key] = self._clock.monotonic()
@@ -222,7 +226,7 @@ class KeyRates:
         if not self._checks:
             return
         check_s, _ = self._checks[0]
-        if check_s >= self._timer_s:
+        if check_s >= self._timer_s:  # the timer is set early enough
             return
 
         if self._timer is not None:
@@ -251,7 +255,7 @@ def _is_too_early(allowed_s: float | None, now_s: float) -> bool:
     return allowed_s is not None and now_s + _ROUNDING_S < allowed_s
 
 
-def _after_start(allowed_s: float | None, now_s: float, interval_s: float) -> float:
+def _next_allowed_s(allowed_s: float | None, now_s: float, interval_s: float) -> float:
     """When a key allows its next start, given that a job starts now which was allowed from `allowed_s` on.
 
     Usually that is one interval from now. If the interval is below `BURST_S` and this start is late, the next may come

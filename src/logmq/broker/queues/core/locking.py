@@ -24,12 +24,13 @@ def start_ordinary(
 ) -> None:
     """Lock the jobs that `next_ordinary_jobs` has chosen, and send their messages to a waiting worker.
 
-    The worker then moves behind the other waiting workers. `is_plain` says that the topic has the plain format.
+    The worker then moves behind the other waiting workers. With `batching`, the jobs are one batch. `is_plain` says
+    that the topic's format is `Format.PLAIN`.
     """
-    attempts = dict.fromkeys(messages.found, 1)
+    attempts = dict.fromkeys(messages.found, 1)  # by offset; an ordinary job is always in its first attempt
     lock = queue.locks.new(index, attempts, demand.request, request_id=demand.request_id, credit=demand.credit)
     if batching is not None:
-        lock.keeps_attempts = True
+        lock.keeps_attempts = True  # if the lock expires, its jobs have used no attempt
         lock.is_batch = True
     queue.apply(Locked(queue.state.number, lock))
     if batching is not None:
@@ -39,7 +40,7 @@ def start_ordinary(
 
     queue.note_served()
     waiting = queue.workers.waiting
-    waiting[demand] = waiting.pop(demand)  # to the end
+    waiting[demand] = waiting.pop(demand)  # inserting it again moves it to the end
     demand.receive(build_taken(queue, lock, messages, demand.request, is_plain=is_plain))
 
 
@@ -76,10 +77,10 @@ def lock_jobs(queue: Queue, index: int, request: TakeRequest, *, credit: int, co
 
 
 def _next_attempts(queue: Queue, index: int, used: dict[int, int], *, is_first: bool) -> dict[int, int]:
-    """By ascending offset, the number of the next attempt of each job before the first suspect.
+    """Choose the jobs before the first suspect, and return the number of each one's next attempt, by ascending offset.
 
-    `used` has the used attempts of the jobs, in the order in which they start. If the first job is a suspect, it is
-    the only one, provided that it `is_first` in its request.
+    `used` has the used attempts of the candidates, in the order in which they start. If the first candidate is a
+    suspect, it is chosen alone, but only if the request has no other job yet (`is_first`).
     """
     attempts: dict[int, int] = {}
     for offset, used_count in used.items():
@@ -143,7 +144,7 @@ def _ready_for_batch(queue: Queue, index: int, request: TakeRequest, batching: B
 
     blocked_before = jobs.blocked.count
     offsets, used_attempts = next_jobs(queue, index, batching.size, is_batch=True)
-    if offsets and jobs.blocked.count > blocked_before:  # key order has blocked some, so it may not be full
+    if offsets and jobs.blocked.count > blocked_before:  # key order has blocked jobs, so the batch may not be full
         queue.batches.filling.forget_count(index)
         if batch_wait_s(queue, index, request, batching):
             return {}

@@ -94,8 +94,9 @@ class Locks:
         lock.request_id = request_id
         lock.user = request.user
         lock.release = request.profile.release
+        # With key order, a handler may ask that its events with keys are retried for ever instead of being skipped.
         lock.keeps_keyed = queue.settings.is_ordered and queue.state.topic in request.profile.unskipping
-        # A request may stand for several workers, which get one job each. Earlier locks have served the first of them.
+        # A request may stand for several workers, which get one job each. Skip those that earlier locks have served.
         if request.workers:
             taken_count = request.count_max - credit
             lock.workers = dict(zip(attempts, request.workers[taken_count:], strict=False))
@@ -131,8 +132,8 @@ class Locks:
         deadlines = self._undelivered.get(lock)
         if not deadlines:
             return False
-        before_ms = self._clock.now_ms() - _DELIVERY_GRACE_MS
-        return any(deadline_ms < before_ms and offset in lock.attempts for offset, deadline_ms in deadlines.items())
+        cutoff_ms = self._clock.now_ms() - _DELIVERY_GRACE_MS
+        return any(deadline_ms < cutoff_ms and offset in lock.attempts for offset, deadline_ms in deadlines.items())
 
     def withdraw(self, lock: Lock) -> None:
         """Take back the jobs of an undelivered lock, and drop those that have expired. Call `deliver` afterwards."""
@@ -189,37 +190,39 @@ class Locks:
         now_ms = self._clock.now_ms()
         locks = [lock for lock in self._queue.state.locks() if lock not in self._undelivered]
         expired = [lock for lock in locks if lock.expires_s <= now_s]
-        next_s = min([lock.expires_s for lock in locks if lock.expires_s > now_s], default=inf)
-        self.next_expiry_s = max(next_s, now_s + _SWEEP_PAUSE_S)
+        earliest_remaining_s = min([lock.expires_s for lock in locks if lock.expires_s > now_s], default=inf)
+        self.next_expiry_s = max(earliest_remaining_s, now_s + _SWEEP_PAUSE_S)
 
-        budget = JOBS_PER_STEP
+        work_left = JOBS_PER_STEP
         for lock in expired:
-            if budget <= 0:
+            if work_left <= 0:  # the next search ends the other expired locks
                 self.next_expiry_s = now_s + _SWEEP_PAUSE_S
                 break
-            budget -= LOCK_WEIGHT + len(lock.attempts)
+            work_left -= LOCK_WEIGHT + len(lock.attempts)
             if lock.attempts:  # otherwise its jobs were recalled as the followers of another expired lock
                 overdue_ms = round((now_s - lock.expires_s) * 1000)
-                self._expire(lock, now_ms - overdue_ms)
+                expired_ms = now_ms - overdue_ms
+                self._expire(lock, expired_ms)
         self._queue.wake()
 
     def _expire(self, lock: Lock, expired_ms: int) -> None:
         """Take the jobs of an expired lock away from their worker, and retry them as after a crash.
 
-        Prefetched jobs and the jobs of a batch go back without using an attempt: the former may not have started, and
-        most of the latter are probably harmless.
+        Prefetched jobs and the jobs of a batch (`lock.keeps_attempts`) go back without using an attempt: prefetched
+        jobs may not have started, and most jobs of a batch are probably harmless. The same goes for *followers*, the
+        later jobs with the same keys that the worker holds.
         """
         queue = self._queue
         outcomes = queue.outcomes
-        outcomes.note_outboxes(lock.partition, lock.attempts, [ALL_OUTBOXES])  # the worker cannot tell which
+        outcomes.note_outboxes(lock.partition, lock.attempts, [ALL_OUTBOXES])  # the runs may have written to any
 
-        # These jobs keep their attempts, so the loss lowers their batch limits instead.
+        # The *spared* jobs use no attempt, so the loss lowers their batch limits instead.
         spared = set(queue.followers.behind(lock.partition, lock.attempts))
         if lock.keeps_attempts:
             spared.update(lock.attempts)
             queue.records.note_lost(lock)
         queue.batches.failures.note_lost(lock, spared)
-        queue.followers.recall(lock.partition, list(lock.attempts))  # also those of cancelled jobs
+        queue.followers.recall(lock.partition, list(lock.attempts))  # a listener would miss those of cancelled jobs
 
         if not lock.keeps_attempts:
             queue.runs.count_crash(lock, lock.attempts)
@@ -229,5 +232,5 @@ class Locks:
                 outcomes.give_back(lock, offsets)
             else:
                 reason = f"the lock of worker {worker} expired after {lock.duration_ms} ms"
-                outcomes.retry(lock, offsets, reason, None, expired_ms, is_crash=True)
+                outcomes.retry(lock, offsets, reason, None, expired_ms, is_crash=True)  # None: after the usual back-off
             outcomes.note_ending(lock, offsets, None)  # None: the worker has lost the lock

@@ -81,7 +81,7 @@ class Outcomes:
         `results` has the result of every job by its offset, or is None. A job that was cancelled while it ran ends as
         cancelled instead.
         """
-        self._count_attempts(lock, offsets, self._clock.now_ms())
+        self._count_running_times(lock, offsets, self._clock.now_ms())
         done = self._drop_cancelled(lock, offsets)
         records = self.records
         ends = records.with_results(lock, done, results) if results else records.of_attempts(lock, done, "done")
@@ -92,7 +92,7 @@ class Outcomes:
         if self._settings().never_skips:
             self.retry(lock, offsets, reason, delay_ms=None, failed_ms=self._clock.now_ms(), has_stopped=True)
             return
-        self._count_attempts(lock, offsets, self._clock.now_ms())
+        self._count_running_times(lock, offsets, self._clock.now_ms())
         rejected = self._drop_cancelled(lock, offsets)
         if rejected:
             self._fail(lock, rejected, reason)
@@ -105,7 +105,8 @@ class Outcomes:
         reason = shortened(reason, len(offsets))
         for offset in self._drop_cancelled(lock, offsets):
             self._charge_letters(lock, [offset])
-            self.end_unstarted(JobEnd(lock.partition, [offset], "failed", lock.attempts[offset] - 1, error=reason))
+            used_attempts = lock.attempts[offset] - 1
+            self.end_unstarted(JobEnd(lock.partition, [offset], "failed", used_attempts, error=reason))
 
     def give_back(
         self,
@@ -119,29 +120,31 @@ class Outcomes:
         """Return running jobs to the queue without counting their attempts: ready at once, or after `delay_ms`.
 
         Jobs that the lock no longer holds are left alone. The `reason` is kept only if there is a delay. `is_refused`
-        says that the worker cannot run the jobs. Those that hold places then spend the delay at the gate.
+        says that the worker cannot run the jobs. Jobs that hold places of a limit then spend the delay at the gate,
+        which frees those places.
         """
         ready_ms = self._clock.now_ms() + delay_ms if delay_ms else lock.started_ms
         returned = self._drop_cancelled(lock, sorted(lock.attempts.keys() & offsets))
         if not returned:
             return
 
-        # Jobs with limits start in the order of their ready times. These had reached the front, so they return there.
+        # Jobs with limits start in the order of their ready times. The returned ones had reached the front, so without
+        # a delay they get a ready time before that of all others.
         index = lock.partition
         partition = self._state.partitions[index]
-        in_turn = set[int]()
-        if self._state.has_turns and not delay_ms:
-            in_turn.update(partition.limit_keys.taking_turns(returned))
+        with_limits = set[int]()
+        if self._state.has_turns and not delay_ms:  # `has_turns`: the queue may have jobs with limits
+            with_limits.update(partition.limit_keys.taking_turns(returned))
         first_turn_ms, _ = partition.turn_times_ms()
         front_ms = min(ready_ms, first_turn_ms - 1)
-        jobs = Columns()
+        requeued = Columns()
         for offset in returned:
             # The running attempt does not count as used.
-            jobs.append(offset, front_ms if offset in in_turn else ready_ms, lock.attempts[offset] - 1)
+            requeued.append(offset, front_ms if offset in with_limits else ready_ms, lock.attempts[offset] - 1)
 
-        reason = shortened(reason, JOB_SNOOZE_REASONS_KEPT_MAX) if delay_ms else ""
-        leaving = self.leave_places(index, returned) if is_refused else []
-        gated, others = jobs.split(set(leaving))
+        reason = shortened(reason, job_count=JOB_SNOOZE_REASONS_KEPT_MAX) if delay_ms else ""
+        to_gate = self.leave_places(index, returned) if is_refused else []
+        gated, others = requeued.split(set(to_gate))
         number = self._state.number
         if others.offsets:
             self._apply(Requeued(number, index, others.pack(), is_delayed=bool(delay_ms), snooze_reason=reason))
@@ -163,12 +166,12 @@ class Outcomes:
 
         The next attempt is due `delay_ms` after `failed_ms`, or with None after the group's back-off. `is_crash` says
         that the lock has expired. `has_stopped` says that the worker itself has reported the failure, so that the jobs
-        no longer run. Those that hold places then wait at the gate, and leave the places to other jobs.
+        no longer run. Jobs that hold places of a limit then spend their delay at the gate, which frees those places.
         """
-        self._count_attempts(lock, offsets, failed_ms)
+        self._count_running_times(lock, offsets, failed_ms)
         # The attempts of a resumable job do not count towards its limit if the job has made progress since.
         forgiven = self._state.partitions[lock.partition].forgiven_attempts(offsets)
-        jobs = Columns()
+        requeued = Columns()
         exhausted = []
         for offset in self._drop_cancelled(lock, sorted(offsets)):
             never_fails = self._never_fails(lock, offset)
@@ -179,24 +182,24 @@ class Outcomes:
                 exhausted.append(offset)
             else:
                 assert retry.delay_ms is not None  # a group always has a back-off
-                jobs.append(offset, failed_ms + retry.delay_ms, attempts)
+                requeued.append(offset, failed_ms + retry.delay_ms, attempts)
 
         if exhausted:
-            self._fail(lock, exhausted, self._with_hint(lock, exhausted, reason) if is_crash else reason)
-        if not jobs.offsets:
+            self._fail(lock, exhausted, self._with_resumable_hint(lock, exhausted, reason) if is_crash else reason)
+        if not requeued.offsets:
             return
 
-        records = self.records.of_attempts(lock, jobs.offsets, "retried", shortened(reason, len(jobs.offsets)))
+        records = self.records.of_attempts(lock, requeued.offsets, "retried", shortened(reason, len(requeued.offsets)))
         self.records.store(records)
 
         number = self._state.number
         index = lock.partition
-        error = shortened(reason, 1)
-        backing_off = [offset for offset, due_ms, _ in jobs.entries() if due_ms > failed_ms]
-        leaving = self.leave_places(index, backing_off) if has_stopped else []
-        gated, others = jobs.split(set(leaving))
+        error = shortened(reason, job_count=1)
+        backing_off = [offset for offset, due_ms, _ in requeued.entries() if due_ms > failed_ms]
+        to_gate = self.leave_places(index, backing_off) if has_stopped else []
+        gated, others = requeued.split(set(to_gate))
         if others.offsets:
-            is_delayed = max(others.values) > failed_ms
+            is_delayed = max(others.values) > failed_ms  # the values are the due times
             self._apply(Requeued(number, index, others.pack(), is_delayed=is_delayed, error=error, is_crash=is_crash))
         if gated.offsets:
             self._apply(Requeued(number, index, gated.pack(), is_delayed=True, error=error, is_gated=True))
@@ -232,13 +235,14 @@ class Outcomes:
             delay_ms = delay_ms and min(delay_ms, longest_ms)  # None and 0 stay as they are
         return retry_after(attempt, policy, delay_ms, RANDOM.random())
 
-    def _with_hint(self, lock: Lock, offsets: list[int], reason: str) -> str:
+    def _with_resumable_hint(self, lock: Lock, offsets: list[int], reason: str) -> str:
         """Add a hint about the option `resumable` to the reason for a crash, if that option would have saved the jobs.
 
         A worker that is still alive adds this hint itself.
         """
         setbacks = map(self._state.partitions[lock.partition].setbacks.of, offsets)
-        # Each job has made progress after failed attempts, and those attempts have counted nevertheless.
+        # `overcome` counts the failed attempts before a job's last progress, and `forgiven` those of them that
+        # `resumable` has kept from counting.
         would_have_helped = all(one.overcome and not one.forgiven for one in setbacks)
         return f"{reason}\n{RESUMABLE_HINT}" if would_have_helped else reason
 
@@ -253,7 +257,7 @@ class Outcomes:
         if lock.user and self._settings().dead_letter_topic:
             self.payers.update({JobId(lock.partition, offset): lock.user for offset in offsets})
 
-    def _count_attempts(self, lock: Lock, offsets: list[int], ended_ms: int) -> None:
+    def _count_running_times(self, lock: Lock, offsets: list[int], ended_ms: int) -> None:
         """Add attempts of a lock that have ended to the statistics of running times."""
         if lock.late_starts_ms:  # the jobs have waited for slots, and so have started at different times
             for offset in offsets:
@@ -286,6 +290,7 @@ class Outcomes:
         if not members.count:
             return
 
+        # The value of a member is the number of its tree. A *part* is what this queue stores about one tree.
         tree_numbers = set(members.get_many(sorted(offsets)).values)
         parts = [self._state.trees.by_number[number] for number in sorted(tree_numbers)]
         lacking = [part for part in parts if not part.outboxes.issuperset(outboxes)]

@@ -62,7 +62,7 @@ class Parking:
         self._tell_gate = tell_gate
         self.refusals = refusals
         self._offered: list[JobId] = []
-        self._pause_count = 0
+        self._calls_to_skip = 0
         """For how many calls `offer_again` pauses after the jobs that it has offered were taken."""
 
     def can_run(self, profile: WorkerProfile, index: int, key: ParkingKey) -> bool:
@@ -80,7 +80,7 @@ class Parking:
             return unfit
 
         parked = self._state.partitions[index].parked
-        room = PARKED_TASKS_MAX - len(parked)
+        free_key_count = PARKED_TASKS_MAX - len(parked)
         for offset, value in zip(messages.found, messages.values(), strict=True):
             task = task_in(value)
             if task is None:  # the message calls no task, so any worker may get it
@@ -91,13 +91,14 @@ class Parking:
             if self.can_run(profile, index, key):
                 continue
 
-            # The number of keys is limited. Several workers make many keys with `refused_by`, so those get only half.
-            reserved_room = PARKED_TASKS_MAX // 2 if key.refused_by else 0
+            # Each combination of refusing workers makes a key of its own, so such keys may use only half of the limit.
+            reserved_key_count = PARKED_TASKS_MAX // 2 if key.refused_by else 0
+            # A key that is in use already, also for jobs parked at the gate, does not count as a new key.
             if key in unfit or key in parked or key._replace(is_gated=True) in parked:
                 unfit.setdefault(key, []).append(offset)
-            elif room > reserved_room:
+            elif free_key_count > reserved_key_count:
                 unfit[key] = [offset]
-                room -= 1
+                free_key_count -= 1
         return unfit
 
     def park(self, index: int, unfit: JobsByKey, workers: list[WorkerProfile]) -> bool:
@@ -107,16 +108,17 @@ class Parking:
         """
         has_freed_places = False
         for key, offsets in unfit.items():
-            # A job behind another in key order is blocked instead, since only a blocked job lends its exclusive key.
+            # A job behind another in key order is blocked instead of being parked. Only a blocked job lends its
+            # exclusive key, which the job before it may need.
             self._chains.block_followers(index, offsets)
             if not any(self.can_run(profile, index, key) for profile in workers):
                 has_freed_places |= self._park_at_gate(index, key._replace(is_gated=True), offsets)
 
             jobs = self._state.partitions[index]
             parked = jobs.park(key, offsets)
-            limited = jobs.limit_keys.taking_turns(parked)
-            if limited:
-                self._tell_gate(index, limited)
+            with_limits = jobs.limit_keys.taking_turns(parked)
+            if with_limits:
+                self._tell_gate(index, with_limits)
             if key.shape:  # a worker has refused these jobs or their shape
                 self.refusals.note_waiting(index, parked)
             self.is_in_use = True
@@ -125,8 +127,8 @@ class Parking:
     def _park_at_gate(self, index: int, key: ParkingKey, offsets: list[int]) -> bool:
         """Send the ready jobs that hold places to the gate, and park them there. Returns whether there were any."""
         jobs = self._state.partitions[index]
-        ready = list(filter(jobs.ready.get, jobs.limit_keys.taking_turns(offsets)))
-        holders = self._outcomes.leave_places(index, ready)
+        ready_with_limits = list(filter(jobs.ready.get, jobs.limit_keys.taking_turns(offsets)))
+        holders = self._outcomes.leave_places(index, ready_with_limits)
         leaving = Columns.of(filter(None, map(jobs.ready.get, holders)))
         if not leaving.offsets:
             return False
@@ -178,16 +180,16 @@ class Parking:
         offered jobs, an equally long pause follows, so that these jobs use at most half of the workers' time.
         """
         partitions = self._state.partitions
-        waiting = list(filter(self.refusals.is_waiting, self._offered))
-        if any(partitions[id.partition].ready.get(id.offset) for id in waiting):  # the last offer is still open
-            self._pause_count = min(self._pause_count + 1, _CALLS_PER_ROUND)
+        still_refused = list(filter(self.refusals.is_waiting, self._offered))
+        if any(partitions[id.partition].ready.get(id.offset) for id in still_refused):  # some are not taken yet
+            self._calls_to_skip = min(self._calls_to_skip + 1, _CALLS_PER_ROUND)
             return
-        if self._pause_count:
-            self._pause_count -= 1
+        if self._calls_to_skip:
+            self._calls_to_skip -= 1
             return
 
         # If the jobs of the last offer have run or failed, the next ones probably will too, so more are offered.
-        ended_count = len(self._offered) - len(waiting)
+        ended_count = len(self._offered) - len(still_refused)
         usual_count = min(ceil(self.refusals.value_count / _CALLS_PER_ROUND), _OFFERED_USUAL_MAX)
         count = min(usual_count + _GROWTH * ended_count, _OFFERED_MAX)
         self._offered = self.refusals.expire_values(count, is_parked=self.find)

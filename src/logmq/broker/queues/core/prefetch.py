@@ -50,12 +50,12 @@ class PrefetchRules:
         """By when the jobs that are prefetched now have started or are back, unless their workers are frozen."""
         self._paused_until_s = -inf
         if self._has_prefetched_jobs():  # from before a restart or a failover
-            self._expect_back(JOB_PREFETCHED_WAIT_MAX_MS)
+            self._note_held_for(JOB_PREFETCHED_WAIT_MAX_MS)
 
     def _has_prefetched_jobs(self) -> bool:
         return any(lock.is_prefetched for lock in self._queue.state.locks())
 
-    def _expect_back(self, wait_ms: int) -> None:
+    def _note_held_for(self, wait_ms: int) -> None:
         """Note that a worker may hold jobs for `wait_ms`. The queue allows as much again for the way there and back."""
         self._settled_s = max(self._settled_s, self._clock.monotonic() + 2 * wait_ms / 1000)
 
@@ -94,7 +94,7 @@ class PrefetchRules:
         return sum([demand.credit for demand in asking if demand.request_id not in prefetch.stream_ids])
 
     def slow_jobs(self, index: int, messages: Selection, prefetch: Prefetch) -> list[int]:
-        """The offsets of the locked jobs that their worker does not know to be quick, or that are in a last attempt.
+        """The offsets of the locked jobs that need a slot: those not known to be quick, and those in a last attempt.
 
         Their kinds are remembered, so that `_needs_slot` recognizes these jobs without their messages.
         """
@@ -105,6 +105,7 @@ class PrefetchRules:
             kinds = [topic] * len(messages.found)
 
         slow = {offset: kind for offset, kind in zip(messages.found, kinds, strict=True) if kind not in prefetch.kinds}
+        # Some quick kinds have so few attempts that a job which has failed may be in its last one.
         if prefetch.two_attempt_kinds:
             jobs = self._queue.state.partitions[index]
             for offset, kind in zip(messages.found, kinds, strict=True):
@@ -124,7 +125,7 @@ class PrefetchRules:
         spare_count = queue.settings.partition_locks_max // 2 - len(jobs.running)
         count = min(count, spare_count, queue.capacity.eligible_count(jobs))
         idle_count = self.idle_slot_count(prefetch)
-        # If the worker dies, a job must be back before it expires.
+        # If the worker dies, the jobs are ready again by `back_ms`. A job that would expire before then needs a slot.
         back_ms = queue.context.clock.now_ms() + prefetch.wait_ms + 2 * (request.lock_ms or queue.settings.lock_ms)
 
         choice = _Choice()
@@ -137,14 +138,15 @@ class PrefetchRules:
             choice.attempts[offset] = tried + 1
 
         if jobs.blocked.count and not (choice.needs_slot or jobs.priorities.count):
-            # If other workers are idle, followers are added for only one key per slot. The other keys then become free.
+            # Add *followers*: blocked jobs that wait only for earlier jobs of their keys at this worker. If other
+            # workers are idle, that is done for only one key per slot, so that the other keys can move to them.
             key_count = prefetch.slots if idle_count else None
             self._add_followers(index, choice, prefetch, count=count, key_count=key_count, back_ms=back_ms)
         if not choice.attempts:
             return None, choice.needs_slot
 
-        self._expect_back(prefetch.wait_ms)
-        ascending = dict(sorted(choice.attempts.items()))  # jobs that take turns are ready in any order
+        self._note_held_for(prefetch.wait_ms)
+        ascending = dict(sorted(choice.attempts.items()))  # jobs with limits start in another order
         lock = lock_chosen(queue, index, request, attempts=ascending, after=choice.after, is_batch=False)
         return lock, choice.needs_slot
 
@@ -157,24 +159,25 @@ class PrefetchRules:
         jobs = queue.state.partitions[index]
         if tried + 1 >= queue.settings.attempts_max:  # this is its last attempt, and a crash would give it another
             return True
-        if tried and jobs.setbacks.of(offset).crashes_in_a_row:
+        if tried and jobs.setbacks.of(offset).crashes_in_a_row:  # it may be killing its workers
             return True
         if tried and offset in jobs.bookmarks.by_offset:  # it is a long job, however quickly its attempts fail
             return True
         if jobs.batch_limits.count and jobs.batch_limits.get(offset):  # it has failed in a batch or lost a worker
             return True
-        if jobs.conditional.count and jobs.conditional.get(offset) and not self._may_wait_with_keys(jobs, offset):
+        if jobs.conditional.count and jobs.conditional.get(offset) and not self._may_prefetch_from_gate(jobs, offset):
             return True
-        if jobs.deadlines.count and jobs.deadlines.deadline_ms(offset) < back_ms:
+        if jobs.deadlines.count and jobs.deadlines.deadline_ms(offset) < back_ms:  # it could expire at the worker
             return True
+        # The job's kind is known only if `slow_jobs` has seen its message.
         slow = self._slow_kinds.get(index)
         return slow is not None and offset in slow and not prefetch.allows(slow[offset], tried + 1)
 
-    def _may_wait_with_keys(self, jobs: PartitionState, offset: int) -> bool:
+    def _may_prefetch_from_gate(self, jobs: PartitionState, offset: int) -> bool:
         """Whether a job that has passed the gate may be prefetched: only if it has an exclusive key or a limit.
 
-        Unique jobs and jobs with a rate may not. Calls are merged into the former only until they are handed out, and
-        the latter count as started from then on.
+        A unique job may not, since calls are merged into it only until it is handed out. Nor may a job with a rate,
+        since it counts as started once it is handed out.
         """
         numbers = self._queue.gate.numbers
         if jobs.unique_keys.count and jobs.unique_keys.get(offset):
@@ -195,27 +198,28 @@ class PrefetchRules:
         """
         chains = self._queue.chains
         blocked = self._queue.state.partitions[index].blocked
-        lines = []  # a heap with each key's next job, the job before it, and the jobs after it
-        for last, held_count in self._held_keys(index, choice, prefetch)[:key_count]:
-            followers = chains.next_in_chain(index, last, prefetch.depth - held_count)
+        candidates = []  # a heap with each key's next job, the job before it, and the jobs after it
+        for last_held, held_count in self._held_keys(index, choice, prefetch)[:key_count]:
+            # The worker holds at most `prefetch.depth` jobs of one key.
+            followers = chains.next_in_chain(index, last_held, prefetch.depth - held_count)
             first = next(followers, None)
             if first is not None:
-                lines.append((first, last, followers))
-        heapify(lines)
+                candidates.append((first, last_held, followers))
+        heapify(candidates)
 
-        while lines and len(choice.attempts) < count:
-            offset, previous, followers = heappop(lines)
-            tried = blocked.attempts_of(offset)
+        while candidates and len(choice.attempts) < count:
+            offset, previous, followers = heappop(candidates)
+            tried = blocked.attempts_of(offset)  # None if the job is not blocked, as when it is delayed
             if tried is None or self._needs_slot(index, offset, tried, prefetch, back_ms):
                 continue
             choice.attempts[offset] = tried + 1
             choice.after[offset] = previous
             following = next(followers, None)
             if following is not None:
-                heappush(lines, (following, offset, followers))
+                heappush(candidates, (following, offset, followers))
 
     def _held_keys(self, index: int, choice: _Choice, prefetch: Prefetch) -> list[tuple[int, int]]:
-        """For each message key whose first job this worker has: the offset of its last job there, and their number.
+        """For each message key whose first job this worker has: the offset of its last job there, and its job count.
 
         The jobs in `choice` count, as do those that the worker has got lately. A key whose first job has been there for
         longer is slow, and is left out. The keys with the most jobs come first.
@@ -228,10 +232,11 @@ class PrefetchRules:
 
         since_ms = queue.context.clock.now_ms() - 2 * prefetch.wait_ms
         locks = queue.state.partitions[index].locks()
+        # The worker's recent locks. Iterating over `attempts` gives the offsets of their jobs.
         own = [lock.attempts for lock in locks if lock.request_id in prefetch.stream_ids and lock.started_ms > since_ms]
-        held = order.hashes_of(sorted(chain(choice.attempts, *own)))
+        hash_by_offset = order.hashes_of(sorted(chain(choice.attempts, *own)))
 
-        lasts = {hashed: offset for offset, hashed in held.items()}
-        counts = Counter(held.values())
-        keys = sorted(lasts, key=counts.__getitem__, reverse=True)
-        return [(lasts[hashed], counts[hashed]) for hashed in keys if order.first_of(hashed) in held]
+        last_offsets = {hashed: offset for offset, hashed in hash_by_offset.items()}
+        counts = Counter(hash_by_offset.values())
+        hashes = sorted(last_offsets, key=counts.__getitem__, reverse=True)
+        return [(last_offsets[hashed], counts[hashed]) for hashed in hashes if order.first_of(hashed) in hash_by_offset]

@@ -168,7 +168,7 @@ class Queue:
         Calls that are in progress fail with `error`. The state log must be closed, or be told next that the queue is
         deleted.
         """
-        self.owner.note_activity()  # the workers of a sleeping queue have to wait here again to be woken below
+        self.owner.note_activity()  # if the queue is asleep, this brings its workers back, so that they are woken below
         self.closed = error
         for work in self._background:
             work.cancel()
@@ -176,7 +176,7 @@ class Queue:
         self.chains.forget()
         self.parking.refusals.forget_jobs()
         _drop_jobs(self.state)
-        self.gate.restart()
+        self.gate.restart()  # the group's gate is rebuilt without this queue's jobs
         self.progress.clear()
 
         self.job_waiters.wake(self.job_waiters.by_key)
@@ -257,7 +257,7 @@ class Queue:
         timer = self.timer
         if timer.due_ms != NEVER and not timer.is_behind and timer.has_due_jobs:
             timer.move_due_jobs()
-        if self.gate.rates.lines:
+        if self.gate.rates.lines:  # some jobs wait for the rates of their keys
             self.gate.rates.advance()
 
     def _adopt(self, settings: QueueSettings) -> None:
@@ -321,12 +321,13 @@ class Queue:
         """Whether keys have to be read before any job of these partitions can be handed out."""
         if not self.lacks_keys:
             return False
-        if self.state.has_priorities or self.state.has_turns:  # the next job may be anywhere
+        if self.state.has_priorities or self.state.has_turns:  # with priorities or limits, any offset may be next
             return True
         for index, jobs in self.state.occupied.items():
             is_wanted = partitions is None or index in partitions
-            is_first_key_known = is_wanted and jobs.ready.first_offset() < self.chains.known_end(index)
-            if is_first_key_known and self.capacity.of_partition(jobs):
+            # A job before `known_end` can start without further keys.
+            has_startable_job = is_wanted and jobs.ready.first_offset() < self.chains.known_end(index)
+            if has_startable_job and self.capacity.of_partition(jobs):
                 return False
         return True
 
@@ -360,7 +361,9 @@ class Queue:
         """Block newly read jobs that wait for their keys, and watch the due times and deadlines of new jobs."""
         if change.ready and self.chains.orders is not None:
             self.chains.block_followers(change.partition, packed_offsets(change.ready))
-        if self.chains.orders is not None and self.chains.has_reached_boundary:  # jobs were blocked until this read
+        # After the topic has grown, jobs are blocked until all earlier messages are read. Rebuilding the chains then
+        # releases those jobs.
+        if self.chains.orders is not None and self.chains.has_reached_boundary:
             self._forget_order()
         if change.delayed or change.deadlines:
             self._note_times(change)
@@ -412,8 +415,8 @@ def _result_size_max(context: QueueContext) -> int:
 def _drop_jobs(state: QueueState) -> None:
     """Free the memory of a closed queue's state. The queue is in reference cycles, which may last for days."""
     for jobs in state.partitions.values():
-        # The group's `KeyRates` still refers to the paced jobs. Removing all of them, from offset 0 on, keeps it from
-        # releasing these jobs ahead of those of other queues.
+        # The group's `KeyRates` still has this queue's paced jobs in its lines. Once they are gone from `paced`, it
+        # skips them, and they no longer hold up the jobs of other queues.
         jobs.paced.remove_range(0)
     _free_in_turns([*state.dedup_ids.shards.values(), *state.trees.dedup_ids.values()])
 

@@ -65,7 +65,7 @@ class Recorder:
         """The records of running jobs that end without results; none if the queue keeps none."""
         if not self.is_on:
             return []
-        suffix = b"#%x" % lock.token if outcome == "retried" else _FINAL
+        suffix = b"#%x" % lock.token if outcome == "retried" else _FINAL  # each attempt needs a key of its own
         return self._records(lock.partition, suffix, self._ends_of(lock, offsets, outcome, error))
 
     def of_cancelled(self, index: int, offsets: list[int]) -> list[JobResult]:
@@ -133,6 +133,7 @@ class Recorder:
         for offset in offsets:
             attempts = lock.attempts[offset]
             earlier_error = self._state.errors.get(JobId(index, offset), "") if attempts > 1 else ""
+            # A job that was revived from its dead letter has started again with its first attempt.
             letters = _letters(revived, [offset]) if revived else []
             end = JobEnd(
                 partition=index,
@@ -173,7 +174,7 @@ def _letters(lists: Mapping[Destination, JobList], offsets: list[int]) -> list[t
         if not jobs.count:
             continue
         entries = filter(None, map(jobs.get, offsets))
-        places = {offset: letter_offset for offset, letter_offset, _ in entries}
-        if places:
-            letters.append((destination, places))
+        letter_offsets = {offset: letter_offset for offset, letter_offset, _ in entries}
+        if letter_offsets:
+            letters.append((destination, letter_offsets))
     return letters

@@ -47,7 +47,7 @@ class Refusals:
         """The shapes that are refused as a whole, with the reasons."""
         self._jobs: OrderedDict[JobId, _RefusedJob] = OrderedDict()
         """The jobs that are refused for their values, in the order of their turns."""
-        self._since: defaultdict[int, JobList] = defaultdict(JobList)
+        self._waiting_since: defaultdict[int, JobList] = defaultdict(JobList)
         """By partition, the jobs that wait, each with the `_counted_ms` at which it began to."""
         self._snoozed_until_ms = 0
         """When the last snooze of a refused job ends."""
@@ -63,6 +63,7 @@ class Refusals:
             return
         self.is_in_use = True
         now_ms = self._clock.now_ms()
+        # Jobs count as waiting only while some refused job is snoozed. Leave out any time since the last snooze ended.
         self._uncounted_ms += max(0, now_ms - self._snoozed_until_ms)
         self._snoozed_until_ms = max(self._snoozed_until_ms, now_ms + delay_ms)
         self.note_waiting(id.partition, [id.offset])
@@ -70,8 +71,8 @@ class Refusals:
         if not refusal.covers_shape:
             self._add_job(id, refusal.instance, reason)
             return
-        self._shapes[refusal.shape] = shortened(reason, len(self._shapes) + 1)
-        if not self._is_in_force(id.partition, refusal):  # new jobs must not keep it from expiring
+        self._shapes[refusal.shape] = shortened(reason, job_count=len(self._shapes) + 1)
+        if not self._is_in_force(id.partition, refusal):  # it is not renewed, or new jobs would keep it for ever
             self._expiries_ms[id.partition, refusal] = now_ms + delay_ms
 
     def _add_job(self, id: JobId, instance: int, reason: str) -> None:
@@ -116,18 +117,18 @@ class Refusals:
 
     def note_waiting(self, index: int, offsets: list[int]) -> None:
         """Start to count how long these jobs wait for other code, unless that is being counted already."""
-        since = self._since[index]
+        since = self._waiting_since[index]
         counted_ms = self._counted_ms()
         for offset in offsets:
             if since.get(offset) is None:
-                since.put(offset, counted_ms, 0)
+                since.put(offset, counted_ms, attempts=0)
 
     def with_waits(self, index: int, messages: Selection) -> bytes:
         """Encode messages for a worker, with the header `WAITED` on each job that has waited for other code.
 
         The worker fails a job that has waited for too long.
         """
-        since = self._since[index]
+        since = self._waiting_since[index]
         if not any(map(since.get, messages.found)):
             return messages.data()
         batches = []
@@ -145,7 +146,7 @@ class Refusals:
 
     def forget(self, index: int, offsets: list[int]) -> None:
         """Forget jobs that have run or ended. One that is refused later waits anew."""
-        self._since[index].remove(sorted(offsets))
+        self._waiting_since[index].remove(sorted(offsets))
         for offset in offsets:
             self._jobs.pop(JobId(index, offset), None)
 
@@ -173,11 +174,11 @@ class Refusals:
 
     def is_waiting(self, id: JobId) -> bool:
         """Whether a job was refused, and has neither run nor failed since."""
-        return self._since[id.partition].get(id.offset) is not None
+        return self._waiting_since[id.partition].get(id.offset) is not None
 
     def forget_jobs(self) -> None:
         """Forget all refused jobs, but not the refused shapes. After a purge or a seek, any job may be gone."""
-        self._since.clear()
+        self._waiting_since.clear()
         self._jobs.clear()
 
     def tidy(self, parked: Iterable[ParkingKey]) -> None:
@@ -186,4 +187,4 @@ class Refusals:
         self._expiries_ms = {one: expiry_ms for one, expiry_ms in self._expiries_ms.items() if expiry_ms > now_ms}
         needed = {key.shape for key in parked} | {refusal.shape for _, refusal in self._expiries_ms}
         self._shapes = {shape: reason for shape, reason in self._shapes.items() if shape in needed}
-        self.is_in_use = bool(self._expiries_ms) or any(jobs.count for jobs in self._since.values())
+        self.is_in_use = bool(self._expiries_ms) or any(jobs.count for jobs in self._waiting_since.values())

@@ -54,7 +54,7 @@ class Runs:
         self.tokens_before_loss = {lock.token for lock in state.locks() if lock.started_ms < loss_ms}
         """The locks from before the broker last lost data, as in a restore. What their runs have stored may be gone."""
 
-    def _set(self, index: int, **facts: object) -> None:
+    def _store_facts(self, index: int, **facts: object) -> None:
         """Store new values of facts about a partition's jobs. Each keyword is the name of a fact."""
         self._apply(FactsSet(self._state.number, index, facts))
 
@@ -80,7 +80,7 @@ class Runs:
         if old is not None and old.token == lock.token and old.sequence > ack.sequence:
             return
 
-        changed_by = lock.token
+        changed_by = lock.token  # the token of the run that has last changed the bookmark's value
         if old is not None and old.json == ack.json:  # saving the same value again is no progress
             changed_by = old.changed_by
         new = Bookmark(json=ack.json, token=lock.token, sequence=ack.sequence, changed_by=changed_by, task=ack.task)
@@ -89,8 +89,8 @@ class Runs:
         self._check_room_for(new.size - old_size)
         self._charge(lock.user, len(ack.json))
 
-        progress = self._facts_after_progress(lock, ack) if changed_by == lock.token else {}
-        self._set(lock.partition, bookmarks={offset: new}, **progress)
+        progress_facts = self._facts_after_progress(lock, ack) if changed_by == lock.token else {}
+        self._store_facts(lock.partition, bookmarks={offset: new}, **progress_facts)
 
     def _facts_after_progress(self, lock: Lock, ack: Ack) -> dict[str, bytes]:
         """The packed facts that change because a job has advanced, by name.
@@ -108,7 +108,7 @@ class Runs:
         if failed_count:
             old = jobs.setbacks.of(offset)
             new = old._replace(overcome=failed_count)
-            if ack.is_resumable:
+            if ack.is_resumable:  # its earlier attempts then no longer count towards its limit
                 new = new._replace(forgiven=forgiven_by_progress(lock.attempts[offset]))
             if new != old:
                 facts["setbacks"] = Columns.of([new.entry(offset)]).pack()
@@ -142,7 +142,7 @@ class Runs:
         """Remove the bookmarks of these jobs, so that the jobs start afresh."""
         saved = self.bookmarks_of(index, offsets)
         if saved:
-            self._set(index, bookmarks=dict.fromkeys(saved))  # the value None removes a bookmark
+            self._store_facts(index, bookmarks=dict.fromkeys(saved))  # the value None removes a bookmark
 
     # -- failures ------------------------------------------------------------------------------------------------------
 
@@ -152,9 +152,10 @@ class Runs:
         counted = Columns()
         for offset in sorted(offsets):
             old = jobs.setbacks.of(offset)
+            # Releases up to 0.15 may have stored more survived crashes than crashes, which would hide this one.
             new = old._replace(crashes=old.crashes + 1, survived=min(old.survived, old.crashes))
             counted.append(*new.entry(offset))
-        self._set(lock.partition, setbacks=counted.pack())
+        self._store_facts(lock.partition, setbacks=counted.pack())
 
     def note_survived(self, lock: Lock, offsets: Iterable[int]) -> None:
         """Note that the runs of these jobs have ended by themselves, so that earlier crashes no longer count."""
@@ -167,11 +168,11 @@ class Runs:
             if old.crashes_in_a_row:
                 cleared.append(*old._replace(survived=old.crashes).entry(offset))
         if cleared.offsets:
-            self._set(lock.partition, setbacks=cleared.pack())
+            self._store_facts(lock.partition, setbacks=cleared.pack())
 
     def note_stuck(self, id: JobId, token: int) -> None:
         """Note that a running job keeps its key only because its thread goes on after the time limit."""
-        if self._stuck.get(id) != token:  # it is new, so the ended and the oldest entries make room
+        if self._stuck.get(id) != token:  # before adding the job, drop those that have ended, and the oldest
             newest = self.stuck_jobs()[-STALLED_JOBS_MAX:]
             self._stuck = {other: self._stuck[other] for other in newest}
             self._stuck[id] = token
@@ -188,9 +189,11 @@ class Runs:
         for jobs in self._state.partitions.values():
             for offset, bookmark in islice(reversed(jobs.bookmarks.by_offset.items()), _ADVANCING_JOBS_MAX):
                 failed_count = jobs.failed_attempts(offset)
+                # `overcome` counts the failed attempts before the job's last progress.
                 if failed_count > jobs.setbacks.of(offset).overcome + 1:
                     continue
 
+                # A retrying job has the kind of its last failure, and the queue's summary knows that kind's task.
                 failure = jobs.retrying_kinds.of(offset)
                 kind = summary.kinds.get(failure.kind_number) if failure else None
                 lock = jobs.running.get(offset)
@@ -223,7 +226,7 @@ class Runs:
             )
             counted.append(*new.entry(offset))
         if counted.offsets:
-            self._set(lock.partition, returns=counted.pack())
+            self._store_facts(lock.partition, returns=counted.pack())
 
     def note_handed_out(self, index: int, messages: Selection) -> None:
         """Remember the tasks of the jobs that one more return would make stalled, while their messages are at hand.
@@ -241,7 +244,7 @@ class Runs:
         for offset in offsets:
             self._tasks[JobId(index, offset)] = self._state.summary.handler or tasks.get(offset) or self._state.topic
             if len(self._tasks) > STALLED_JOBS_MAX:
-                del self._tasks[next(iter(self._tasks))]
+                del self._tasks[next(iter(self._tasks))]  # the oldest entry
 
     def stalled_tasks(self) -> list[StalledTask]:
         """The tasks whose jobs keep coming back without progress, sorted by name."""

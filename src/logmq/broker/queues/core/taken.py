@@ -20,10 +20,11 @@ def build_taken(queue: Queue, lock: Lock, messages: Selection, request: TakeRequ
     jobs = queue.state.partitions[lock.partition]
     queue.counters.taken += len(offsets)
 
+    # A worker may ask for only the values of the messages, which `payloads` returns if it can.
     payloads = messages.payloads() if request.wants_values else None
     if payloads is not None:  # the bare values take the place of the encoded messages
         data = b""
-    elif queue.parking.refusals.is_in_use and request.profile.instance:
+    elif queue.parking.refusals.is_in_use and request.profile.instance:  # only a worker with an instance refuses jobs
         data = queue.parking.refusals.with_waits(lock.partition, messages)
     else:
         data = messages.data()
@@ -34,10 +35,10 @@ def build_taken(queue: Queue, lock: Lock, messages: Selection, request: TakeRequ
     if numbers.overrides and any(numbers.has_more_places(jobs, offset) for offset in offsets):
         data = b"".join([encode([numbers.shown_to_worker(jobs, record)]) for record in records_of(data)])
 
-    if jobs.returns.count:
+    if jobs.returns.count:  # some jobs were snoozed or interrupted, and may be stalled
         queue.runs.note_handed_out(lock.partition, messages)
 
-    # Crashes may have used up a job's attempts, unless the queue retries for ever.
+    # Crashes may have used up a job's attempts, so its worker is told of them, unless the queue retries for ever.
     may_be_spent = jobs.setbacks.count and not settings.never_skips
     return Taken(
         topic=queue.state.topic,

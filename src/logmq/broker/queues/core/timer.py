@@ -77,6 +77,7 @@ class Timer:
         self._time_s = inf
         queue.advance()
 
+        # The next run is at the next expiry of a lock, or at the next due time or deadline if that comes first.
         delay_s = queue.locks.next_expiry_s - queue.context.lock_clock.monotonic()
         if self.due_ms != NEVER:
             delay_s = min(delay_s, _TIMER_MAX_S, (self.due_ms - self._clock.now_ms()) / 1000)
@@ -103,15 +104,16 @@ class Timer:
         if self.is_behind:
             asyncio.get_running_loop().call_soon(self.move_due_jobs)
         else:
-            self.due_ms = NEVER
+            self.due_ms = NEVER  # so that `note_due` accepts any time
             times_ms = [next_time_ms(jobs) for jobs in queue.state.partitions.values()]
             self.note_due(min(times_ms, default=NEVER))
         queue.wake()
 
     def _move_in_partition(self, index: int, now_ms: int, budget: int) -> int:
-        """Move about `budget` due jobs of one partition at most, and return what is left of the budget.
+        """In one partition, drop expired jobs and make due jobs ready. Returns what is left of `budget`.
 
-        If the queue no longer runs keys in order, blocked jobs become ready too.
+        If the queue no longer runs keys in order, blocked jobs become ready too. The budget limits the work, and is
+        counted in jobs that are made ready.
         """
         jobs = self._queue.state.partitions[index]
         while budget > 0 and jobs.deadlines.wake_ms() <= now_ms:
@@ -142,7 +144,7 @@ class Timer:
 
             lock = jobs.running.get(offset)
             if lock is not None and lock.attempts[offset] == 1:
-                jobs.deadlines.put(offset, self._clock.now_ms() + _DEADLINE_RECHECK_MS, 0)
+                jobs.deadlines.put(offset, self._clock.now_ms() + _DEADLINE_RECHECK_MS, attempts=0)
 
 
 def next_time_ms(jobs: PartitionState) -> int:

@@ -107,24 +107,25 @@ class Workers:
         if not self.waiting:
             return
         queue = self._queue
-        # A take reads the keys that blocked jobs wait for, so it needs a worker like a job does.
+        # Blocked jobs may be waiting for keys that only a take reads. That read counts as one more job to wake a worker
+        # for, and so does a parked job that a waiting worker can run.
         needs_keys = queue.lacks_keys and any(jobs.blocked.count for jobs in queue.state.occupied.values())
-        for_parked = self.first_for_parked() if queue.parking.is_in_use else None
-        wanted_count = queue.capacity.available_count(None)
+        worker_for_parked = self.first_for_parked() if queue.parking.is_in_use else None
+        wanted_count = queue.capacity.available_count(partitions=None)
         if needs_keys:
             wanted_count += 1
-        if for_parked is not None:
+        if worker_for_parked is not None:
             wanted_count += 1
         if not wanted_count:
             return
 
-        count = min(wanted_count, queue.capacity.of_queue())
-        if count <= 0:
+        allowed_count = min(wanted_count, queue.capacity.of_queue())
+        if allowed_count <= 0:
             self._wait_for_rate()
-        elif for_parked is not None:
-            for_parked.wake()
+        elif worker_for_parked is not None:
+            worker_for_parked.wake()
         else:
-            self._wake_for(count, needs_keys=needs_keys)
+            self._wake_for(allowed_count, needs_keys=needs_keys)
 
     def _wait_for_rate(self) -> None:
         """If the rate limit holds the jobs back, set the timer for when it allows the next job."""

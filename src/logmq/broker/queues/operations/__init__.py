@@ -21,4 +21,5 @@ ack_checks.py      checks the arguments of acknowledgements
 
 A method with `@routed` runs on the coordinator of the group in its first argument, whichever broker it is called on.
 `logs.alone` is True on a single broker, which has no router.
+A bare call of `Queue.topic` is a check: it raises if the queue was closed, or its topic replaced.
 """

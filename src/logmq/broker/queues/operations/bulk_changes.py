@@ -105,28 +105,28 @@ class BulkChanges:
         progress = progress or ChangeProgress()
         time_ms = await self._time_ms(group)
         states = sorted({*wanted.states, *other_states})
-        counted = replace(wanted, states=states, skips_records=True, failed_by_ms=time_ms)
         # `skips_records` leaves out the finished jobs, which cannot be changed.
+        counted = replace(wanted, states=states, skips_records=True, failed_by_ms=time_ms)
         cursor = await self._first_cursor(group, topics, counted, progress)
 
         by_state = Counter[str]()
         matches = Matches()
         # A cancellation can reuse the matches of its dry run, as long as the queues have the same fingerprint.
         fingerprint = None if is_retry else await self._fingerprint(group, topics, wanted)
-        for topic, part in product(topics, parts_of(cursor)):
+        for topic, cursor_part in product(topics, parts_of(cursor)):
             matches.begin_search(topic)
-            async for jobs in self._pages(group, topic, counted, part):
+            async for jobs in self._pages(group, topic, counted, cursor_part):
                 by_state.update([job.state for job in jobs])
                 chosen = [job for job in jobs if wanted.has_state(job.state)]
                 progress.found_count += len(chosen)
                 progress.step_count += 1
                 if fingerprint is not None:
-                    await self._add_cancelled(matches, group, topic, chosen)
+                    await self._add_to_cancel(matches, group, topic, chosen)
 
-        seen = _Preview(progress.found_count, time_ms, cursor)
+        dry_run = _Preview(progress.found_count, time_ms, cursor)
         if fingerprint is not None:
-            self._last_matches.keep((fingerprint, seen), matches)
-        return ChangedJobs(seen.job_count, str(seen), dict(by_state) if other_states else None)
+            self._last_matches.keep((fingerprint, dry_run), matches)
+        return ChangedJobs(dry_run.job_count, str(dry_run), dict(by_state) if other_states else None)
 
     async def change(
         self,
@@ -145,21 +145,22 @@ class BulkChanges:
         All jobs are found first, since changing some of them changes the states of others.
         """
         progress = progress or ChangeProgress()
-        seen = None if preview is None else _Preview.parse(preview)
-        if seen is not None and not seen.job_count:
+        dry_run = None if preview is None else _Preview.parse(preview)
+        if dry_run is not None and not dry_run.job_count:
             return 0
 
         matches = None
-        if seen is not None and not is_retry:
+        if dry_run is not None and not is_retry:
             fingerprint = await self._fingerprint(group, topics, wanted)
-            matches = self._last_matches.pop((fingerprint, seen))
+            matches = self._last_matches.pop((fingerprint, dry_run))
         if matches is None:
-            matches = await self._find(group, topics, wanted, seen, progress, is_retry=is_retry)
+            matches = await self._find(group, topics, wanted, dry_run, progress, is_retry=is_retry)
         progress.found_count = len(matches)
         progress.is_finding = False
 
         states = wanted.job_states()
-        # Only the matches of a cancellation have dependencies. Cancelling a job can make a later match ready.
+        # Cancelling a job can make a match that waited for it ready. Such matches are cancelled in their new state too.
+        # The matches of a retry never have dependencies.
         if matches.have_dependencies:
             states = changeable_states(states, is_retry=False)
         try:
@@ -232,40 +233,40 @@ class BulkChanges:
         group: str,
         topics: Sequence[str],
         wanted: JobSelection,
-        seen: _Preview | None,
+        dry_run: _Preview | None,
         progress: ChangeProgress,
         *,
         is_retry: bool,
     ) -> Matches:
-        """Find the jobs to change. `seen` is the preview of a dry run, whose cursor and time then limit the search.
+        """Find the jobs to change. `dry_run` is the preview of a dry run, whose cursor and time then limit the search.
 
         Raises: InvalidJobRequest if more jobs match than the dry run has counted.
         """
-        if seen is None:
+        if dry_run is None:
             wanted = replace(wanted, skips_records=True, failed_by_ms=None)
             cursor = await self._first_cursor(group, topics, wanted, progress)
         else:
-            wanted = replace(wanted, skips_records=True, failed_by_ms=seen.time_ms)
-            cursor = seen.cursor
+            wanted = replace(wanted, skips_records=True, failed_by_ms=dry_run.time_ms)
+            cursor = dry_run.cursor
 
         matches = Matches()
-        for topic, part in product(topics, parts_of(cursor)):
+        for topic, cursor_part in product(topics, parts_of(cursor)):
             matches.begin_search(topic)
-            async for jobs in self._pages(group, topic, wanted, part):
+            async for jobs in self._pages(group, topic, wanted, cursor_part):
                 progress.found_count += len(jobs)
                 progress.step_count += 1
                 if is_retry:
-                    # The jobs that may have failed with a parent count as children, and so are retried last.
-                    matches.add(jobs, _failed_unstarted(jobs))
+                    # A job that may have failed because its parent has is retried last, after that parent.
+                    matches.add(jobs, child_ids=_failed_unstarted(jobs))
                 else:
-                    await self._add_cancelled(matches, group, topic, jobs)
+                    await self._add_to_cancel(matches, group, topic, jobs)
 
-        if seen is not None and len(matches) > seen.job_count:  # older jobs have come into the wanted states
-            counts = f"{len(matches):,} jobs match now, but only {seen.job_count:,} were counted"
+        if dry_run is not None and len(matches) > dry_run.job_count:  # older jobs have come into the wanted states
+            counts = f"{len(matches):,} jobs match now, but only {dry_run.job_count:,} were counted"
             raise InvalidJobRequest(f"{counts}, so none was changed; count them again")
         return matches
 
-    async def _add_cancelled(self, matches: Matches, group: str, topic: str, jobs: list[FoundJob]) -> None:
+    async def _add_to_cancel(self, matches: Matches, group: str, topic: str, jobs: list[FoundJob]) -> None:
         """Add a page of jobs that are to be cancelled, and note whether they may wait for each other."""
         if jobs:
             waiting = [job.id for job in jobs if job.waits_for]

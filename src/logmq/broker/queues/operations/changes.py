@@ -181,12 +181,12 @@ class QueueChanges:
         """
         _check_states(states, RETRIED_STATES, "retried")
         await self._preconditions.check_exists(group)
-        held, are_waiting = states_to_wire(states)
+        wire_states, are_waiting = states_to_wire(states)
         return await self._retry(
             group,
             topic,
             ids=None if ids is None else list(ids),
-            states=held,
+            states=wire_states,
             request_id=request_id,
             other_topics=tuple(other_topics),
             is_fresh=is_fresh,
@@ -237,12 +237,12 @@ class QueueChanges:
         allowed = DROPPED_STATES if ids is None else COUNTED_STATES
         _check_states(states, allowed, "cancelled")
         await self._preconditions.prepare(group, [topic])
-        held, are_waiting = states_to_wire(states)
+        wire_states, are_waiting = states_to_wire(states)
         return await self._cancel(
             group,
             topic,
             ids=None if ids is None else list(ids),
-            states=held,
+            states=wire_states,
             request_id=request_id,
             are_waiting=are_waiting,
         )

@@ -66,7 +66,7 @@ class FailureReports:
         found = await list_failures(queues, query, self._clock.now_ms())
 
         for served in queues:
-            served.queue.topic()  # a queue that was closed meanwhile has forgotten its jobs
+            served.queue.topic()  # raises if the queue was closed meanwhile, and so has forgotten its jobs
         return found
 
     @routed("queues.count_stored")
@@ -99,5 +99,5 @@ class FailureReports:
         history = await task_history(queues, task, self._clock.now_ms())
 
         for served in queues:
-            served.queue.topic()  # a queue that was closed meanwhile has forgotten its counts
+            served.queue.topic()  # raises if the queue was closed meanwhile, and so has forgotten its counts
         return history

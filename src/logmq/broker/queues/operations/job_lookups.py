@@ -69,8 +69,8 @@ class JobLookups:
         """
         check_range("the number of jobs", count_max, 1, JOBS_LISTED_MAX)
         await self._preconditions.check_exists(group)
-        (held,), are_waiting = states_to_wire([state])
-        return await self._jobs(group, topic, held, after, count_max, are_waiting)
+        (wire_state,), are_waiting = states_to_wire([state])
+        return await self._jobs(group, topic, wire_state, after, count_max, are_waiting)
 
     @routed("queues.jobs")
     async def _jobs(
@@ -118,7 +118,7 @@ class JobLookups:
         with Share(self._context.logs.transit.answers) as share:
             job = await wait_for_job(served, id, wait_ms, share, with_history=with_history)
             has_no_record = job.state is None and job.ended is None and job.outcome is None
-            # The record of a root or a duplicate may still count after it has expired.
+            # The record of a tree's root, or of a duplicate, may have been kept beyond its retention.
             if has_no_record:
                 queues = coordinator.gate_of(group).queues()
                 job = await with_kept_record(queues, served, job, with_history=with_history)
@@ -159,8 +159,8 @@ class JobLookups:
         served = coordinator.find(group, topic)
         await bring_up_to_date(served)
         uuids = await parents_of(served, id)
-        some = uuids[start : start + JOBS_LISTED_MAX]
-        reports = await report_parents(coordinator.gate_of(group).queues(), some, with_results=with_results)
+        page_uuids = uuids[start : start + JOBS_LISTED_MAX]
+        reports = await report_parents(coordinator.gate_of(group).queues(), page_uuids, with_results=with_results)
         await coordinator.log.flush()
         return ParentReports(reports, len(uuids))
 
@@ -230,6 +230,7 @@ class JobLookups:
         traces = await lookup.locate(uuids)
         found = []
         for uuid in uuids:
+            # If the lookup has not found the job, its record may have been kept beyond its retention.
             trace = traces.get(uuid) or await locate_kept(coordinator.gate_of(group).queues(), queues, uuid)
             if trace is None and lookup.damage:
                 raise lookup.damage[0]

@@ -12,7 +12,7 @@ Lookups and polls go to the queue's coordinator, wherever that is. After any oth
 client learns the reason by asking over HTTP.
 
 A *watch* is one job that the client waits for, and *news* is a report that the client has not taken yet. A watch is
-*unread* while it waits for a lookup, and *unpolled* while it waits for the next poll of its queue.
+*pending* while it waits for a lookup, and *unpolled* while it waits for the next poll of its queue.
 """
 
 import asyncio
@@ -73,7 +73,7 @@ class JobWatcher:
         self._tell_dropped = drop
         self._has_news = has_news
         self._watches: dict[int, _Watch] = {}
-        self._unread: OrderedDict[int, _Watch] = OrderedDict()
+        self._to_look_up: OrderedDict[int, _Watch] = OrderedDict()
         """The watches whose jobs have yet to be looked up."""
         self._unpolled: dict[_QueueName, list[_Watch]] = {}
         self._deferred: dict[_QueueName, dict[int, _Watch]] = {}
@@ -97,7 +97,7 @@ class JobWatcher:
             return
         watch = _Watch(new.id, (new.group, new.topic), JobId(new.partition, new.offset))
         self._queues.awaited_count += 1
-        self._watches[new.id] = self._unread[new.id] = watch
+        self._watches[new.id] = self._to_look_up[new.id] = watch
         self._start_lookups()
 
     def close(self, id: int) -> None:
@@ -105,13 +105,13 @@ class JobWatcher:
         watch = self._watches.pop(id, None)
         if watch is not None:
             self._queues.awaited_count -= 1
-            self._unread.pop(id, None)
+            self._to_look_up.pop(id, None)
             self._deferred.get(watch.queue, {}).pop(id, None)
 
     def close_all(self) -> None:
         """End all watches."""
         self._queues.awaited_count -= len(self._watches)
-        for collection in (self._watches, self._unread, self._news):
+        for collection in (self._watches, self._to_look_up, self._news):
             collection.clear()
         self._tasks.cancel_nowait()
         self._share.release()
@@ -151,23 +151,23 @@ class JobWatcher:
     def _look_up_soon(self, watches: Iterable[_Watch]) -> None:
         """Have the jobs of these watches looked up before those of new watches, which are less likely to have ended."""
         for watch in filter(self._is_open, watches):
-            self._unread[watch.id] = watch
-            self._unread.move_to_end(watch.id, last=False)
+            self._to_look_up[watch.id] = watch
+            self._to_look_up.move_to_end(watch.id, last=False)
         self._start_lookups()
 
     def _start_lookups(self) -> None:
-        """Start tasks that look up the jobs of unread watches, up to the limit on concurrent lookups."""
-        for _ in range(min(len(self._unread), self._lookups_max - self._lookup_count)):
+        """Start tasks that look up the jobs of pending watches, up to the limit on concurrent lookups."""
+        for _ in range(min(len(self._to_look_up), self._lookups_max - self._lookup_count)):
             self._lookup_count += 1
-            self._tasks.start(self._look_up_unread())
+            self._tasks.start(self._look_up_pending())
 
-    async def _look_up_unread(self) -> None:
-        """Look up the jobs of unread watches one after another, while there is room for their reports."""
+    async def _look_up_pending(self) -> None:
+        """Look up the jobs of pending watches one after another, while there is room for their reports."""
         try:
-            while self._unread and self._lookup_count <= self._lookups_max and self._has_room():
-                _, watch = self._unread.popitem(last=False)
+            while self._to_look_up and self._lookup_count <= self._lookups_max and self._has_room():
+                _, watch = self._to_look_up.popitem(last=False)
                 await self._look_up(watch)
-                if self._unread:
+                if self._to_look_up:
                     await asyncio.sleep(0)
         finally:
             self._lookup_count -= 1
@@ -200,10 +200,11 @@ class JobWatcher:
         size = _NEWS_SIZE + len(job.result or b"") + len(job.error)
         if job.record is not None:
             size += size_of(job.record)
+        # Allow only as many concurrent lookups as reports of this size fit into one answer.
         fitting_count = self._transit.answer_size_max // size
         self._lookups_max = min(_LOOKUPS_MAX, max(2, fitting_count))  # at least two, since one may be a long poll
         if size > TRANSIT_SMALL_SIZE and not self._has_room():
-            self._unread[watch.id] = watch  # it is looked up again once the client has taken the others
+            self._to_look_up[watch.id] = watch  # it is looked up again once the client has taken the others
             return
 
         self.close(watch.id)
@@ -234,7 +235,7 @@ class JobWatcher:
             await asyncio.sleep(_GATHER_S)
         watches = unpolled[:_POLL_JOBS_MAX]
         del unpolled[:_POLL_JOBS_MAX]
-        if unpolled:
+        if unpolled:  # the remaining watches get a poll of their own
             self._tasks.start(self._poll(queue))
         else:
             del self._unpolled[queue]

@@ -127,7 +127,7 @@ def _newest_first(matches: list[_MatchList], count_max: int) -> Iterator[tuple[s
     topic_with_child = None  # its pending jobs have to be changed before the next job of another queue
     for job in merge(*map(reversed, matches), reverse=True):
         if topic_with_child is not None and topic_with_child != job.topic:
-            if topic_with_child in pending:
+            if topic_with_child in pending:  # otherwise its jobs have just been yielded as a full step
                 yield topic_with_child, pending.pop(topic_with_child)
             topic_with_child = None
 

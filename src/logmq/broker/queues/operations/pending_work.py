@@ -70,30 +70,30 @@ class PendingWorkEstimate:
 
     def __init__(self, context: QueueContext) -> None:
         self._context = context
-        self._basis: object = None
-        """All that the other fields follow from."""
-        self._of_queue = cache(self._job_size_of)
-        self._in_topic = cache(self._job_size_in)
+        self._cached_versions: object = None
+        """The versions of the registry, the settings and the topics for which the cached values are valid."""
+        self._cached_job_size_of = cache(self._job_size_of)
+        self._cached_job_size_in = cache(self._job_size_in)
         self._outcome_topics = OutcomeTopics(context.logs.topics)
 
     def of(self, coordinators: Collection[QueueCoordinator]) -> PendingWork:
         """What the queues of these coordinators need."""
         context = self._context
-        basis = context.registry.version, context.group_settings.version, context.logs.topics.version
-        if basis != self._basis:
-            self._basis = basis
-            self._of_queue.cache_clear()
-            self._in_topic.cache_clear()
+        versions = context.registry.version, context.group_settings.version, context.logs.topics.version
+        if versions != self._cached_versions:
+            self._cached_versions = versions
+            self._cached_job_size_of.cache_clear()
+            self._cached_job_size_in.cache_clear()
             self._outcome_topics = self._find_outcome_topics()
 
         size = 0
         queues = [served for coordinator in coordinators for served in coordinator.active()]
         for served in queues:
-            job_size = self._of_queue(served.queue.state.group, served.queue.state.topic)
+            job_size = self._cached_job_size_of(served.queue.state.group, served.queue.state.topic)
             if job_size:
                 with suppress(LogMQError):  # the queue or its topic is being deleted
                     size += job_size * _unfinished_count(served)
-        return PendingWork(size, self._in_topic, self._outcome_topics)
+        return PendingWork(size, self._cached_job_size_in, self._outcome_topics)
 
     def _find_outcome_topics(self) -> OutcomeTopics:
         """The outcome topics of all groups with a task queue, except for queues that only readers have used."""
@@ -118,10 +118,11 @@ class PendingWorkEstimate:
     def _job_size_in(self, name: str) -> int:
         """What the jobs of one message need, in all the queues of its topic."""
         topic = self._context.logs.topics.by_name.get(name)
-        if topic is None or topic.format is not Format.BATCH:  # the offsets of others count bytes
+        if topic is None or topic.format is not Format.BATCH:  # in other formats, offsets count bytes, not jobs
             return 0
         entries = self._context.registry.of_topic(name)
-        return sum([self._of_queue(group, name) for group, entry in entries.items() if entry.topic_id == topic.id])
+        groups = [group for group, entry in entries.items() if entry.topic_id == topic.id]
+        return sum([self._cached_job_size_of(group, name) for group in groups])
 
 
 def _unfinished_count(served: ServedQueue) -> int:

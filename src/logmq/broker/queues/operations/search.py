@@ -63,8 +63,8 @@ class JobSearch:
 
         deadline_s = self._clock.monotonic() + JOB_SEARCH_TIME_S
         places = places_in(cursor) if cursor else None
-        # A bulk change first asks for no jobs, only for a cursor. It may cover any number of logs, since the change
-        # divides that cursor into parts.
+        # A bulk change (`skips_records`) first asks for no jobs, only for a cursor. That cursor may cover any number of
+        # logs, since the change divides it into parts.
         is_start_of_change = wanted.skips_records and count_max <= 0
         logs = await _open_logs(queues, wanted, places, is_limited=not is_start_of_change)
         async with self._searching:
@@ -75,21 +75,21 @@ class JobSearch:
         else:
             jobs = [job for _, job in found]
         for served in queues:
-            served.queue.topic()  # a queue that was closed meanwhile has forgotten its jobs
+            served.queue.topic()  # raises if the queue was closed meanwhile, and so has forgotten its jobs
 
-        rest = [log for log in logs if not log.is_exhausted]
-        if not rest:
+        unfinished_logs = [log for log in logs if not log.is_exhausted]
+        if not unfinished_logs:
             return FoundJobs(jobs, None)
         # The time back to which all logs have been searched. 0 and NEVER mean that a log cannot tell.
-        reached_ms = max([log.time_ms for log in rest])
-        return FoundJobs(jobs, cursor_of(rest), reached_ms if 0 < reached_ms < NEVER else None)
+        reached_ms = max([log.time_ms for log in unfinished_logs])
+        return FoundJobs(jobs, cursor_of(unfinished_logs), reached_ms if 0 < reached_ms < NEVER else None)
 
     async def _merge(
         self, logs: list[SearchedLog], count_max: int, deadline_s: float
     ) -> list[tuple[ServedQueue, FoundJob]]:
-        """Collect the newest matches of all logs, by always continuing in the log that is least far back.
+        """Collect the newest matches of all logs, by always continuing in the log whose search is at the latest time.
 
-        A log that is needed searches its first block even after the deadline, so that every page makes progress.
+        The first block of that log is searched even after the deadline, so that every page makes progress.
         """
         found: list[tuple[ServedQueue, FoundJob]] = []
         examined_count = 0
@@ -100,7 +100,7 @@ class JobSearch:
             log = max(logs, key=attrgetter("time_ms"))
 
             if log.found:
-                # After each match, another log may have the newest one.
+                # With several logs, only one match is taken at a time, since another log may have the next newest.
                 count = count_max - len(found) if len(logs) == 1 else 1
                 for _ in range(min(count, len(log.found))):
                     _, job = log.found.popleft()
@@ -126,6 +126,7 @@ async def _prepare(queues: list[ServedQueue], wanted: JobSelection, *, is_first_
             if is_first_page or not served.results.summaries.failed.has_matched_queue:
                 await served.results.update_failures()
 
+    # Only bulk changes skip the records of finished jobs.
     cancels_ready_jobs = wanted.skips_records and JobState.READY in wanted.job_states()
     if cancels_ready_jobs:
         for served in queues:
@@ -157,9 +158,10 @@ async def _open_logs(
 
 def _logs_of(served: ServedQueue, wanted: JobSelection) -> list[SearchedLog]:
     """The logs of a queue that can have matches: the partitions of its topic, and the records of its ended jobs."""
-    if wanted.task == served.queue.state.summary.handler:  # all jobs of its queue are the handler's
+    if wanted.task == served.queue.state.summary.handler:  # every job here is that handler's, so all match
         wanted = replace(wanted, task=None)
 
+    # The prefilter skips the messages that lack the wanted text, without decoding them.
     needle = Needle.of(wanted.words, wanted.argument, wanted.tree)
     prefilter = None if needle is None else Prefilter(served.queue, needle)
     logs: list[SearchedLog] = []

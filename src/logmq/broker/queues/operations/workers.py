@@ -97,7 +97,7 @@ class WorkerOperations:
             taken = await take(group, replace(request, wait_ms=WAIT_SLICE_MS))
             if taken:
                 return taken
-            # A take that its worker has given up can end at once. Without this wait, all its slices would do so.
+            # A take that its worker has given up ends at once. Waiting out the slice keeps this loop from spinning.
             await asyncio.sleep(slice_end - asyncio.get_running_loop().time())
             waited_ms = max(WAIT_SLICE_MS, round((self._context.clock.monotonic() - began_s) * 1000))
             request = replace(request, wait_ms=max(0, request.wait_ms - waited_ms))
@@ -138,9 +138,9 @@ class WorkerOperations:
     async def _take_in_cluster(self, group: str, request: TakeRequest) -> list[Taken]:
         """Make a take at the group's coordinator, and repeat it while the coordinator is unavailable.
 
-        An attempt that fails or is cancelled is abandoned: its jobs are returned, also by a new coordinator. A failed
-        attempt may also arrive there late, so the next attempt names it as unanswered. An id that came from the worker
-        is not named, since the worker may use that id again.
+        If a try fails or is cancelled, any jobs that it has locked are given back in the background. A failed try may
+        also reach the coordinator late, so the next try names it as unanswered. That is not done for an id that came
+        from the worker, since the worker may use that id again.
         """
         router = self.coordinators.router
         clock = self._context.clock
@@ -156,7 +156,7 @@ class WorkerOperations:
                     raise
             await asyncio.gather(asyncio.wait([returning]), router.leaders_changed())
             unanswered = request.unanswered if request.id else [*request.unanswered, take_id]
-            request = replace(request, id=0, unanswered=unanswered)
+            request = replace(request, id=0, unanswered=unanswered)  # with 0, the next try gets a random id
 
     def return_in_background(self, returning: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run work that gives jobs back. A broker that stops waits for it, as the jobs would otherwise stay locked."""
@@ -197,11 +197,10 @@ class WorkerOperations:
             if not (self.coordinators.is_open and self._registry.of_group(group)):
                 await self._preconditions.check_exists(group)
         except UnknownGroup as error:
-            # With receipts, the group has existed and was lost or deleted, so the worker is told that its locks are
-            # lost.
+            # Receipts show that the group has existed, and was lost or deleted. The worker then gets LockLost.
             if not acks or not all(map(_has_receipt, acks)):
                 raise
-            return [_refusal(ack, error) for ack in acks]
+            return [_error_for_worker(ack, error) for ack in acks]
         try:
             failures = await self._acknowledge(group, worker, checked)
         except Unavailable:
@@ -210,7 +209,7 @@ class WorkerOperations:
                 raise
             return await self._acknowledge_again(group, worker, checked)
         if any(failures):
-            return _refusals(acks, failures)
+            return _errors_for_worker(acks, failures)
         return [None] * len(acks)
 
     def acknowledge_here(
@@ -236,15 +235,16 @@ class WorkerOperations:
         # The queues in which these acknowledgements make dead letters. `apply` adds them.
         failing: list[ServedQueue] = []
         checked, invalid = check_acks(acks)
-        errors = coordinator.acks.apply(group, "", checked, failing)
+        errors = coordinator.acks.apply(group, "", checked, failing)  # with tokens, no worker's name is needed
         if invalid or any(errors):
             errors = with_invalid(errors, invalid)
-            errors = [error and _refusal(ack, error) for ack, error in zip(acks, errors, strict=True)]
+            errors = [error and _error_for_worker(ack, error) for ack, error in zip(acks, errors, strict=True)]
 
         if failing:
             self.returning.start(_store_dead_letters(coordinator, failing, errors, then))
         else:
-            # In a cluster the worker's next jobs do not wait for this, and their locks should share its commit.
+            # On a single broker, the worker gets its next jobs only after this commit, so the commit must not wait if
+            # there are any. In a cluster those jobs do not wait, and the commit should be shared with their locks.
             holds_up_jobs = self._logs.alone and (reserve() or coordinator.takes.has_backlog(group, topics))
             may_wait = not (is_urgent or holds_up_jobs)
             coordinator.log.when_stored(lambda failure: then(failure or errors), may_wait=may_wait)
@@ -269,11 +269,11 @@ class WorkerOperations:
         clock = self._context.clock
         assert router is not None
         singles: list[Ack] = []
-        numbers: list[int] = []  # for each of the singles, the index of its acknowledgement in `acks`
-        for number, ack in enumerate(acks):
+        ack_indexes: list[int] = []  # for each of the singles, the index of its acknowledgement in `acks`
+        for ack_index, ack in enumerate(acks):
             for offset in set(ack.offsets):
                 singles.append(replace(ack, offsets=[offset]))
-                numbers.append(number)
+                ack_indexes.append(ack_index)
 
         deadline_s = clock.monotonic() + ROUTE_TIME_MAX_S
         while True:
@@ -286,10 +286,10 @@ class WorkerOperations:
             await router.leaders_changed()
 
         errors: list[LogMQError | None] = [None] * len(acks)
-        for number, ack, error in zip(numbers, singles, _refusals(singles, failures), strict=True):
+        for ack_index, ack, error in zip(ack_indexes, singles, _errors_for_worker(singles, failures), strict=True):
             was_applied_before = type(error) is JobFinished and ack.outcome is Outcome.DONE
             if error is not None and not was_applied_before:
-                errors[number] = error
+                errors[ack_index] = error
         return errors
 
     @routed("queues.acknowledge", once=True)
@@ -372,12 +372,13 @@ def _has_receipt(ack: Ack) -> bool:
     return ack.token >= TOKEN_MIN and bool(ack.offsets)
 
 
-def _refusals(acks: Sequence[Ack], failures: Sequence[EncodedError | None]) -> list[LogMQError | None]:
+def _errors_for_worker(acks: Sequence[Ack], failures: Sequence[EncodedError | None]) -> list[LogMQError | None]:
     """Decode the errors that the coordinator has returned for these acknowledgements."""
-    return [None if one is None else _refusal(ack, error_of(one)) for ack, one in zip(acks, failures, strict=True)]
+    pairs = zip(acks, failures, strict=True)
+    return [None if failure is None else _error_for_worker(ack, error_of(failure)) for ack, failure in pairs]
 
 
-def _refusal(ack: Ack, error: LogMQError) -> LogMQError:
+def _error_for_worker(ack: Ack, error: LogMQError) -> LogMQError:
     """The error for an acknowledgement. A worker whose queue is gone has lost its lock, and can take other jobs."""
     if _has_receipt(ack) and isinstance(error, UnknownGroup | UnknownQueue | UnknownTopic):
         return unknown_attempt(ack.topic, JobId(ack.partition, ack.offsets[0]))

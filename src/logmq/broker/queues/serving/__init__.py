@@ -1,5 +1,8 @@
 """A queue with all its parts.
 
+Throughout, `index` is the index of a partition, and `state.occupied` has the partitions that may have jobs.
+`logs.alone` is True on a single broker. `Queue.topic` raises if the queue was closed, or its topic replaced.
+
 served.py          puts the parts together
 
 From ready jobs to a worker's response:

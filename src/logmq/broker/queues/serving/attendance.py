@@ -33,18 +33,19 @@ class Attendance:
     def sample(self) -> None:
         """Check whether the queue has a worker now, and tell the gate if that has changed.
 
-        A worker that polls may not be waiting just now. It then shows by its requests and by the jobs that it has
-        taken.
+        A worker that polls may not be waiting just now, so its requests and its jobs since the last sample count too.
         """
         queue = self._queue
         has_running_jobs = any(jobs.running for jobs in queue.state.partitions.values())
         has_able_worker = any(not demand.request.profile.problem for demand in queue.workers.registered)
         has_worker = has_able_worker or bool(queue.workers.waiting_now())
         now_s = queue.context.lock_clock.monotonic()
+        # For reports, the queue is attended as long as its jobs run or are taken.
         if has_worker or has_running_jobs or queue.counters.taken != self._taken_count:
             self._attended_s = now_s
             self._taken_count = queue.counters.taken
 
+        # For the gate, only a worker that is there to take jobs counts.
         if has_worker or self._has_been_asked:
             self._asked_s = now_s
             self._has_been_asked = False

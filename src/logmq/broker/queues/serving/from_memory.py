@@ -32,11 +32,11 @@ def hand_out(served: ServedQueue, topic: TopicMetadata) -> None:
     """
     queue = served.queue
     partitions = queue.state.partitions
-    ready = [index for index, jobs in queue.state.occupied.items() if jobs.ready.count]
-    if len(ready) > 1:
-        ready.sort(key=served.place_in_turn)
+    ready_indexes = [index for index, jobs in queue.state.occupied.items() if jobs.ready.count]
+    if len(ready_indexes) > 1:
+        ready_indexes.sort(key=served.place_in_turn)
 
-    for index in ready:
+    for index in ready_indexes:
         while queue.workers.waiting and partitions[index].ready.count:
             first_worker = next(iter(queue.workers.waiting))
             if not _send_from_memory(served, topic, index, first_worker):
@@ -82,6 +82,7 @@ def _cached_messages(
     if not demand.may_receive(topic.name, index):
         return None
     messages = served.queue.context.reader.select_cached(topic, index, offsets, size_max)
+    # Messages are in doubt if they may be of uncommitted transactions, which only a take checks.
     if messages is None or served.intake.isolation.is_in_doubt(index, messages):
         return None
     if served.queue.parking.unfit_for(demand.request.profile, index, messages):
@@ -92,9 +93,9 @@ def _cached_messages(
 def reserve_jobs(served: ServedQueue, demand: Demand, count: int) -> Reservation | None:
     """Lock up to `count` jobs from memory for a worker whose outcomes are about to be stored.
 
-    The locks are then stored in the same commit. That helps only jobs that pass the gate, since other jobs are sent
-    without waiting for a commit. So this returns None if the queue has no cleared job, or if the jobs need a take. Only
-    for a single broker. Raises: UnknownTopic.
+    The locks are then stored in the same commit. That helps only jobs that pass the gate (`cleared`), since other jobs
+    are sent without waiting for a commit. So this returns None if the queue has no such job, and also if the jobs need
+    a take. Only for a single broker. Raises: UnknownTopic.
     """
     queue = served.queue
     request = demand.request
@@ -102,16 +103,16 @@ def reserve_jobs(served: ServedQueue, demand: Demand, count: int) -> Reservation
         return None
 
     queue.advance()
-    served.intake.enter_arrivals()
+    served.intake.enter_arrivals()  # the new messages in memory become jobs
     topic = queue.topic()
     if served.intake.may_have_urgent_jobs(topic, count):
         return None
 
     reservation = Reservation(queue)
     size_left = min(request.size_max, TRANSIT_SMALL_SIZE)  # so small an answer need not wait for memory
-    ready = [index for index, jobs in queue.state.occupied.items() if jobs.ready.count]
-    for index in sorted(ready, key=served.place_in_turn):
-        offsets = next_ordinary_jobs(queue, index, request, count - reservation.count, None, will_commit=True)
+    ready_indexes = [index for index, jobs in queue.state.occupied.items() if jobs.ready.count]
+    for index in sorted(ready_indexes, key=served.place_in_turn):
+        offsets = next_ordinary_jobs(queue, index, request, count - reservation.count, batching=None, will_commit=True)
         if not offsets:
             break
         messages = _cached_messages(served, topic, index, offsets, demand=demand, size_max=size_left)
@@ -127,5 +128,5 @@ def reserve_jobs(served: ServedQueue, demand: Demand, count: int) -> Reservation
         return None
 
     served.intake.note_take()
-    served.intake.watch_again()
+    served.intake.watch_again()  # with fewer ready jobs, the intake may have room for more partitions
     return reservation

@@ -92,7 +92,7 @@ class Handout:
 
         if is_first:
             return await self.share.load(select, size_of, self.size_left)
-        if self.share.take_for_answer(self.size_left) is None:  # no memory is free, so the answer stays small
+        if self.share.take_for_answer(self.size_left) is None:  # no memory is free, which a small answer does not need
             return await select(min(self.size_left, TRANSIT_SMALL_SIZE - self._size()))
         return await select(self.size_left)
 

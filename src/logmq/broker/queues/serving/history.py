@@ -29,7 +29,8 @@ class History:
         self._failed_total += failed
 
         interval = now_ms // QUEUE_HISTORY_INTERVAL_MS
-        if not self._intervals or interval > self._intervals[-1]:  # it is less if the clock was set back
+        # If the clock was set back, the attempts are added to the latest interval.
+        if not self._intervals or interval > self._intervals[-1]:
             self._begin(interval)
         self._done[-1] += done
         self._failed[-1] += failed
@@ -46,13 +47,13 @@ class History:
 
     def report(self, now_ms: int) -> QueueHistory:
         """All intervals since the queue was loaded, up to the current one."""
-        last = now_ms // QUEUE_HISTORY_INTERVAL_MS
-        first = min(last, max(self._first, last + 1 - QUEUE_HISTORY_COUNT))
-        done = [0] * (last + 1 - first)
-        failed = [0] * (last + 1 - first)
+        last_interval = now_ms // QUEUE_HISTORY_INTERVAL_MS
+        first_interval = min(last_interval, max(self._first, last_interval + 1 - QUEUE_HISTORY_COUNT))
+        done = [0] * (last_interval + 1 - first_interval)
+        failed = [0] * (last_interval + 1 - first_interval)
         for interval, done_count, failed_count in zip(self._intervals, self._done, self._failed, strict=True):
-            if interval >= first:
-                position = min(interval, last) - first  # it is later than `last` if the clock was set back
+            if interval >= first_interval:
+                position = min(interval, last_interval) - first_interval  # the clock may have been set back
                 done[position] += done_count
                 failed[position] += failed_count
-        return QueueHistory(first * QUEUE_HISTORY_INTERVAL_MS, done, failed)
+        return QueueHistory(first_interval * QUEUE_HISTORY_INTERVAL_MS, done, failed)

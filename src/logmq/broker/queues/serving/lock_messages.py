@@ -29,12 +29,12 @@ async def read_batch(
 ) -> Selection:
     """Read the messages of a newly locked batch of jobs. `needs_one` says that the handout has no other job yet.
 
-    If other jobs have left too little room for the whole batch, it is given back, and goes first in the next handout
-    without waiting again.
+    If other jobs have left too little room for the whole batch, the batch is given back. It then goes first in the next
+    handout, without waiting again to get fuller.
     """
     locked_count = len(lock.attempts)
     selection = await read_lock(served, topic, lock, handout, needs_one=needs_one)
-    if selection.is_full and not needs_one:
+    if selection.is_full and not needs_one:  # `is_full`: the size limit has cut the selection short
         served.queue.outcomes.give_back(lock, list(lock.attempts))
         note_batch_read(served.queue, lock, locked_count, Selection(0))
         served.queue.batches.filling.end_wait(lock.partition)
@@ -68,9 +68,11 @@ async def read_lock(
     if selection.found == list(lock.attempts):
         return selection
 
+    # The selection and the lock differ, as when the handout had no room for all jobs. The jobs left out go back.
     unsent = lock.attempts.keys() - selection.found
     queue.gate.rates.refund(queue.state.partitions[lock.partition], unsent)
     queue.outcomes.give_back(lock, unsent)  # their followers go with them
+    # Jobs with limits have to keep their turns, although the response had no room for them.
     if selection.is_full and not lock.keeps_attempts:
         queue.state.partitions[lock.partition].note_unsent(len(unsent))
     if len(lock.attempts) < len(selection.found):  # the lock has lost jobs whose messages were selected
@@ -101,19 +103,20 @@ async def _replace_missing(served: ServedQueue, lock: Lock, selection: Selection
     for damaged in selection.damaged:
         served.damage.note(index, damaged)
 
-    lost = list[int]()
+    deleted = list[int]()
     unreadable = list[int]()
-    unexplained = list[int]()  # those unreadable jobs for which no damage is known yet
+    unexplained = list[int]()  # the unreadable jobs for which no damage is known yet
     missing = [offset for offset in selection.missing if offset not in selection.malformed]
     async for offset in in_turns(missing, 1_000):
         letter = await served.dead_letters.stand_in(index, offset)
         if letter is not None:
             selection = _select_only(letter, offset, like=selection)
             break
+        # The message is in a damaged range, or the job was revived and its dead letter is lost.
         if served.damage.around(index, offset) or served.dead_letters.lookup.is_lost(JobId(index, offset)):
             unreadable.append(offset)
         elif selection.is_deleted(offset):
-            lost.append(offset)
+            deleted.append(offset)
         else:
             unreadable.append(offset)
             unexplained.append(offset)
@@ -121,6 +124,7 @@ async def _replace_missing(served: ServedQueue, lock: Lock, selection: Selection
     if unexplained:
         served.damage.note(index, Range(unexplained[0], unexplained[-1] + 1))
 
+    # The lock may have lost jobs during the waits above.
     unreadable = [offset for offset in unreadable if offset in lock.attempts]
     if unreadable:
         served.queue.outcomes.give_back(lock, unreadable)
@@ -128,10 +132,11 @@ async def _replace_missing(served: ServedQueue, lock: Lock, selection: Selection
         served.damage.report()
         served.dead_letters.lookup.report()
 
-    lost = [offset for offset in lost if offset in lock.attempts]
-    if lost:
-        served.queue.outcomes.finish(index, lost)
-        served.intake.admission.report_lost(len(lost), f"in partition {index}, from offset {lost[0]} to {lost[-1]}")
+    deleted = [offset for offset in deleted if offset in lock.attempts]
+    if deleted:
+        served.queue.outcomes.finish(index, deleted)
+        where = f"in partition {index}, from offset {deleted[0]} to {deleted[-1]}"
+        served.intake.admission.report_lost(len(deleted), where)
     return selection
 
 

@@ -27,6 +27,7 @@ class Poll(Demand):
         self.queues = queues
         self.taken: list[Taken] = []
         self.is_over = False
+        """Whether the request can be answered, because it has received jobs or its time is up."""
 
     def may_receive(self, topic: str, index: int) -> bool:
         """Whether a request is there to be answered, and its response has room for jobs of this partition.

@@ -21,7 +21,8 @@ if TYPE_CHECKING:
 async def prefetch_jobs(served: ServedQueue, handout: Handout, prefetch: Prefetch) -> None:
     """Add jobs to a handout that may wait at the worker until a slot is free.
 
-    The handout counts as full at the first job that may not wait like that. Raises: as `take_jobs`.
+    At the first job that needs a free slot, `handout.count_left` is set to 0, so that no later job of any queue
+    overtakes that job. Raises: as `take_jobs`.
     """
     queue = served.queue
     topic = queue.topic()
@@ -31,9 +32,11 @@ async def prefetch_jobs(served: ServedQueue, handout: Handout, prefetch: Prefetc
     if queue.capacity.of_queue() <= 0 or topic.name in handout.request.batching:
         return
 
+    # The next jobs are left to the idle slots of other workers, so the read has to cover those too.
     idle_slot_count = served.prefetch_rules.idle_slot_count(prefetch)
     await read_ahead(served, topic, handout, handout.count_left + idle_slot_count)
-    # If the queue may not prefetch, as while jobs are retried or cancelled, other queues must not overtake its jobs.
+    # The queue may be unable to prefetch, as while an operator retries or cancels jobs (`requests_lock`). If it has
+    # ready jobs, the handout then ends, so that the jobs of other queues do not overtake them.
     if served.requests_lock.locked() or not served.prefetch_rules.allow(prefetch):
         if queue.ready_count(None):
             handout.count_left = 0
@@ -72,8 +75,8 @@ async def _add_prefetched(
 ) -> bool:
     """Read the messages of a lock, and add its jobs to a handout as prefetched jobs.
 
-    The first job that is slow, or that the worker cannot run, goes back to the queue with all later ones. Returns
-    True if jobs were added and none was unsuited.
+    A job is *unsuited* if it is slow, or the worker cannot run it. The first such job goes back to the queue with all
+    later ones. Returns whether prefetching may go on: True if jobs were added and none was unsuited.
     """
     queue = served.queue
     handout.locks.append((queue, lock))

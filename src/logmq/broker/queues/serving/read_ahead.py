@@ -20,7 +20,7 @@ async def read_ahead(served: ServedQueue, topic: TopicMetadata, handout: Handout
     if queue.parking.is_in_use:
         unpark_for(queue, handout.request, count)
     if queue.settings.is_ordered:
-        await served.key_reader.read(None)
+        await served.key_reader.read(None)  # here and below, None stands for all partitions
 
     with suppress(*READ_FAILURES):  # reading ahead is optional; the take for a free slot reports the error
         known_count = sum([jobs.ready.count + jobs.blocked.count for jobs in queue.state.occupied.values()])

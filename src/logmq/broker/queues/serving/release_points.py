@@ -49,7 +49,7 @@ class ReleasePoints:
         self._results = results
         self._results_topic = results_topic(queue.state.group, queue.state.topic)
         self._expiry = _Expiry(topic_id=0, time_ms=0, offset=0)
-        self._stored: Points = {}
+        self._stored_points: Points = {}
 
     def get(self) -> Points:
         """The release points that are safe both now and after a crash, which may undo the end of a job.
@@ -58,12 +58,12 @@ class ReleasePoints:
         changes that have yet to be stored show in a later call.
         """
         points = self._current()
-        if points != self._stored:
+        if points != self._stored_points:
             self._queue.log.when_stored(partial(self._note_stored, points), may_wait=True)
 
         durable: Points = {}
         for name, offsets in points.items():
-            stored = self._stored.get(name, {})
+            stored = self._stored_points.get(name, {})
             durable[name] = {index: min(offset, stored.get(index, 0)) for index, offset in offsets.items()}
         return durable
 
@@ -103,7 +103,9 @@ class ReleasePoints:
     async def _find_result(self, time_ms: int) -> int:
         """The offset of the first result from this time on, or an earlier offset. Raises: LogMQError."""
         partition = TopicPartition(self._results_topic, 0)
-        self._results.duplicates.note_first_end(await self._results.summaries.find_end())  # has effect only once
+        # Before anything is released, the range of duplicates has to know where the topic ended when the queue was
+        # loaded. Only the first call has an effect.
+        self._results.duplicates.note_first_end(await self._results.summaries.find_end())
         await self._logs.refresh_bounds([partition])
         return await self._logs.records.find_timestamp(partition, time_ms)
 
@@ -111,7 +113,7 @@ class ReleasePoints:
         """Remember these points, once the state that they follow from is stored."""
         # If the disk of a single broker is full, only retention can make room for the state.
         if error is None or self._logs.alone:
-            self._stored = points
+            self._stored_points = points
 
     def _current(self) -> Points:
         """The points according to the state in memory."""
@@ -143,7 +145,7 @@ class ReleasePoints:
         queue = self._queue
         holds_failed = queue.may_hold and queue.settings.holds_failed
         needed = self._dead_letters.needed(with_failed=holds_failed or self.retry_count > 0)
-        move = queue.state.move
+        move = queue.state.move  # the write of dead letters that is in progress, if any
         # The offsets of the letters that are being written are not known yet, so all of their partition is kept.
         if holds_failed and move is not None:
             needed.setdefault(move.destination.topic, {})[move.destination.partition] = 0

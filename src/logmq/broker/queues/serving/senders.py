@@ -46,18 +46,18 @@ class Senders:
 
         now_s = queue.context.clock.monotonic()
         end = self._end_of(ack.partition)
-        seen_end, grown_s = self._seen.get(ack.partition, (end, -inf))
+        seen_end, last_growth_s = self._seen.get(ack.partition, (end, -inf))
         if end != seen_end:
-            grown_s = self._checked_s  # it has grown at some time since the last check
-        self._seen[ack.partition] = end, grown_s
+            last_growth_s = self._checked_s  # it has grown at some time since the last check
+        self._seen[ack.partition] = end, last_growth_s
         self._checked_s = now_s
 
         jobs = state.partitions[ack.partition]
-        is_busy = now_s - grown_s < 2 * QUEUE_SHARING_DELAY_S
+        are_tasks_arriving = now_s - last_growth_s < 2 * QUEUE_SHARING_DELAY_S
         may_await_result = end <= ack.offsets[-1] + 1  # nothing was sent after this task, so its sender may be waiting
-        backlog_count = jobs.ready.count + end - jobs.cursor
-        is_kept_up = backlog_count <= len(jobs.running) + 1
-        return is_busy and is_kept_up and not may_await_result and now_s >= self._paused_until_s
+        backlog_count = jobs.ready.count + end - jobs.cursor  # the ready jobs and the unread messages
+        workers_keep_up = backlog_count <= len(jobs.running) + 1
+        return are_tasks_arriving and workers_keep_up and not may_await_result and now_s >= self._paused_until_s
 
     async def share_commit(self, index: int) -> None:
         """Store the queue's changes with the next task of a partition, or after a moment. Raises: Unavailable.

@@ -82,8 +82,8 @@ class ServedQueue:
         """Whether the queue has no jobs, and nothing else that its periodic work has to drop or to check."""
         queue = self.queue
         state = queue.state
-        has_memories = state.endings or state.dedup_ids or state.unmoved_results or state.trees.by_root
-        if has_memories or queue.problems or self.results.has_size_limit:
+        has_data_to_expire = state.endings or state.dedup_ids or state.unmoved_results or state.trees.by_root
+        if has_data_to_expire or queue.problems or self.results.has_size_limit:
             return False
 
         for jobs in state.partitions.values():
@@ -131,17 +131,17 @@ class ServedQueue:
         """
         self.queue.workers.add_waiting(demand)
         self.attendance.note_asked()
-        # A sleeping queue has no job to hand out. This is `is_asleep`, without the cost of a call for each job.
+        # A sleeping queue has no job to hand out. The test is that of `Queue.is_asleep`, written out to save a call.
         if self.queue.owner.on_activity is not None:
             return
 
         self.queue.advance()
-        self.intake.enter_arrivals()
+        self.intake.enter_arrivals()  # the new messages in memory become jobs
         if self.queue.context.logs.alone and len(demand.request.topics) == 1:
             hand_out(self, self.queue.topic())
         else:  # a take chooses among the worker's queues, and in a cluster it stores the lock first
             self.queue.wake()
-        self.intake.watch_again()
+        self.intake.watch_again()  # with fewer ready jobs, the intake may have room for more partitions
 
     def remove_demand(self, demand: Demand) -> None:
         """Remove a worker's demand from those that wait for this queue's jobs, if it is there."""

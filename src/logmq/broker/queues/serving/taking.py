@@ -58,12 +58,14 @@ async def take_jobs(served: ServedQueue, handout: Handout) -> None:
     served.attendance.note_asked()
     served.intake.note_take()
     queue.advance()
+    # A sleeping queue has no ready job. Only a single broker knows without asking that no message is unread.
     if queue.is_asleep and queue.context.logs.alone and served.intake.has_read_all(topic):
         return
 
-    served.intake.enter_arrivals()
+    served.intake.enter_arrivals()  # the new messages in memory become jobs
     batching = handout.request.batching.get(topic.name)
     if batching is not None:
+        # Read enough messages, and with key order enough keys, for a full batch in each partition.
         await read_ahead(served, topic, handout, batching.size)
         with suppress(*READ_FAILURES):  # the batch stays smaller; `_take_next` reports an error that persists
             full_count = partial(full_batch_count, queue, request=handout.request, batching=batching)
@@ -82,8 +84,9 @@ async def _take_next(served: ServedQueue, topic: TopicMetadata, partitions: list
             unpark_for(queue, handout.request, handout.count_left)
         if queue.settings.is_ordered:
             await served.key_reader.read(partitions)
+        # A job with conditions that is no longer gated has passed the gate, and may be unique. Calls that can be merged
+        # into such a job must be read before it starts.
         has_released_jobs = any(jobs.conditional.count > jobs.gated.count for jobs in queue.state.occupied.values())
-        # Some jobs have passed the gate and may be unique. Calls that can be merged into them must be read first.
         if has_released_jobs:
             with handout.noting_failure():
                 await served.intake.read_duplicates()
@@ -91,7 +94,7 @@ async def _take_next(served: ServedQueue, topic: TopicMetadata, partitions: list
         if queue.ready_count(partitions) < handout.count_left:
             with handout.noting_failure():
                 await served.intake.fill(partitions, handout.count_left, is_refreshed=served in handout.refreshed)
-            if not queue.ready_count(partitions):
+            if not queue.ready_count(partitions):  # the gate may be about to release the jobs that were just read
                 await queue.gate.settle(queue, until=lambda: queue.ready_count(partitions))
             if not queue.ready_count(partitions):
                 return
@@ -140,7 +143,7 @@ async def _take_by_priority(
     """
     queue = served.queue
     partitions = queue.state.partitions
-    used = set[int]()
+    taken_from = set[int]()
     in_turn = [*indexes[served.partition_turn :], *indexes[: served.partition_turn]]
     is_occupied = queue.state.occupied.__contains__
     while not handout.is_full and queue.capacity.of_queue() > 0:
@@ -148,12 +151,12 @@ async def _take_by_priority(
         if not ready:
             return
         index = max(ready, key=lambda index: partitions[index].most_urgent()[0])  # by highest priority
-        if index in used and handout.request.is_kafka:  # its response can have a partition only once
+        if index in taken_from and handout.request.is_kafka:  # its response can have a partition only once
             return
 
         count_before = len(handout.taken)
         await _take_from(served, topic, index, handout)
-        if handout.has_parked:
+        if handout.has_parked:  # the caller starts again, since other jobs may be the most urgent now
             return
         if len(handout.taken) == count_before:
             if count_before and _is_suspect_next(served, index):
@@ -161,9 +164,9 @@ async def _take_by_priority(
             in_turn.remove(index)  # it has no job that can start
             continue
 
-        used.add(index)
+        taken_from.add(index)
         served.partition_turn = (indexes.index(index) + 1) % len(indexes)
-        if not len(handout.taken) % _LOCKS_PER_TURN:
+        if not len(handout.taken) % _LOCKS_PER_TURN:  # after every few locks, other clients get their turn
             await asyncio.sleep(0)
 
 
@@ -188,15 +191,15 @@ async def _take_from(served: ServedQueue, topic: TopicMetadata, index: int, hand
     batching = batching_of(queue, handout.request) if handout.request.batching else None
     count_max = handout.count_left
     while count_max > 0:
-        ready_count = jobs.ready.count
+        ready_before = jobs.ready.count
         if batching is None:
             lock = lock_jobs(queue, index, handout.request, credit=handout.count_left, count_max=count_max)
         else:
             lock = lock_batch(queue, index, handout.request, batching)
         if lock is None:
-            if jobs.ready.count in {0, ready_count}:  # no job is left, or nothing has changed
+            if jobs.ready.count in {0, ready_before}:  # no job is ready, or another try would fail in the same way
                 return
-            await asyncio.sleep(0)  # it has blocked or paced jobs, and there may be more
+            await asyncio.sleep(0)  # the try has only blocked or paced jobs, and later jobs may be able to start
             continue
 
         handout.locks.append((queue, lock))
@@ -215,7 +218,7 @@ async def _take_from(served: ServedQueue, topic: TopicMetadata, index: int, hand
         elif selection.found:
             _add_to(served, handout, lock, selection, topic=topic, commit=commit, takes_batches=batching is not None)
             return
-        elif selection.is_full:
+        elif selection.is_full:  # not even the first message fits into the response
             handout.size_left = 0
             return
         else:  # the lock has lost its jobs during the read, or their messages are gone
@@ -223,15 +226,16 @@ async def _take_from(served: ServedQueue, topic: TopicMetadata, index: int, hand
 
 
 async def _park(served: ServedQueue, topic: TopicMetadata, lock: Lock, unfit: JobsByKey, handout: Handout) -> int:
-    """Undo a lock, and park its `unfit` jobs. Returns how many jobs the caller should lock again at once.
+    """Undo a lock, and park its `unfit` jobs, which the worker cannot run. Returns how many jobs to lock again at once.
 
-    Usually the unfit jobs further ahead are parked too, and 0 is returned. But if parked jobs give up places of a
-    limit, the next jobs of that key become ready, and may all be unfit as well. The lock's other jobs must not wait
-    for such a backlog, so their number is returned.
+    Usually this also parks the unfit jobs that come next in the partition, and returns 0. But a parked job may give up
+    its place in a limit. The next jobs of that key then become ready, and may all be unfit too. So that the lock's fit
+    jobs need not wait for such a backlog, their number is returned instead.
     """
     fit_count = len(lock.attempts) - sum(map(len, unfit.values()))
     handout.has_parked = True
-    if park_locked(served.queue, lock, unfit):
+    has_freed_places = park_locked(served.queue, lock, unfit)
+    if has_freed_places:
         await asyncio.sleep(0)
         return fit_count
 
@@ -252,8 +256,8 @@ def _add_to(
 ) -> None:
     """Add the jobs of a lock to a handout, and reduce the room that the handout has left.
 
-    `commit` is the result of `_commit_if_last`, if that was called. If the worker also prefetches, this counts the
-    slots that these jobs will keep busy.
+    `commit` is a commit that was started early because the lock filled the handout, or None. If the worker also
+    prefetches, this counts the slots that these jobs will keep busy.
     """
     queue = served.queue
     index = lock.partition
@@ -263,12 +267,13 @@ def _add_to(
     offset = taken.offsets[0]
     used_attempts = taken.attempts[0] - 1
     is_alone = used_attempts > 0 and is_suspect(queue, index, offset, used_attempts)
+    # A job is also a suspect if it has lost a worker while alone in its batch, which uses no attempt.
     if is_alone or (takes_batches and queue.batches.failures.is_suspect(index, offset)):
         is_alone = True
         taken = replace(taken, is_suspect=True)
 
     handout.taken.append(taken)
-    if len(taken.offsets) == handout.count_left:  # no job has gone back since it was locked
+    if len(taken.offsets) == handout.count_left:  # no job has gone back, so `commit` has the lock as it is now
         handout.commit = commit
     handout.size_left = 0 if selection.is_full else handout.size_left - selection.size
     handout.count_left = 0 if is_alone else handout.count_left - credit_used([taken])

@@ -33,7 +33,7 @@ class UnknownTasks:
     def __init__(self, queue: Queue) -> None:
         self._queue = queue
         self._clock = queue.context.clock
-        self._since_s: dict[str, float] = {}
+        self._unknown_since_s: dict[str, float] = {}
         """For the tasks of parked jobs, since when the queue has had workers, and all of them have lacked the task."""
         self._failing = queue.background_work("failing the jobs of unknown tasks", self._fail_overdue)
         self._busy_since_s = self._clock.monotonic()
@@ -43,8 +43,8 @@ class UnknownTasks:
     async def park_ahead(self, topic: TopicMetadata, index: int, profile: WorkerProfile, count: int) -> None:
         """Read a partition's next ready jobs in growing steps, and park those that a worker cannot run.
 
-        This stops when a step has `count` jobs that the worker can run or has nothing to park, or when parked jobs have
-        given up places of a limit. Raises: as `JobReader.select`.
+        This stops after a step that has parked nothing, has freed places of a limit, or has found `count` jobs that the
+        worker can run. Raises: as `JobReader.select`.
         """
         queue = self._queue
         jobs = queue.state.partitions[index]
@@ -97,18 +97,18 @@ class UnknownTasks:
             queue.wake()  # a refusal may have expired
 
         parked_tasks = dict.fromkeys([key.task for _, key, _ in queue.parking.lists()])
-        tasks = [task for task in parked_tasks if self._is_unknown(task)]
-        for task in tasks:
-            if task not in self._since_s:
-                place = {"group": queue.state.group, "topic": queue.state.topic}
+        unknown = [task for task in parked_tasks if self._is_unknown(task)]
+        for task in unknown:
+            if task not in self._unknown_since_s:
+                log_fields = {"group": queue.state.group, "topic": queue.state.topic}
                 _log.warning(
-                    "jobs wait up to %g s for a worker with the task %r", JOB_DEPLOYMENT_WAIT_S, task, extra=place
+                    "jobs wait up to %g s for a worker with the task %r", JOB_DEPLOYMENT_WAIT_S, task, extra=log_fields
                 )
 
         now_s = self._clock.monotonic()
-        self._since_s = {task: self._since_s.get(task, now_s) for task in tasks}
+        self._unknown_since_s = {task: self._unknown_since_s.get(task, now_s) for task in unknown}
         self._tell_workers(now_s, self._unknown_to_busy_workers(task_names, now_s))
-        if any(map(self._is_overdue, self._since_s)):
+        if any(map(self._is_overdue, self._unknown_since_s)):
             self._failing.start()
 
     def _unknown_to_busy_workers(self, task_names: TaskNames, now_s: float) -> list[str]:
@@ -118,6 +118,7 @@ class UnknownTasks:
         """
         queue = self._queue
         workers = queue.workers
+        # A worker that lists no tasks is taken to have them all.
         may_lack_tasks = bool(workers.registered) and all(one.request.profile.tasks for one in workers.registered)
         has_free_slots = workers.waiting or queue.is_asleep or queue.counters.taken != self._taken_count
         if has_free_slots or not may_lack_tasks:
@@ -135,8 +136,8 @@ class UnknownTasks:
         `unparked` has further unknown tasks, whose jobs have not been parked.
         """
         queue = self._queue
-        tasks = [task for task, since_s in self._since_s.items() if now_s - since_s >= _RECONNECT_S]
-        tasks += [task for task in unparked if task not in self._since_s]
+        tasks = [task for task, since_s in self._unknown_since_s.items() if now_s - since_s >= _RECONNECT_S]
+        tasks += [task for task in unparked if task not in self._unknown_since_s]
         named = tasks[:UNKNOWN_TASKS_NAMED_MAX]
         if named:
             for demand in queue.workers.registered:
@@ -150,7 +151,7 @@ class UnknownTasks:
     def _is_overdue(self, task: str) -> bool:
         """Whether a task has been unknown for so long that its jobs fail."""
         now_s = self._clock.monotonic()
-        return now_s - self._since_s.get(task, now_s) >= JOB_DEPLOYMENT_WAIT_S and self._is_unknown(task)
+        return now_s - self._unknown_since_s.get(task, now_s) >= JOB_DEPLOYMENT_WAIT_S and self._is_unknown(task)
 
     async def _fail_overdue(self) -> None:
         """Fail the parked jobs whose tasks have been unknown for `JOB_DEPLOYMENT_WAIT_S`."""
@@ -166,7 +167,7 @@ class UnknownTasks:
         ready_by_ms = self._clock.now_ms() - round(1000 * JOB_DEPLOYMENT_WAIT_S)
         error = f"no worker has the task {task!r}"
         start = 0
-        while self._is_overdue(task) and parked.lowest_value() <= ready_by_ms:
+        while self._is_overdue(task) and parked.lowest_value() <= ready_by_ms:  # the values are the ready times
             offsets = parked.offsets_in(start, NEVER, _FAILED_PER_TURN)
             if not offsets or len(queue.state.partitions[index].failed) >= JOBS_FAILED_MAX:
                 return

@@ -253,6 +253,7 @@ class Activity:
         failing = []
         for task, minutes in self._recent().items():
             attempt_count = failure_count = 0
+            # Add up the newest minutes until they have enough attempts to judge by.
             for minute in minutes:
                 if attempt_count < _SAMPLE_COUNT:
                     attempt_count += minute.attempt_count

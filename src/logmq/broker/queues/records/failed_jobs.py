@@ -177,7 +177,8 @@ class FailedJobs:
         if used_share < 1 or (chain.id, release) in self._numbers:
             return cause, chain, release
 
-        # The kinds that stand for many errors may exceed the limit, and those that stand for many tasks even further.
+        # The limit is reached. The failure counts as one of its task's other errors, up to twice the limit, and then as
+        # one of the other tasks' errors, up to three times the limit.
         for name, factor in ((task, 2), (OTHER_TASKS, 3)):
             cause, chain = _parsed(name, _OTHER_ERRORS)
             if (chain.id, release) in self._numbers or len(self._numbers) < factor * QUEUE_FAILURE_KINDS_MAX:
@@ -225,6 +226,7 @@ class FailedJobs:
     async def _describe(self, index: int, offsets: list[int]) -> None:
         """Note why these jobs have failed, from their letters or messages. Only a record would have the release."""
         state = self._queue.state.partitions[index]
+        # Note each job's present failure, to tell after the reads whether the job has moved on.
         before = [self._failure_of(index, offset) for offset in offsets]
         letters = await self._dead_letters.lookup.letters_of_buried(index, offsets)
         tasks = {offset: identity_of(letter).task for offset, letter in letters.items() if letter.value}

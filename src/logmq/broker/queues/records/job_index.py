@@ -201,7 +201,11 @@ class JobIndex:
                     return
 
     def _needs_sync(self) -> bool:
-        """Whether the results topic has unsynced records that `add` has missed, or that a closed block would name."""
+        """Whether this is the index of a results topic, and that topic has to be synced before `catch_up` reads it.
+
+        That is so if the open block is full, since a closed block must not name unsynced records, or if the topic has
+        acknowledged records that the index lacks.
+        """
         if self.log.number != RESULTS_LOG:
             return False
         return self._open.count >= JOB_INDEX_BLOCK_COUNT or self._cursor < self._logs.acknowledged_end(self._partition)

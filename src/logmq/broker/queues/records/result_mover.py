@@ -121,6 +121,7 @@ class ResultMover:
                 problem = f"results stay in the queue until they can be stored in {self._topic.name}: {error}"
                 self._queue.report_problem(_PROBLEM, problem)
                 self._give_up_records()
+                # On a single broker the disk may be full, so let retention delete the jobs' messages.
                 if self._logs.alone:
                     with suppress(LogMQError):
                         await self._messages.keep_copies()

@@ -320,6 +320,7 @@ class Results:
         async with self._mover.lock:
             # Unreadable ranges are ignored, since they can only cause a needless copy.
             found = await self._topic.last_stored(uuids, [], with_results=False)
+            # The offset of each job's newest record, by its uuid and id. A record is copied only if none is newer.
             last_offsets = {one.end.keys(): one.offset for one in found.values()}
             offsets = [offset for offset, end in ends.items() if last_offsets.get(end.keys(), offset) <= offset]
             await self._copy_all(offsets)

@@ -93,17 +93,21 @@ class Finished(_Change, frozen=True, tag=7):
 
     @classmethod
     def of(cls, queue: int, partition: int, offsets: list[int], ends: list[JobResult], outcome: str = "") -> Finished:
-        """Make the change that finishes jobs, and keeps their results or records.
+        """Make the change that finishes the jobs at `offsets`, and keeps their results or records.
 
-        `ends` has either records without values, or one result for each of `offsets`, in the same order. A single
-        result goes into the field `result`, and anything else into `records`.
+        `ends` has either records, whose `value` is None, or one result for each of `offsets`, in the same order. A
+        single result goes into the field `result`, and anything else into `records`.
         """
         if len(ends) == 1 and ends[0].value is not None:
-            return cls(queue, partition, offsets, ends[0], outcome=outcome)
+            return cls(queue, partition, offsets, result=ends[0], outcome=outcome)
         return cls(queue, partition, offsets, None, ends, outcome)
 
     def rows(self) -> list[Finished]:
-        """The rows in which this change is stored: each result gets a row of its own, which also ends its job."""
+        """Split this change into the rows in which it is stored.
+
+        If `records` has results (values that jobs have returned), each gets a row of its own, which also ends its job.
+        Otherwise the change is stored as one row.
+        """
         if not self.records or self.records[0].value is None:  # either all of `records` have results, or none has
             return [self]
         return [

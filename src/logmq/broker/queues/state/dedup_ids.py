@@ -30,6 +30,7 @@ def _packed(time_ms: int, job: JobId | None) -> int:
     """
     if job is None:
         return time_ms
+    # One number stands for both the offset and the partition. Adding 1 keeps it from being 0.
     number = job.offset * _PARTITION_COUNT + job.partition + 1
     return number << _TIME_BITS | time_ms
 
@@ -66,11 +67,11 @@ class _Shard(Struct):
 class DedupIds:
     """A map from ids to times. Not thread-safe."""
 
-    __slots__ = ("_before", "shards")
+    __slots__ = ("_entries_at_snapshot", "shards")
 
     def __init__(self) -> None:
         self.shards: defaultdict[int, _Shard] = defaultdict(_Shard)
-        self._before: dict[bytes, int | None] | None = None
+        self._entries_at_snapshot: dict[bytes, int | None] | None = None
         """While `copies` is being iterated: the ids that were added or updated since it was called, each with the entry
         that it had then, or with None if it is new."""
 
@@ -87,17 +88,22 @@ class DedupIds:
         return _job_in(self.shards[crc32(dedup_id) % _SHARD_COUNT].times_ms.get(dedup_id, 0))
 
     def update(self, ids: Mapping[bytes, int], jobs: Sequence[JobId | None] = ()) -> None:
-        """Add ids, or give them a new time. `jobs` is empty, or has the job of each."""
+        """Add ids, or give them a new time and make them the newest.
+
+        `ids` has the time of each id. `jobs` is empty, or has the job of each id in the same order.
+        """
+        # The entry of an id is its time, with its job packed into the same number if `jobs` is given.
         if jobs:
             entries = map(_packed, ids.values(), jobs, strict=False)
             ids = dict(zip(ids, entries, strict=True))
-        for dedup_id, time_ms in ids.items():
+        for dedup_id, entry in ids.items():
             shard = self.shards[crc32(dedup_id) % _SHARD_COUNT]
-            if (old_ms := shard.times_ms.pop(dedup_id, None)) is not None:
-                shard.oldest.clear()  # it may have this id, which moves to the end
-            shard.times_ms[dedup_id] = time_ms
-            if self._before is not None:
-                self._before.setdefault(dedup_id, old_ms)
+            if (old_entry := shard.times_ms.pop(dedup_id, None)) is not None:
+                shard.oldest.clear()  # this cache of the shard's first ids may have the id, which moves to the end
+            shard.times_ms[dedup_id] = entry
+            # A snapshot is in progress, and needs the entry that the id had when the snapshot began.
+            if self._entries_at_snapshot is not None:
+                self._entries_at_snapshot.setdefault(dedup_id, old_entry)
 
     def copies(self) -> Iterator[dict[bytes, int]]:
         """Capture the ids for a snapshot, and return an iterator that copies them one shard at a time.
@@ -105,33 +111,38 @@ class DedupIds:
         Copying a million at once would take half a second. The copies show the ids as they were at this call, except
         that ids which are forgotten meanwhile may be missing. A later call invalidates the iterator.
         """
-        before = self._before = {}
+        before = self._entries_at_snapshot = {}
         return self._copies(before)
 
     def _copies(self, before: dict[bytes, int | None]) -> Iterator[dict[bytes, int]]:
-        """Yield a copy of each shard, in which the changes that `before` has noted are undone."""
+        """Yield a copy of each shard as it was when the snapshot began.
+
+        `before` has the earlier entry of each id that has been updated since then, and None for each id that is new.
+        """
         try:
             for number in list(self.shards):
                 copy = self.shards.get(number, _Shard()).times_ms.copy()
                 for dedup_id in before.keys() & copy.keys():
-                    if (old_ms := before[dedup_id]) is None:
+                    if (old_entry := before[dedup_id]) is None:
                         del copy[dedup_id]
                     else:
-                        copy[dedup_id] = old_ms
+                        copy[dedup_id] = old_entry
                 yield copy
         finally:
-            if self._before is before:  # otherwise a later call of `copies` is using it
-                self._before = None
+            if self._entries_at_snapshot is before:  # otherwise a later call of `copies` is using it
+                self._entries_at_snapshot = None
 
     def forget(self, until_ms: int, count_max: int) -> None:
-        """Forget the oldest ids, up to and including this time, and at most about `count_max` of them."""
+        """Forget the ids with times up to and including `until_ms`: the oldest first, and about `count_max` at most."""
         for number, shard in list(self.shards.items()):
             times_ms = shard.times_ms
             oldest = shard.oldest
             for _ in range(min(len(times_ms), 1 + count_max // _SHARD_COUNT)):  # each shard gets an equal share
+                # `oldest` caches the shard's first few ids in reverse order, so its last item is the oldest id.
                 if not oldest:
                     oldest += islice(times_ms, _OLDEST_COUNT)
                     oldest.reverse()
+                # The mask removes the job that may be packed above the time.
                 if times_ms[oldest[-1]] & _TIME_MASK > until_ms:
                     break
                 del times_ms[oldest.pop()]

@@ -142,7 +142,9 @@ def limit_facts(limits: list[tuple[int, JobLimit]]) -> dict[str, Columns]:
     return {
         "limit_names": Columns.of([(offset, hash_of_name(limit.name), 0) for offset, limit in limits]),
         "limit_keys": Columns.of([(offset, limit.key, limit.places) for offset, limit in limits]),
-        "start_intervals": Columns.of([StartIntervals.entry(at, limit.rate) for at, limit in limits if limit.rate]),
+        "start_intervals": Columns.of(
+            [StartIntervals.entry(offset, limit.rate) for offset, limit in limits if limit.rate]
+        ),
     }
 
 
@@ -157,9 +159,10 @@ class TreeNumbers(JobList):
         return None if entry is None else entry[1]
 
     def steps_with(self, numbers: Container[int], count: int) -> Iterator[list[int]]:
-        """Go through the list `count` jobs at a time, and yield the offsets of those whose parts have these numbers.
+        """Yield the offsets of the jobs that belong to the tree parts with these numbers, in steps.
 
-        A step without such jobs yields an empty list, so that the caller can pause. The list may change between steps.
+        Each step examines the list's next `count` jobs. A step without a match yields an empty list, so that the caller
+        can pause. The list may change between steps.
         """
         start = 0
         while offsets := self.offsets_in(start, NEVER, count):

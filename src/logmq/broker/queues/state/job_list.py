@@ -10,7 +10,7 @@ removing a job is a binary search and a short move, and runs of jobs are added, 
 Packed, some jobs are their three arrays one after the other, little-endian.
 
 `NEVER` stands for "no limit" or "none", both as an offset and as a time. A block has a *number* in its list, and a job
-has an *index* in its block.
+has an *index* in its block. A block's `floor` and `ceiling` are bounds on its values, and may be loose after a removal.
 """
 
 import struct
@@ -149,13 +149,13 @@ def packed_offsets(packed: bytes) -> list[int]:
 class JobList:
     """A map from offsets to a value and a number of attempts."""
 
-    __slots__ = ("_blocks", "_firsts", "_frozen", "count")
+    __slots__ = ("_block_starts", "_blocks", "_frozen", "count")
 
     def __init__(self) -> None:
         self.count = 0
         self._blocks: list[Columns] = _NO_BLOCKS
         """None of them is empty."""
-        self._firsts: list[int] = _NO_BLOCKS
+        self._block_starts: list[int] = _NO_BLOCKS
         """For each block, an offset that is above those of the previous block and not above its own."""
         self._frozen: dict[Columns, Columns] | None = None
         """The blocks that `packed` has yet to return, each with itself or with a copy from before it was changed."""
@@ -174,14 +174,16 @@ class JobList:
 
     def lowest_value_from(self, start: int) -> int:
         """The lowest value among the jobs from the offset `start` on; NEVER if there is none."""
-        number = bisect_left(self._firsts, start)
+        # The blocks from this number on have only jobs from `start` on.
+        first_whole = bisect_left(self._block_starts, start)
         lowest = NEVER
-        if number:  # the block before may have jobs on both sides of `start`
-            block = self._blocks[number - 1]
+        if first_whole:  # the block before may have jobs on both sides of `start`
+            block = self._blocks[first_whole - 1]
             lowest = min(block.values[bisect_left(block.offsets, start) :], default=NEVER)
 
-        # A block's `floor` may be too low. Only blocks that might have a lower value are read, which corrects theirs.
-        for block in sorted(self._blocks[number:], key=attrgetter("floor")):
+        # Read the blocks with the lowest floors first, until no other block can have a lower value. A floor may be too
+        # low, so each block that is read gets its exact floor.
+        for block in sorted(self._blocks[first_whole:], key=attrgetter("floor")):
             if block.floor >= lowest:
                 break
             block.floor = min(block.values)
@@ -191,8 +193,8 @@ class JobList:
     def highest_value(self) -> int:
         """The highest value; -1 if there is none."""
         highest = -1
-        # A block's `ceiling` may be too high. Only blocks that might have a higher value are read, which corrects
-        # theirs.
+        # Read the blocks with the highest ceilings first, until no other block can have a higher value. A ceiling may
+        # be too high, so each block that is read gets its exact ceiling.
         for block in sorted(self._blocks, key=attrgetter("ceiling"), reverse=True):
             if block.ceiling <= highest:
                 break
@@ -213,13 +215,14 @@ class JobList:
     def offsets_before(self, end: int, count_max: int) -> list[int]:
         """The highest `count_max` offsets before `end`, in descending order."""
         offsets: list[int] = []
-        number = bisect_left(self._firsts, end)
+        # Go backwards through the blocks that start before `end`.
+        number = bisect_left(self._block_starts, end)
         while number and len(offsets) < count_max:
             number -= 1
-            block = self._blocks[number].offsets
-            stop = bisect_left(block, end)
+            block_offsets = self._blocks[number].offsets
+            stop = bisect_left(block_offsets, end)
             missing_count = count_max - len(offsets)
-            offsets += reversed(block[max(0, stop - missing_count) : stop])
+            offsets += reversed(block_offsets[max(0, stop - missing_count) : stop])
         return offsets
 
     def values_in(self, start: int, end: int) -> dict[int, int]:
@@ -236,8 +239,8 @@ class JobList:
 
     def _slices(self, start: int, end: int) -> Iterator[tuple[int, int, int]]:
         """The number of each block that may have offsets in `[start, end)`, and the indexes between which they lie."""
-        first_number = max(0, bisect_right(self._firsts, start) - 1)
-        for number in range(first_number, bisect_left(self._firsts, end)):
+        first_number = max(0, bisect_right(self._block_starts, start) - 1)
+        for number in range(first_number, bisect_left(self._block_starts, end)):
             offsets = self._blocks[number].offsets
             first = bisect_left(offsets, start)
             yield number, first, bisect_left(offsets, end, first)
@@ -256,7 +259,7 @@ class JobList:
 
     def entries(self, start: int = 0) -> Iterator[Entry]:
         """The jobs from the offset `start` on. The list must not change meanwhile."""
-        first_number = max(0, bisect_right(self._firsts, start) - 1)
+        first_number = max(0, bisect_right(self._block_starts, start) - 1)
         for number in range(first_number, len(self._blocks)):
             yield from (entry for entry in self._blocks[number].entries() if entry[0] >= start)
 
@@ -293,7 +296,7 @@ class JobList:
 
     def _find(self, offset: int) -> tuple[int, int]:
         """The number of a job's block, and its index there; -1 as the index if the list does not have it."""
-        number = bisect_right(self._firsts, offset) - 1
+        number = bisect_right(self._block_starts, offset) - 1
         if number < 0:
             return 0, -1
         offsets = self._blocks[number].offsets
@@ -305,15 +308,15 @@ class JobList:
     def packed(self) -> Iterator[bytes]:
         """Capture the jobs for a snapshot, and return an iterator that packs them in pieces.
 
-        The list may change meanwhile, since `_changing` copies a captured block first. A later call invalidates the
-        iterator.
+        The list may change meanwhile, since `_block_to_change` copies a captured block first. A later call invalidates
+        the iterator.
         """
         if not self._blocks:
             return iter(())
         self._frozen = {block: block for block in self._blocks}
         return _pieces(self._frozen)
 
-    def _changing(self, number: int) -> Columns:
+    def _block_to_change(self, number: int) -> Columns:
         """The block with this number, for a change. If a snapshot still needs its contents, they are copied first."""
         block = self._blocks[number]
         if self._frozen and self._frozen.get(block) is block:
@@ -331,16 +334,17 @@ class JobList:
         end = min(end, len(offsets))
         while start < end:
             number, index = self._place(offsets[start])
-            block = self._changing(number)
+            block = self._block_to_change(number)
 
-            # All new jobs before the list's following job, or before its next block, are inserted as one slice.
+            # Find the offset of the list's next job, or else the start of its next block. All new jobs before that
+            # offset, up to a block's worth, are inserted as one slice.
             if index < len(block.offsets):
-                following = block.offsets[index]
-            elif number + 1 < len(self._firsts):
-                following = self._firsts[number + 1]
+                following_offset = block.offsets[index]
+            elif number + 1 < len(self._block_starts):
+                following_offset = self._block_starts[number + 1]
             else:
-                following = NEVER
-            stop = bisect_left(offsets, following, start, min(end, start + _BLOCK_COUNT))
+                following_offset = NEVER
+            stop = bisect_left(offsets, following_offset, start, min(end, start + _BLOCK_COUNT))
             block.insert(index, jobs, start, stop)
             self._added(number, jobs.values[start:stop].tolist())
             start = stop
@@ -348,13 +352,13 @@ class JobList:
     def add_packed(self, packed: bytes) -> None:
         """Add jobs that the list does not have, and that are packed as they are stored."""
         jobs = Columns.unpack(packed)
-        if self.count or not 0 < len(jobs.offsets) <= _BLOCK_COUNT:
+        if self.count or not 0 < len(jobs.offsets) <= _BLOCK_COUNT:  # they cannot become the list's only block
             self.add(jobs)
             return
 
         # While workers keep up, new jobs find the list empty. They become its only block without being copied.
         self._blocks = [jobs]
-        self._firsts = [jobs.offsets[0]]
+        self._block_starts = [jobs.offsets[0]]
         self._added(0, jobs.values)
 
     def update(self, jobs: Columns) -> None:
@@ -370,7 +374,7 @@ class JobList:
     def put(self, offset: int, value: int, attempts: int) -> None:
         """Add a job that the list does not have."""
         number, index = self._place(offset)
-        block = self._changing(number)
+        block = self._block_to_change(number)
         block.offsets.insert(index, offset)
         block.values.insert(index, value)
         block.attempts.insert(index, attempts)
@@ -383,10 +387,10 @@ class JobList:
         fill.
         """
         blocks = self._blocks
-        firsts = self._firsts
+        firsts = self._block_starts
         if not blocks:
             blocks = self._blocks = [Columns()]
-            firsts = self._firsts = [offset]
+            firsts = self._block_starts = [offset]
         elif offset > blocks[-1].offsets[-1] and len(blocks[-1].offsets) >= _BLOCK_COUNT:
             blocks.append(Columns())
             firsts.append(offset)
@@ -400,16 +404,16 @@ class JobList:
         block = self._blocks[number]
         self.count += len(values)
         block.ceiling = max(block.ceiling, max(values))  # noqa: PLW3301 - unpacking them takes longer
-        self._lower(block, min(values))
+        self._lower_floor(block, min(values))
         if len(block.offsets) >= 2 * _BLOCK_COUNT:
             second = Columns().extend(block, _BLOCK_COUNT)
             second.ceiling = block.ceiling
             block.delete(_BLOCK_COUNT, len(block.offsets))
             self._blocks.insert(number + 1, second)
-            self._firsts.insert(number + 1, second.offsets[0])
-            self._lower(second, min(second.values))
+            self._block_starts.insert(number + 1, second.offsets[0])
+            self._lower_floor(second, min(second.values))
 
-    def _lower(self, block: Columns, value: int) -> None:
+    def _lower_floor(self, block: Columns, value: int) -> None:
         """Lower a block's `floor` to this value, unless it is lower already. `DueList` overrides this."""
         block.floor = min(block.floor, value)
 
@@ -418,15 +422,17 @@ class JobList:
     def remove(self, offsets: list[int]) -> list[int]:
         """Remove jobs, and return the offsets of those that the list does not have."""
         total = len(offsets)
-        if 0 < total == self.count and self._blocks[0].offsets.tolist() == offsets:  # its only block goes whole
+        # A shortcut if the list has only one block, and exactly the jobs of that block are removed.
+        if 0 < total == self.count and self._blocks[0].offsets.tolist() == offsets:
             self._blocks.pop().floor = NEVER  # so that the heap of a `DueList` ignores the block
-            self._firsts.pop()
+            self._block_starts.pop()
             self.count = 0
             return []
 
-        # Neighbors in a block go as one slice. After the first run that does not match, jobs go one by one.
+        # Usually the offsets are a *run*: neighbors in a block, which are deleted as one slice. Once that has turned
+        # out to be false, the remaining jobs are deleted one by one.
         missing: list[int] = []
-        position = 0
+        position = 0  # in `offsets`
         tries_runs = total > 1
         while position < total and self.count:
             number, index = self._find(offsets[position])
@@ -435,9 +441,10 @@ class JobList:
                 missing.append(offsets[position])
             else:
                 if tries_runs:
-                    run = self._blocks[number].offsets[index : index + total - position].tolist()
-                    tries_runs = run == offsets[position : position + len(run)]
-                    length = len(run) if tries_runs else 1
+                    # Compare the block's jobs from this one on with the offsets that are still to be removed.
+                    in_block = self._blocks[number].offsets[index : index + total - position].tolist()
+                    tries_runs = in_block == offsets[position : position + len(in_block)]
+                    length = len(in_block) if tries_runs else 1
                 self._delete(number, index, index + length)
             position += length
         return missing + offsets[position:]  # the rest is left over if the list has become empty
@@ -445,6 +452,7 @@ class JobList:
     def pop(self, offsets: Iterable[int]) -> Columns:
         """Remove and return those of these jobs that the list has. The offsets must ascend."""
         offsets = list(offsets)
+        # If the jobs are neighbors in the list, they can be removed as one range.
         if self._has_as_run(offsets):
             return self.pop_range(offsets[0], offsets[-1] + 1)
         found = Columns.of(filter(None, map(self.get, offsets)))
@@ -468,27 +476,33 @@ class JobList:
 
     def remove_range(self, start: int, end: int = NEVER) -> None:
         """Remove the jobs with offsets in `[start, end)`. So `remove_range(0)` empties the list."""
-        low = max(0, bisect_right(self._firsts, start) - 1)
-        high = bisect_left(self._firsts, end)
-        if high - low > 2:  # the blocks between the first and the last go whole
-            for block in self._blocks[low + 1 : high - 1]:
+        # The blocks with numbers in `[first_block, stop_block)` may have jobs in the range.
+        first_block = max(0, bisect_right(self._block_starts, start) - 1)
+        stop_block = bisect_left(self._block_starts, end)
+        if stop_block - first_block > 2:  # those between the first and the last lie wholly in the range
+            for block in self._blocks[first_block + 1 : stop_block - 1]:
                 self.count -= len(block.offsets)
                 block.floor = NEVER  # so that the heap of a `DueList` ignores the block
-            del self._blocks[low + 1 : high - 1], self._firsts[low + 1 : high - 1]
+            del self._blocks[first_block + 1 : stop_block - 1], self._block_starts[first_block + 1 : stop_block - 1]
+        # At most two such blocks are left, and may also have jobs that stay.
         for number, first, stop in reversed(list(self._slices(start, end))):  # backwards, as blocks may be removed
             self._delete(number, first, stop)
 
     def _delete(self, number: int, start: int, stop: int) -> None:
         """Remove the jobs `[start, stop)` from the block with this number, and the block itself if it is then empty."""
-        block = self._changing(number)
+        block = self._block_to_change(number)
         block.delete(start, stop)
         self.count -= stop - start
         if not block.offsets:
-            del self._blocks[number], self._firsts[number]
+            del self._blocks[number], self._block_starts[number]
 
 
 def _pieces(frozen: dict[Columns, Columns]) -> Iterator[bytes]:
-    """Pack the blocks of a snapshot in pieces. Each leaves `frozen` then, so that a change no longer copies it."""
+    """Pack the blocks of a snapshot in pieces.
+
+    `frozen` maps each block to its contents at the time of the snapshot. A block is removed from `frozen` once it is
+    packed, so that a later change to the block no longer copies it.
+    """
     blocks = list(frozen)
     for start in range(0, len(blocks), _PACKED_BLOCKS):
         piece = Columns()
@@ -499,7 +513,12 @@ def _pieces(frozen: dict[Columns, Columns]) -> Iterator[bytes]:
 
 
 class DueList(JobList):
-    """A list whose values are due times. A heap of its blocks finds the due jobs without looking at the others."""
+    """A list whose values are due times. A heap of its blocks finds the due jobs without looking at the others.
+
+
+    Each item of the heap has a time and a block. The item is *outdated* if the block is empty, or if the block's
+    `floor` is no longer that time.
+    """
 
     __slots__ = ("_heap",)
 
@@ -508,7 +527,7 @@ class DueList(JobList):
         self._heap: list[tuple[int, int, Columns]] = []
         """Blocks by their `floor`. An item whose time is not its block's `floor` any more is ignored."""
 
-    def _lower(self, block: Columns, value: int) -> None:
+    def _lower_floor(self, block: Columns, value: int) -> None:
         """Lower a block's `floor` to this value if it is higher, and then enter the block in the heap at that time."""
         if value < block.floor:
             block.floor = value
@@ -524,20 +543,20 @@ class DueList(JobList):
         """The earliest due time; NEVER if the list is empty."""
         while self.wake_ms() != NEVER:
             time_ms, _, block = self._heap[0]
-            # The heap's first item is outdated if the job with that time has been removed since.
+            # The heap's first item has the answer, unless it is outdated or the job with its time has been removed.
             if time_ms == block.floor and block.offsets and time_ms == min(block.values):
                 return time_ms
-            self._pop_block()
+            self._renew_first_in_heap()
         return NEVER
 
     def pop_due(self, now_ms: int) -> Columns:
-        """Remove and return the due jobs of the block that is first in the heap, which may be none.
+        """Remove and return some due jobs: those of the block that is first in the heap, which may be none.
 
-        Call this only while `wake_ms` has passed, and repeat it for as long as that is so.
+        To get all due jobs, call this for as long as `wake_ms` is not after `now_ms`. Do not call it otherwise.
         """
         due = Columns()
         time_ms, _, block = self._heap[0]
-        if time_ms == block.floor and block.offsets:
+        if time_ms == block.floor and block.offsets:  # otherwise the item is outdated
             indexes = [index for index, due_ms in enumerate(block.values) if due_ms <= now_ms]
             if len(indexes) == len(block.offsets):
                 due.extend(block)
@@ -545,12 +564,12 @@ class DueList(JobList):
                 for index in indexes:
                     due.append(block.offsets[index], block.values[index], block.attempts[index])
             self.remove(due.offsets.tolist())
-        self._pop_block()
+        self._renew_first_in_heap()
         return due
 
-    def _pop_block(self) -> None:
+    def _renew_first_in_heap(self) -> None:
         """Remove the heap's first item. Unless it is outdated, enter its block again at its earliest due time."""
         time_ms, _, block = heappop(self._heap)
         if time_ms == block.floor and block.offsets:
-            block.floor = NEVER
-            self._lower(block, min(block.values))
+            block.floor = NEVER  # so that the next call sets the exact floor, and pushes a new item
+            self._lower_floor(block, min(block.values))

@@ -15,7 +15,12 @@ _BLOCK_COUNT = 512
 
 
 class Level:
-    """The ready jobs of one priority. The value of each job is the time since which it has been ready."""
+    """The ready jobs of one priority. The value of each job is the time since which it has been ready.
+
+
+    `by_offset` has the jobs that start in the order of their offsets. The jobs that take turns are kept twice: in
+    `in_turn` by their offsets, and in `_turns` in the order of their turns.
+    """
 
     __slots__ = ("_turns", "by_offset", "in_turn", "unsent_count")
 
@@ -47,14 +52,16 @@ class Level:
         if not self.in_turn.count:
             return self.by_offset.front(count_max)
 
+        # If the last response had no room for some jobs, offer only that many, so that later turns do not push them out
+        # again.
         count_max = min(count_max, self.unsent_count)
         in_order = self._turns.entries()
         if self.by_offset.count:
-            in_order = self._merged(in_order, count_max)
+            in_order = self._merge_with_others(in_order, count_max)
         jobs = list(islice(in_order, count_max))
         return [offset for offset, _, _ in jobs], [attempts for _, _, attempts in jobs]
 
-    def _merged(self, turns: Iterator[Entry], count_max: int) -> Iterator[Entry]:
+    def _merge_with_others(self, turns: Iterator[Entry], count_max: int) -> Iterator[Entry]:
         """Merge the jobs that take turns with the other jobs, in the order in which they all start.
 
         The others keep the order of their offsets, although a retried job among them may have become ready after the
@@ -71,19 +78,19 @@ class Level:
 
         # For each of the others, the earliest time among that job and all behind it: 10, 20, 20, 60 in the example.
         # Unlike the jobs' own times, these ascend, so a binary search finds the place of a turn.
-        behind_ms = self.by_offset.lowest_value_from(end)
-        _, *earliest_ms = accumulate(reversed(others.values), min, initial=behind_ms)
+        after_end_ms = self.by_offset.lowest_value_from(end)
+        _, *earliest_ms = accumulate(reversed(others.values), min, initial=after_end_ms)  # without the initial value
         earliest_ms.reverse()
 
-        remaining = others.entries()
+        unyielded_others = others.entries()
         yielded_count = 0
         for job in turns:
             _, ready_ms, _ = job
-            earlier_count = bisect_right(earliest_ms, ready_ms)
-            yield from islice(remaining, earlier_count - yielded_count)
+            earlier_count = bisect_right(earliest_ms, ready_ms)  # how many of the others start before this job
+            yield from islice(unyielded_others, earlier_count - yielded_count)
             yielded_count = earlier_count
             yield job
-        yield from remaining
+        yield from unyielded_others
 
     def first_turn_ms(self) -> int:
         """The time since which the job with the next turn has been ready. `in_turn` must not be empty."""
@@ -107,7 +114,7 @@ class Level:
                 missing.append(offset)
             else:
                 self._turns.remove(job)
-                self.unsent_count = NEVER
+                self.unsent_count = NEVER  # a turn has been used, so `front` is no longer limited
         return missing
 
     def remove_range(self, start: int, end: int) -> None:

@@ -146,12 +146,15 @@ class PartitionState(JobFacts):
         else:
             levels = self.ready.levels()
 
-        # Count the jobs with higher priorities, and then those with the same priority and lower offsets.
-        missing = count - sum([level.count for other, level in levels.items() if other > priority])
-        if missing > 0 and priority in levels:
-            missing -= len(levels[priority].by_offset.offsets_in(0, offset, missing))
-            missing -= levels[priority].in_turn.count_in(0, offset)
-        return missing <= 0
+        # Subtract the jobs with higher priorities from `count`, and then those with the same priority and lower
+        # offsets.
+        missing_count = count - sum(
+            [level.count for level_priority, level in levels.items() if level_priority > priority]
+        )
+        if missing_count > 0 and priority in levels:
+            missing_count -= len(levels[priority].by_offset.offsets_in(0, offset, missing_count))
+            missing_count -= levels[priority].in_turn.count_in(0, offset)
+        return missing_count <= 0
 
     def state_of(self, offset: int) -> JobState | None:
         """The state of a job; None if it is finished or has not been read."""
@@ -232,9 +235,9 @@ class PartitionState(JobFacts):
         self.zones = zones_within(self.zones, [*self.gaps, (self.cursor, NEVER)])
 
     def start_offset(self) -> int:
-        """The offset of the first message that the queue still needs.
+        """The offset of the first message that the queue still needs: that of an unfinished job, or an unread one.
 
-        The message of a buried job is needed only if the job's dead letter is lost.
+        A buried job needs its message only if its dead letter is lost.
         """
         without_letters = [jobs for destination, jobs in self.buried.items() if destination.is_lost]
         firsts = [jobs.first_offset() for jobs in (*self.waiting, *without_letters)]
@@ -250,32 +253,33 @@ class PartitionState(JobFacts):
         """
         if not self.running.keys().isdisjoint(offsets):
             running = self.running
-            others = []
+            not_running = []
             for offset in offsets:
                 if (lock := running.pop(offset, None)) is None:
-                    others.append(offset)
+                    not_running.append(offset)
                 else:
                     del lock.attempts[offset]
-            offsets = others
+            offsets = not_running
         if offsets:
             offsets = self.ready.remove(offsets)
         if not offsets:
             return
 
-        for values in self._failure_facts:
-            if values.count:
-                values.remove(offsets)
+        for fact in self._failure_facts:
+            if fact.count:
+                fact.remove(offsets)
+        # Remove the failed jobs, and search the remaining lists for the others.
         offsets = [offset for offset in offsets if self.failed.pop(offset, None) is None]
-        for jobs in (*self.waiting[1:], *self.buried.values()):  # the first is `ready`
+        for jobs in (*self.waiting[1:], *self.buried.values()):  # `waiting[0]` is `ready`, which was searched above
             offsets = jobs.remove(offsets)
 
     def forget(self, offsets: list[int]) -> None:
         """Remove finished jobs from all collections, together with the facts about them that end with a job."""
         self.take_out(offsets)
-        for copies in self.revived.values():
-            copies.remove(offsets)
-        for values in filter(_has_values, self._other_facts):
-            values.remove(offsets)
+        for letters in self.revived.values():
+            letters.remove(offsets)
+        for fact in filter(_has_values, self._other_facts):
+            fact.remove(offsets)
 
     def fail(self, failures: dict[int, Failure]) -> None:
         """Move jobs to `failed`, where they wait for their dead letters, and drop the facts that end with a failure."""
@@ -286,18 +290,23 @@ class PartitionState(JobFacts):
         self.failed.update(failures)
 
     def bury(self, letters: Columns, destination: Destination) -> None:
-        """Move failed jobs to the buried jobs of `destination`, where `letters` has the offset of each dead letter."""
+        """Move failed jobs to the buried jobs of `destination`, where `letters` has the offset of each dead letter.
+
+        The jobs keep the facts about their failures. Facts such as `priorities` move to their counterparts for buried
+        jobs, such as `dead_priorities`. The other facts that end with a failure or a burial are removed.
+        """
         offsets = letters.offsets.tolist()
-        # The facts that a buried job keeps, each with the list that gets them back after the removals below.
-        kept = [(values, values.get_many(offsets)) for values in self._failure_facts]
-        kept += [(buried, values.get_many(offsets)) for values, buried in self.buried_counterparts]
+        # Copy the entries that are kept, each with the list to which it is written at the end.
+        kept = [(fact, fact.get_many(offsets)) for fact in self._failure_facts]
+        kept += [(counterpart, fact.get_many(offsets)) for fact, counterpart in self.buried_counterparts]
 
+        # Remove the jobs with their facts, and the earlier letters of jobs that had been revived.
         self.take_out(offsets)
-        for values in (*self.revived.values(), *self.facts_lasting(*_UNTIL_FAILED_OR_BURIED, Lifetime.BURIED)):
-            values.remove(offsets)
+        for fact in (*self.revived.values(), *self.facts_lasting(*_UNTIL_FAILED_OR_BURIED, Lifetime.BURIED)):
+            fact.remove(offsets)
 
-        for values, entries in kept:
-            values.update(entries)
+        for fact, entries in kept:
+            fact.update(entries)
         self.buried[destination].add(letters)
 
     def revive(self, offsets: list[int], time_ms: int) -> None:
@@ -305,10 +314,11 @@ class PartitionState(JobFacts):
 
         Jobs with conditions go to the gate instead.
         """
-        for values, buried in self.buried_counterparts:
-            values.add(buried.pop(offsets))
-        for values in (*self.buried.values(), *self._failure_facts):
-            values.remove(offsets)
+        # Move the kept facts back, such as from `dead_priorities` to `priorities`.
+        for job_list, counterpart in self.buried_counterparts:
+            job_list.add(counterpart.pop(offsets))
+        for job_list in (*self.buried.values(), *self._failure_facts):
+            job_list.remove(offsets)
 
         ready = Columns()
         ready.append_run(offsets, time_ms)
@@ -318,15 +328,16 @@ class PartitionState(JobFacts):
             self.gated.add(self.ready.pop(with_conditions))
 
     def forget_buried(self, start: int) -> None:
-        """Remove the buried jobs from the offset `start` on, and the facts that only failed and buried jobs have.
+        """For a seek to the offset `start`, forget the buried jobs from there on, whose messages will be read again.
 
-        Ordering: before `forget_waiting`, which removes the other facts of jobs that are gone.
+        This also removes the facts that only failed and buried jobs have. Call `forget_waiting` afterwards, which
+        removes the other facts of jobs that are gone.
         """
-        for values in (*self.buried.values(), *self.facts_lasting(Lifetime.WHILE_FAILED, Lifetime.BURIED)):
-            values.remove_range(start)
+        for job_list in (*self.buried.values(), *self.facts_lasting(Lifetime.WHILE_FAILED, Lifetime.BURIED)):
+            job_list.remove_range(start)
 
     def forget_waiting(self, start: int, end: int) -> None:
-        """Remove the waiting jobs in `[start, end)`, and the facts of all jobs there that are gone."""
+        """For a purge or a seek, drop the waiting jobs in `[start, end)`, and the facts of the jobs that are gone."""
         for waiting in self.waiting:
             waiting.remove_range(start, end)
 
@@ -336,6 +347,7 @@ class PartitionState(JobFacts):
             kept = values.pop(staying if values.count else ())
             values.remove_range(start, end)
             values.add(kept)
+        # Buried jobs have these facts too, so each job is checked. A job without a state is gone.
         for values in self.facts_lasting(Lifetime.UNTIL_FINISHED):
             values.remove([offset for offset in values.offsets_in(start, end) if self.state_of(offset) is None])
 
@@ -354,7 +366,8 @@ class PartitionState(JobFacts):
     def note_unsent(self, count: int) -> None:
         """Note that `count` jobs of a new lock are ready again, since the response had no room for them.
 
-        This matters only to jobs that take turns; see `Level.unsent_count`.
+        The next take from the most urgent level then gets at most `count` jobs, if that level has jobs that take turns.
+        Otherwise later turns could push the same jobs out of each response.
         """
         if count and isinstance(self.ready, RankedList) and self.ready.count:
             _, level = self.ready.top()
@@ -384,7 +397,10 @@ class PartitionState(JobFacts):
         self.ready.add(self.paced.pop([offset]))
 
     def park(self, key: ParkingKey, offsets: list[int]) -> list[int]:
-        """Park the ready jobs among `offsets`, or the gated jobs if the key says so, and return their offsets."""
+        """Move the ready jobs among `offsets` to the parked jobs with this key, and return their offsets.
+
+        With `key.is_gated`, the jobs have given up their places in their limits, and are taken from `gated` instead.
+        """
         if key not in self.parked:
             self.parked[key] = RankedList(JobList(), self)
         source = self.gated if key.is_gated else self.ready
@@ -409,13 +425,14 @@ class PartitionState(JobFacts):
         return back.offsets.tolist()
 
     def relocate_letters(self, offsets: list[int], old: Destination, new: Destination) -> None:
-        """Move these jobs' letters from the lists of destination `old` to those of `new`.
+        """Mark these jobs' dead letters as lost, or as found again, by moving them from destination `old` to `new`.
 
-        One of the two is the `lost` counterpart of the other, so this marks the letters as lost, or as found again.
+        A letter is *lost* if it is missing although nobody has deleted it. Such letters are listed under a copy of
+        their destination that `Destination.lost` makes, which is either `old` or `new`.
         """
-        for lists in (self.buried, self.revived):
-            if old not in lists:
+        for by_destination in (self.buried, self.revived):
+            if old not in by_destination:
                 continue
-            moved = lists[old].pop(offsets)
+            moved = by_destination[old].pop(offsets)
             if moved.offsets:
-                lists[new].add(moved)
+                by_destination[new].add(moved)

@@ -20,7 +20,10 @@ class RankedList:
     __slots__ = ("_keys", "_levels", "_priorities", "count")
 
     def __init__(self, normal: JobList, facts: JobFacts) -> None:
-        """The jobs in `normal` have priority 0, and take no turns. `facts` decide the place of any other job."""
+        """Start with the jobs in `normal`, which have priority 0 and take no turns.
+
+        `facts` has the priorities and the limits of the jobs that are added later. A job with a limit takes turns.
+        """
         self.count = normal.count
         self._priorities = facts.priorities
         self._keys = facts.limit_keys
@@ -98,12 +101,12 @@ class RankedList:
     def add(self, jobs: Columns) -> None:
         """Add jobs that the list does not have, each to the level of its priority. Jobs with limits take turns."""
         self.count += len(jobs.offsets)
-        in_turn = set(self._keys.taking_turns(jobs.offsets.tolist())) if self._keys.count else set()
-        turns, others = jobs.split(in_turn)
-        for priority, some in self._by_priority(turns):
-            self._levels[priority].add_in_turn(some)
-        for priority, some in self._by_priority(others):
-            self._levels[priority].by_offset.add(some)
+        limited_offsets = set(self._keys.taking_turns(jobs.offsets.tolist())) if self._keys.count else set()
+        limited, others = jobs.split(limited_offsets)
+        for priority, group in self._by_priority(limited):
+            self._levels[priority].add_in_turn(group)
+        for priority, group in self._by_priority(others):
+            self._levels[priority].by_offset.add(group)
 
     def _by_priority(self, jobs: Columns) -> list[tuple[int, Columns]]:
         """Group jobs by their priorities, and return each priority with its jobs."""
@@ -113,13 +116,14 @@ class RankedList:
         start = offsets[0]
         end = offsets[-1] + 1
         # How many of the partition's jobs in this range have a priority other than 0.
-        ranked_count = self._priorities.count_in(start, end) if self._priorities.count else 0
-        if not ranked_count:
+        nonzero_count = self._priorities.count_in(start, end) if self._priorities.count else 0
+        if not nonzero_count:
             return [(0, jobs)]
 
         priorities: Iterable[int]
-        # Copying the priorities of the whole range is quicker, unless the range has many other jobs.
-        if ranked_count <= len(offsets):
+        # Find the priority of each job. Copying those of the whole range is quicker than looking each job up, unless
+        # the range has many other jobs.
+        if nonzero_count <= len(offsets):
             by_offset = self._priorities.values_in(start, end)
             priorities = map(by_offset.get, offsets, repeat(0))
         else:
@@ -128,7 +132,7 @@ class RankedList:
         indexes: defaultdict[int, list[int]] = defaultdict(list)
         for index, priority in enumerate(priorities):
             indexes[priority].append(index)
-        return [(priority, jobs.at(some)) for priority, some in indexes.items()]
+        return [(priority, jobs.at(its_indexes)) for priority, its_indexes in indexes.items()]
 
     def add_packed(self, packed: bytes) -> None:
         """Add jobs that the list does not have, and that are packed as they are stored."""
@@ -145,21 +149,21 @@ class RankedList:
 
     def remove(self, offsets: list[int]) -> list[int]:
         """Remove jobs, and return the offsets of those that the list does not have."""
-        parts: defaultdict[int, list[int]] = defaultdict(list)
+        by_priority: defaultdict[int, list[int]] = defaultdict(list)
         if self._priorities.count:
             for offset in offsets:
-                parts[self._priorities.priority_of(offset)].append(offset)
+                by_priority[self._priorities.priority_of(offset)].append(offset)
         else:
-            parts[0] = offsets  # all jobs have priority 0
+            by_priority[0] = offsets  # all jobs have priority 0
 
         missing = []
-        for priority, part in parts.items():
+        for priority, its_offsets in by_priority.items():
             if priority in self._levels:
-                missing += self._levels[priority].remove(part)
+                missing += self._levels[priority].remove(its_offsets)
             else:
-                missing += part
+                missing += its_offsets
         self.count -= len(offsets) - len(missing)
-        self._drop_empty(parts)
+        self._drop_empty(by_priority)
         return sorted(missing)
 
     def pop(self, offsets: Iterable[int]) -> Columns:

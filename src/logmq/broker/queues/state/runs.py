@@ -42,7 +42,7 @@ class Returns(NamedTuple):
         return cls(snoozes, interruptions, was_stopped, no_progress)
 
     def entry(self, offset: int) -> Entry:
-        """Pack the fields into an entry of a `JobList`, for the job at this offset."""
+        """Pack the fields into an entry of a `JobList`, for the job at this offset. Each count stops at its maximum."""
         value = self.was_stopped << _COUNT_BITS | min(self.interruptions, _COUNT_MAX)
         value = value << _COUNT_BITS | min(self.snoozes, _COUNT_MAX)
         return offset, value, min(self.no_progress, _NO_PROGRESS_MAX)

@@ -131,16 +131,18 @@ class QueueState:
     def unrecorded_starts(self, except_for: Container[Place] = ()) -> dict[int, int]:
         """For each partition, the offset of the first job that has no record in the results topic yet.
 
-        That is an unfinished or unread job, or a job whose record has yet to be moved and is not in `except_for`.
+        That is the first unfinished or unread job, or an earlier job whose record is still in `unmoved_results`. The
+        unmoved records of the jobs in `except_for` are ignored.
         """
         starts = {index: jobs.start_offset() for index, jobs in self.partitions.items()}
         for unmoved in self.unmoved_results.values():
-            end = unmoved.end
-            # A result without a record does not count, and neither does a report that has followed an acknowledgement.
-            if end is None or end.reported_finish_ms is not None:
+            record = unmoved.end
+            # Skip a result without a record. Also skip a worker's report of a run, since that job has had a record
+            # since its acknowledgement.
+            if record is None or record.reported_finish_ms is not None:
                 continue
-            index = end.partition
-            offset = end.offsets[0]  # the first of the jobs that share this record
+            index = record.partition
+            offset = record.offsets[0]  # the first of the jobs that share this record
             if offset < starts.get(index, 0) and (index, offset) not in except_for:
                 starts[index] = offset
         return starts
@@ -178,7 +180,11 @@ class QueueState:
         return self.move is not None and self.move.partition == index and offset in self.move.offsets
 
     def apply(self, change: Change) -> None:
-        """Apply one change to the queue's state in memory, both while the queue runs and while it is loaded."""
+        """Apply one change to the queue's state in memory, both while the queue runs and while it is loaded.
+
+
+        A change that may give a partition jobs also enters that partition in `occupied`.
+        """
         match change:
             case Locked():
                 lock = change.lock
@@ -208,11 +214,11 @@ class QueueState:
             case Sought():
                 self._seek(self.partitions[change.partition], change)
             case PartitionNote():
-                self._note_in_partition(self.partitions[change.partition], change)
+                self._apply_partition_note(self.partitions[change.partition], change)
             case QueueNote():
                 self._note(change)
 
-    def _note_in_partition(self, jobs: PartitionState, change: PartitionNote) -> None:
+    def _apply_partition_note(self, jobs: PartitionState, change: PartitionNote) -> None:
         """Apply a change that moves no job: failed attempts, facts, a search for priorities, or copied letters."""
         match change:
             case AttemptsEnded():
@@ -225,14 +231,15 @@ class QueueState:
                 self._refer_to_copies(jobs, *change.letters)
 
     def _refer_to_copies(self, jobs: PartitionState, destination: Destination, copies: dict[int, int]) -> None:
-        """Make buried and revived jobs refer to the copies of their dead letters.
+        """Update the offsets of the dead letters of buried and revived jobs, after those letters have been copied.
 
-        `copies` has the offset of each copy in `destination`, by the offset of its job.
+        `copies` has the offset of each copy in `destination`, by the offset of its job. Jobs that no longer have a
+        letter there are skipped.
         """
-        for lists in (jobs.buried, jobs.revived):
-            if (letters := lists.get(destination)) is not None:
-                known = letters.get_many(sorted(copies)).entries()
-                letters.update(Columns.of((offset, copies[offset], attempts) for offset, _, attempts in known))
+        for by_destination in (jobs.buried, jobs.revived):
+            if (letters := by_destination.get(destination)) is not None:
+                old_entries = letters.get_many(sorted(copies)).entries()
+                letters.update(Columns.of((offset, copies[offset], attempts) for offset, _, attempts in old_entries))
 
     def _note(self, change: QueueNote) -> None:
         """Apply a change that concerns the queue as a whole, such as a pause or a move of results."""
@@ -244,6 +251,7 @@ class QueueState:
             case SettingsCopied():
                 self.settings = change.settings
             case RequestsAnswered():
+                # Remember the answers to the latest requests to retry or cancel jobs, which are kept in `results`.
                 answers = list((self.results | change.counts).items())
                 self.results = dict(answers[-_RESULTS_MAX:])
             case ResultsMoved():
@@ -262,8 +270,9 @@ class QueueState:
 
     def _add_lock(self, jobs: PartitionState, lock: Lock) -> None:
         """Mark the jobs of a lock as running, and remember that the lock's token has been used."""
+        # The keys of `lock.attempts` are the offsets of the lock's jobs.
         jobs.running.update(dict.fromkeys(lock.attempts, lock))
-        if self.tokens and self.tokens[-1].end == lock.token:  # the usual case: it follows the newest range
+        if self.tokens and self.tokens[-1].end == lock.token:  # usually the token just extends the newest range
             self.tokens[-1] = Range(self.tokens[-1].start, lock.token + 1)
         elif not self.has_had_token(lock.token):
             self.tokens = [*self._tokens_to_keep(), Range(lock.token, lock.token + 1)]
@@ -271,9 +280,10 @@ class QueueState:
             self.last_start_ms = lock.started_ms
 
     def _tokens_to_keep(self) -> list[Range]:
-        """The ranges of lock tokens to keep when a new range begins: the newest, and those of running jobs.
+        """The ranges of used tokens to keep when a new range begins: the newest, and older ones with running jobs.
 
-        If the range of a running job were dropped, loading the job's lock would push a newer range out.
+        If the range of a running job were dropped, the next load would add that job's token as a new range, and push a
+        newer range out.
         """
         newest_count = _TOKEN_RANGES_MAX - 1
         old = self.tokens[:-newest_count]
@@ -285,35 +295,36 @@ class QueueState:
 
         If failed jobs are retried before their dead letters are stored, their trees count them as unfinished again.
         """
-        columns = Columns.unpack(change.jobs)
+        requeued = Columns.unpack(change.jobs)
         if jobs.failed and jobs.members.count:
-            self.trees.count_retried(Tally.of(jobs, columns.offsets.tolist()))
-        jobs.take_out(columns.offsets.tolist())
+            self.trees.count_retried(Tally.of(jobs, requeued.offsets.tolist()))
+        jobs.take_out(requeued.offsets.tolist())
         if change.is_gated:
-            jobs.gated.add(columns)
+            jobs.gated.add(requeued)
         elif change.is_delayed:
-            jobs.delayed.add(columns)
+            jobs.delayed.add(requeued)
         else:
-            jobs.ready.add(columns)
+            jobs.ready.add(requeued)
 
         if change.error is not None:
-            for offset in columns.offsets[-JOB_ERRORS_KEPT_MAX:]:  # earlier ones would be forgotten at once
+            for offset in requeued.offsets[-JOB_ERRORS_KEPT_MAX:]:  # earlier ones would be forgotten at once
                 self._note_error(JobId(change.partition, offset), change.error)
         if change.snooze_reason:
-            for offset in columns.offsets[-JOB_SNOOZE_REASONS_KEPT_MAX:]:
+            for offset in requeued.offsets[-JOB_SNOOZE_REASONS_KEPT_MAX:]:
                 self._note_snooze(JobId(change.partition, offset), change.snooze_reason)
 
     def _add_jobs(self, jobs: PartitionState, change: MessagesRead) -> None:
-        """Enter newly read jobs as ready, delayed, gated or failed, and move the partition's cursor past them.
+        """Move a partition's cursor past newly read messages, and enter their jobs as ready, delayed, gated or failed.
 
-        This also notes their priorities, trees and deduplication ids, and drops the jobs that were cancelled unread.
+        This also notes the jobs' priorities and trees, drops the jobs that were cancelled while unread, and remembers
+        the deduplication ids.
         """
         jobs.cursor = change.cursor
         if change.gaps is not None:
             jobs.gaps = change.gaps
         jobs.anchors = change.anchors or jobs.anchors
         if jobs.zones:
-            jobs.update_zones()
+            jobs.update_zones()  # cuts off the messages that have just been read
 
         if change.priorities:  # before the jobs, since `ready` sorts each job by its priority
             self._rank(jobs)
@@ -337,7 +348,10 @@ class QueueState:
             self.trees.add_ids(change.tree_ids)
 
     def _drop_cancelled(self, jobs: PartitionState, change: MessagesRead) -> None:
-        """Remove the new jobs that were cancelled while unread, and forget the cancellations before the cursor."""
+        """Remove the newly read jobs that were cancelled while unread, and count them as cancelled in their trees.
+
+        `jobs.cancelled` lists only unread messages, so its entries before the cursor are removed too.
+        """
         if change.ready or change.delayed or change.failed:  # otherwise the change has added no job
             offsets = jobs.cancelled.offsets_in(0, jobs.cursor)
             self.trees.count_finished(Tally.of(jobs, offsets), "cancelled")
@@ -351,17 +365,23 @@ class QueueState:
         jobs.fail(change.failures)
 
     def _set_facts(self, jobs: PartitionState, change: FactsSet) -> None:
-        """Set facts about jobs, such as their deadlines, from the packed lists in a change."""
-        computed = change.facts.get("computed_headers")
-        # The gate may have cleared these jobs as if they had no keys. Now that they have some, that is undone.
-        if isinstance(computed, dict):
-            jobs.cleared.remove(sorted(computed))
+        """Set facts about jobs, such as their deadlines, from the packed lists in a change.
+
+        Facts from earlier releases are converted. If the facts affect the order of ready jobs, `ready` becomes a
+        `RankedList`.
+        """
+        computed_headers = change.facts.get("computed_headers")
+        # A worker has computed the keys of these jobs. The gate may have cleared them as jobs without keys, so they
+        # have to be cleared again.
+        if isinstance(computed_headers, dict):
+            jobs.cleared.remove(sorted(computed_headers))
         for name, packed in change.facts.items():
             jobs.fact(name).update_packed(packed)
 
-        # Earlier releases have stored keys and limits in other forms.
+        # Releases up to 0.15 store a second spelling of exclusive keys in the fact `lines`.
         if jobs.lines.count:
             adopt_usual_keys(jobs)
+        # Release 0.14 stores no names of limits. Its limits are worked out from the facts in `SHORT_FORM_FACTS`.
         if "limit_names" not in change.facts:
             for packed in filter(None, map(change.facts.get, SHORT_FORM_FACTS)):
                 assert isinstance(packed, bytes)
@@ -381,7 +401,11 @@ class QueueState:
                 self.endings.popitem(last=False)
 
     def _add_block(self, block: Block) -> None:
-        """Add a block to the index of its log, replacing blocks that it overlaps or that are of another generation."""
+        """Append a block, which describes a range of messages, to the job index of its log.
+
+        The last blocks are dropped first if they reach beyond its start, or are of another generation, in which the
+        same offsets stood for other messages.
+        """
         blocks = self.blocks.setdefault(block.log, [])
         while blocks and (blocks[-1].generation != block.generation or blocks[-1].end > block.start):
             blocks.pop()
@@ -462,11 +486,16 @@ class QueueState:
             unread = Columns()
             unread.append_run([offset for offset in offsets if offset >= jobs.cursor], 0)  # `cancelled` uses no values
             jobs.cancelled.add(unread)
-        if len(self.occupied) > 1 and not jobs.is_occupied:  # a single partition is left to `tidy_occupied`
+        # Stop listing a partition that has no jobs left. The last such partition stays until the next `tidy_occupied`.
+        if len(self.occupied) > 1 and not jobs.is_occupied:
             self.occupied.pop(change.partition, None)
 
     def _bury(self, jobs: PartitionState, change: Buried) -> None:
-        """Note where the dead letters of failed jobs are, or with `is_revived` that these jobs have been sent back."""
+        """Note where the dead letters of failed jobs are, which ends the move of those letters.
+
+        With `change.is_revived`, the jobs have been retried instead. Their letters are noted in `revived`, and the jobs
+        wait again.
+        """
         letters = Columns.unpack(change.jobs)
         if not change.is_revived:
             jobs.bury(letters, change.destination)
@@ -480,9 +509,10 @@ class QueueState:
 
     def _purge(self, jobs: PartitionState, change: Purged) -> None:
         """Drop a partition's waiting jobs and gaps before `change.end`. Their trees count those jobs as cancelled."""
-        members = Tally.of_range(jobs)
+        # The members of trees are counted before and after, and the difference is those that were dropped.
+        members_before = Tally.of_range(jobs)
         jobs.forget_waiting(0, change.end)
-        dropped = members.without(Tally.of_range(jobs))
+        dropped = members_before.without(Tally.of_range(jobs))
         self.trees.count_finished(dropped, "cancelled")
 
         self._forget_snoozes(change.partition, [id.offset for id in self.snooze_reasons if id.offset < change.end])
@@ -492,25 +522,26 @@ class QueueState:
     def _seek(self, jobs: PartitionState, change: Sought) -> None:
         """Set a partition's cursor, and forget the jobs from there on, whose messages are then read as new jobs.
 
-        Unless the change `keeps_earlier`, the waiting and running jobs before the cursor are dropped too. With
-        `keeps_earlier`, the later jobs are lost, so the members of trees among them count as cancelled.
+        In an ordinary seek, the waiting and running jobs before the cursor are dropped too. With `keeps_earlier`, the
+        messages from the cursor on have been lost, and the earlier jobs stay.
         """
-        start = change.offset if change.keeps_earlier else 0  # the first job that may be dropped
-        self._drop_jobs(jobs, change, start)
-        self._forget_reasons(change.partition, start)
+        drop_from = change.offset if change.keeps_earlier else 0  # the first job that may be dropped
+        self._drop_jobs(jobs, change, drop_from)
+        self._forget_reasons(change.partition, drop_from)
 
         move = self.move
         # A move of dead letters is given up if any of its jobs has just been dropped.
         if move is not None and move.partition == change.partition and move.offsets[-1] >= change.offset:
             self.move = None
-        # If the cursor goes back, offsets that had jobs get new ones, to which old receipts must not apply.
+        # If the cursor goes back, the same offsets get new jobs. The tokens and failed attempts of the old jobs are
+        # forgotten, so that a late acknowledgement cannot apply to a new job.
         if change.offset < jobs.cursor:
             self.dedup_ids = DedupIds()  # otherwise messages that are read again would be duplicates of themselves
             self.trees.dedup_ids.clear()
             self.tokens = []
             self.endings.clear()
 
-        jobs.gaps = jobs.gaps_without(start, NEVER)
+        jobs.gaps = jobs.gaps_without(drop_from, NEVER)
         jobs.anchors = [anchor for anchor in jobs.anchors if anchor.offset < change.offset]
         jobs.cursor = change.offset
         jobs.zones = []
@@ -521,19 +552,21 @@ class QueueState:
 
         Trees stop counting the members that will be read again, and count the other dropped members as cancelled.
         """
-        # The members that will not be read again: those before the new cursor, or all if the later messages are lost.
-        members = Tally.of_range(jobs, NEVER if change.keeps_earlier else change.offset)
-        read_again = Tally.of_range(jobs).without(members)
+        # Members before the new cursor are not read again. With `keeps_earlier` none is, since the later messages are
+        # lost.
+        not_read_again = Tally.of_range(jobs, NEVER if change.keeps_earlier else change.offset)
+        read_again = Tally.of_range(jobs).without(not_read_again)
         self.trees.uncount(read_again)
 
         jobs.take_out([offset for offset in jobs.running if offset >= start])
         jobs.take_out([offset for offset in jobs.failed if offset >= change.offset])
-        for others in (jobs.cancelled, jobs.cancellations, *jobs.revived.values()):
-            others.remove_range(start)
+        for job_list in (jobs.cancelled, jobs.cancellations, *jobs.revived.values()):
+            job_list.remove_range(start)
         jobs.forget_buried(change.offset)
         jobs.forget_waiting(start, NEVER)
 
-        dropped = members.without(Tally.of_range(jobs))
+        # Subtract the members that the partition still has.
+        dropped = not_read_again.without(Tally.of_range(jobs))
         self.trees.count_finished(dropped, "cancelled")
 
     def _forget_reasons(self, index: int, start: int) -> None:
@@ -543,7 +576,7 @@ class QueueState:
 
 
 def _add_conditions(jobs: PartitionState, change: MessagesRead) -> None:
-    """Move the newly read jobs that wait for other jobs to `gated`, and note all conditions and deadlines."""
+    """Move the newly read jobs that wait for other jobs from `delayed` to `gated`. Note conditions and deadlines."""
     jobs.gated.add(jobs.delayed.pop(change.gated))
     jobs.conditional.add(Columns.unpack(change.conditional))
     jobs.deadlines.update_packed(change.deadlines)

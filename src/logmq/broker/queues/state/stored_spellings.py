@@ -6,15 +6,16 @@ from logmq.records.job_keys import NO_KEY
 
 
 def adopt_usual_keys(jobs: JobFacts) -> None:
-    """Replace the key hashes in `cleared` by those that an earlier release has stored in `lines`.
+    """Replace the hashes of exclusive keys in `cleared` by those that an earlier release has stored in `lines`.
 
-    A job that has no key in `cleared` keeps its entry in `lines`, for a later call.
+    A key could be written in several ways, and `lines` has the hash of the usual way. The entries that were used are
+    removed from `lines`. That of a job without a key in `cleared` stays until this function is called again.
     """
-    spelled = jobs.lines.offsets_in(0, NEVER)
-    usual_keys = dict(jobs.lines.keys_of(spelled))
+    offsets = jobs.lines.offsets_in(0, NEVER)
+    usual_keys = dict(jobs.lines.keys_of(offsets))
 
     replaced = Columns()
-    for offset, key, places in jobs.cleared.get_many(spelled).entries():
+    for offset, key, places in jobs.cleared.get_many(offsets).entries():
         if key != NO_KEY:
             replaced.append(offset, usual_keys[offset], places)
     jobs.cleared.update(replaced)

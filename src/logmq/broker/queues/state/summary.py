@@ -37,8 +37,8 @@ class Durations(Struct, frozen=True, array_like=True, gc=False):
     def of(cls, durations_ms: Sequence[int]) -> Durations:
         """The histogram of these durations."""
         ordered_ms = sorted(durations_ms)
-        bucket_ends = [bisect_right(ordered_ms, limit_ms) for limit_ms in _BUCKETS_MS]
-        counts = [end - start for start, end in pairwise([0, *bucket_ends, len(ordered_ms)])]
+        counts_up_to_limit = [bisect_right(ordered_ms, limit_ms) for limit_ms in _BUCKETS_MS]
+        counts = [end - start for start, end in pairwise([0, *counts_up_to_limit, len(ordered_ms)])]
         return cls(tuple(counts), sum(durations_ms), max(durations_ms, default=0))
 
     @classmethod
@@ -168,6 +168,9 @@ class Summary(Struct):
         """Set or delete the cells and kinds in an update, and adopt its coverage and its handler if it has them.
 
         `QueueState` applies the rest of the update, which is about single jobs.
+
+
+        In the update, None in place of a cell or a kind deletes it. An interval goes with its last cell.
         """
         for start_ms, slot, cell in update.cells:
             cells = self.intervals.setdefault(start_ms, {})

@@ -36,6 +36,8 @@ class Tally(NamedTuple):
     def of(cls, jobs: PartitionState, offsets: list[int]) -> Tally:
         """Count the members among the jobs at these offsets. Failed and buried members both count as failed."""
         offsets = sorted(offsets)
+        # `members` has the jobs that are not buried, and `dead_members` the buried ones. Their values are the numbers
+        # of their parts.
         tally = cls(Counter(jobs.members.get_many(offsets).values), Counter())
         if jobs.dead_members.count:
             tally.failed.update(jobs.dead_members.get_many(offsets).values)
@@ -87,7 +89,7 @@ class QueueTrees:
     def parts_now(self) -> list[TreePart]:
         """All parts as they are now, for a snapshot.
 
-        Only the parts of open trees are copied. The part of an ended tree is never changed in place (`_changing`).
+        Only the parts of open trees are copied. `_part_to_change` never changes the part of an ended tree in place.
         """
         return [copy(part) if part.ended_ms is None else part for part in self.by_number.values()]
 
@@ -123,16 +125,17 @@ class QueueTrees:
         """Add the members that a queue has just read to their trees' counts, and note the part of each in `members`."""
         entries = []
         for root, offsets in change.new_members.items():
-            self.news.setdefault(root, False)  # the tree has changed, though not by a retry
+            self.news.setdefault(root, False)  # marks the tree as changed; True would mean that members were retried
             if not offsets:  # its new messages were all duplicates
                 continue
             if root not in self.by_root:
                 self._set_parts([TreePart(root)])
-            part = self._changing(self.by_root[root].number)
+            part = self._part_to_change(self.by_root[root].number)
             part.unfinished += len(offsets)
             part.first_member = part.first_member or JobId(change.partition, offsets[0])
             entries += [(offset, part.number, 0) for offset in offsets]  # the attempts are unused
         jobs.members.add(Columns.of(sorted(entries)))
+        # The root jobs of these trees are among the new members.
         for root in change.roots:
             self.by_root[root].has_root = True
 
@@ -142,7 +145,7 @@ class QueueTrees:
         Members that had failed before count as cancelled, whatever the outcome.
         """
         for number, count in tally.unfinished.items():
-            part = self._changing(number)
+            part = self._part_to_change(number)
             part.unfinished -= count
             match outcome:
                 case "done":
@@ -156,34 +159,34 @@ class QueueTrees:
                 case _:
                     part.cancelled += count
         for number, count in tally.failed.items():
-            part = self._changing(number)
+            part = self._part_to_change(number)
             part.failed -= count
             part.cancelled += count
 
     def uncount(self, tally: Tally) -> None:
         """Stop counting members whose messages will be read again."""
         for number, count in tally.unfinished.items():
-            self._changing(number).unfinished -= count
+            self._part_to_change(number).unfinished -= count
         for number, count in tally.failed.items():
-            self._changing(number).failed -= count
+            self._part_to_change(number).failed -= count
 
     def count_failed(self, tally: Tally) -> None:
         """Count unfinished members as failed."""
         for number, count in tally.unfinished.items():
-            part = self._changing(number)
+            part = self._part_to_change(number)
             part.unfinished -= count
             part.failed += count
 
     def count_retried(self, tally: Tally) -> None:
         """Count failed members as unfinished again, and note the retry in `news`."""
         for number, count in tally.failed.items():
-            part = self._changing(number)
+            part = self._part_to_change(number)
             part.failed -= count
             part.unfinished += count
-            self.news[part.root] = True
+            self.news[part.root] = True  # True means that members were retried
 
-    def _changing(self, number: int) -> TreePart:
-        """Return the part with this number for a change of its counts, and note the change in `news`.
+    def _part_to_change(self, number: int) -> TreePart:
+        """Return the part with this number for a change of its counts, and mark its tree as changed in `news`.
 
         If the tree had ended, it is open again.
         """

@@ -118,11 +118,12 @@ class JobResult(Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def size(self) -> int:
-        """About how many bytes this result takes."""
+        """About how many bytes this result takes: its value, and the error and the offsets in its record `end`."""
         size = len(self.value or b"") + _RESULT_OVERHEAD
         if (end := self.end) is None:
             return size
-        # With letters, each job also has a pair of offsets there.
+        # A job with a dead letter has three offsets: one in `end.offsets`, and its own and its letter's in
+        # `end.letters`.
         offset_size = 3 * _OFFSET_SIZE if end.letters else _OFFSET_SIZE
         return size + len(end.error) + offset_size * len(end.offsets)
 

@@ -56,6 +56,7 @@ def append_zone(zones: list[Zone], new: Zone) -> None:
 def _merge_shortest_pair(zones: list[Zone]) -> None:
     """Merge the two adjoining zones that are the shortest together, if any zones adjoin."""
     pairs = enumerate(pairwise(zones))
+    # For each pair without a gap between its zones: their length together, and the position of the first in `zones`.
     lengths = [(second.end - first.start, number) for number, (first, second) in pairs if first.end == second.start]
     if lengths:
         _, number = min(lengths)
@@ -69,10 +70,10 @@ def zones_within(zones: list[Zone], ranges: Iterable[tuple[int, int]]) -> list[Z
     for start, end in ranges:
         first = bisect_right(zones, start, key=attrgetter("end"))
         stop = bisect_left(zones, end, key=attrgetter("start"))
-        some = zones[first:stop]
-        if some and some[0].start < start:
-            some[0] = some[0]._replace(start=start)
-        if some and some[-1].end > end:
-            some[-1] = some[-1]._replace(end=end)
-        parts += some
+        overlapping = zones[first:stop]
+        if overlapping and overlapping[0].start < start:
+            overlapping[0] = overlapping[0]._replace(start=start)
+        if overlapping and overlapping[-1].end > end:
+            overlapping[-1] = overlapping[-1]._replace(end=end)
+        parts += overlapping
     return parts

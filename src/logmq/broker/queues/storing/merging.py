@@ -35,14 +35,15 @@ def _identity(state: QueueState) -> tuple[str, str, int, int]:
 async def _merge(restored: QueueState, current: QueueState) -> QueueState:
     """Return the state that has read further, without the jobs that the other state has finished.
 
-    `current` wins if it is ahead in any partition. Otherwise `restored` takes over its number, pause and settings.
+    That is `current` if it is ahead in any partition. Otherwise it is `restored`, which then takes over the queue
+    number, the pause and the settings of `current`.
     """
-    cursors = {index: jobs.cursor for index, jobs in restored.partitions.items()}
-    if any(jobs.cursor > cursors.get(index, -1) for index, jobs in current.partitions.items()):
-        await _drop_finished(current, restored)
+    restored_cursors = {index: jobs.cursor for index, jobs in restored.partitions.items()}
+    if any(jobs.cursor > restored_cursors.get(index, -1) for index, jobs in current.partitions.items()):
+        await _drop_finished(current, other=restored)
         return current
 
-    await _drop_finished(restored, current)
+    await _drop_finished(restored, other=current)
     restored.number = current.number
     restored.is_paused = current.is_paused
     restored.settings = current.settings or restored.settings
@@ -50,14 +51,14 @@ async def _merge(restored: QueueState, current: QueueState) -> QueueState:
 
 
 async def _drop_finished(state: QueueState, other: QueueState) -> None:
-    """Remove the running and waiting jobs from `state` that `other` has read and no longer has."""
+    """Remove the running and waiting jobs from `state` that `other` has finished, which means read and forgotten."""
     for index in state.partitions.keys() & other.partitions.keys():
         jobs = state.partitions[index]
-        others = other.partitions[index]
-        waiting = (offset for one in jobs.waiting for offset, _, _ in one.entries())
+        other_jobs = other.partitions[index]
+        waiting = (offset for job_list in jobs.waiting for offset, _, _ in job_list.entries())
         finished = [
             offset
             async for offset in in_turns(chain(jobs.running, waiting), _TURN_JOB_COUNT)
-            if others.has_read(offset) and others.state_of(offset) is None
+            if other_jobs.has_read(offset) and other_jobs.state_of(offset) is None
         ]
         state.apply(Finished(state.number, index, sorted(finished)))

@@ -125,7 +125,11 @@ _NO_NOTES = _notes_in(_EMPTY)
 
 
 def row_of(change: Untagged, cursor_of: Callable[[int], int]) -> Scanned:
-    """The row that stores a change. `cursor_of` returns the cursor of a partition."""
+    """Make the `Scanned` row that stores a change.
+
+    A `MessagesRead` has its own cursor. Any other change is a *note*, and its row repeats the current cursor, which
+    `cursor_of` returns for a partition.
+    """
     if isinstance(change, MessagesRead):
         return Scanned(
             change.queue,
@@ -152,7 +156,7 @@ def row_of(change: Untagged, cursor_of: Callable[[int], int]) -> Scanned:
         fields = change.facts
     else:
         names = _NOTE_FIELDS[type(change)]
-        own_values = astuple(change)[-len(names) :]  # without the queue and the partition
+        own_values = astuple(change)[-len(names) :]  # the last fields, after the queue and the partition
         fields = dict(zip(names, own_values, strict=True))
     index = change.partition if isinstance(change, PartitionNote) else 0  # a note on the queue uses partition 0
     return Scanned(change.queue, index, cursor_of(index), **fields)
@@ -161,8 +165,8 @@ def row_of(change: Untagged, cursor_of: Callable[[int], int]) -> Scanned:
 def changes_in(row: Scanned) -> Iterator[Untagged]:
     """Yield the changes that a row stores.
 
-    The first is always a `MessagesRead`, which may only set the cursor. A `FactsSet` and notes follow if their fields
-    in the row differ from the defaults.
+    The first is always a `MessagesRead`, which may only set the cursor. A `FactsSet` follows if the row has facts. Then
+    comes each *note*, such as `Paused`, whose fields in the row differ from their defaults.
     """
     queue = row.queue
     yield MessagesRead(
@@ -189,15 +193,15 @@ def changes_in(row: Scanned) -> Iterator[Untagged]:
     if any(facts):
         named = zip(_SEPARATE_FACTS, facts, strict=True)
         yield FactsSet(queue, row.partition, {name: packed for name, packed in named if packed})
-    if _notes_in(row) == _NO_NOTES:
+    if _notes_in(row) == _NO_NOTES:  # a shortcut for the usual row
         return
 
-    for kind, names in _NOTE_FIELDS.items():
-        values = [getattr(row, name) for name in names]
-        defaults = [getattr(_EMPTY, name) for name in names]
+    for note_type, field_names in _NOTE_FIELDS.items():
+        values = [getattr(row, name) for name in field_names]
+        defaults = [getattr(_EMPTY, name) for name in field_names]
         if values == defaults:
             continue
-        if issubclass(kind, PartitionNote):
-            yield kind(queue, row.partition, *values)
+        if issubclass(note_type, PartitionNote):
+            yield note_type(queue, row.partition, *values)
         else:
-            yield kind(queue, *values)
+            yield note_type(queue, *values)

@@ -47,9 +47,9 @@ _SUMMARY_ENTRIES_PER_ROW = 200
 
 
 def snapshot_of(state: QueueState) -> Iterator[Created | Tagged | Scanned]:
-    """The rows that rebuild the state as it is now. It may change while they are being iterated."""
+    """Return the rows that rebuild a queue's state as it is now. The state may change while they are being iterated."""
     number = state.number
-    first = Created(
+    created = Created(
         queue=number,
         group=state.group,
         topic=state.topic,
@@ -60,11 +60,14 @@ def snapshot_of(state: QueueState) -> Iterator[Created | Tagged | Scanned]:
         upgraded_ms=state.upgraded_ms,
     )
     partitions = [_rows_of_partition(number, index, jobs) for index, jobs in state.partitions.items()]
-    rest = _rows_of_queue(state)
-    # These rows finish no jobs, so their partition does not matter. They only carry the unmoved results.
+    of_queue = _rows_of_queue(state)
+    # Each unmoved result is stored as a `Finished` without offsets. That finishes no job, so the partition 0 is
+    # arbitrary.
     results = [Finished.of(number, 0, [], [result]) for result in state.unmoved_results.values()]
     trees = _rows_of_trees(state)
-    return chain([first], *partitions, rest, trees, _rows_of_summary(state), results, [Moving(number, state.move)])
+    return chain(
+        [created], *partitions, of_queue, trees, _rows_of_summary(state), results, [Moving(number, state.move)]
+    )
 
 
 def _rows_of_trees(state: QueueState) -> Iterator[Scanned]:
@@ -74,13 +77,16 @@ def _rows_of_trees(state: QueueState) -> Iterator[Scanned]:
     number = state.number
     cursor = state.cursor_of(0)  # rows about the whole queue repeat the cursor of partition 0 (rows.py)
     parts = state.trees.parts_now()
-    counts = (TreesSet(number, parts[at : at + _TREES_PER_ROW]) for at in range(0, len(parts), _TREES_PER_ROW))
+    part_changes = (TreesSet(number, parts[at : at + _TREES_PER_ROW]) for at in range(0, len(parts), _TREES_PER_ROW))
 
-    copies = [(root, ids.copies()) for root, ids in state.trees.dedup_ids.items()]
+    shards_by_root = [(root, ids.copies()) for root, ids in state.trees.dedup_ids.items()]
     ids = (
-        MessagesRead(number, 0, cursor, tree_ids={root: some}) for root, shards in copies for some in _ids_in(shards)
+        # The ids are stored as reads of partition 0 that have no jobs.
+        MessagesRead(number, 0, cursor, tree_ids={root: piece})
+        for root, shards in shards_by_root
+        for piece in _ids_in(shards)
     )
-    return _rows(cursor, counts, ids)
+    return _rows(cursor, part_changes, ids)
 
 
 def _ids_in(shards: Iterable[dict[bytes, int]]) -> Iterator[dict[bytes, JobId | None]]:
@@ -92,17 +98,20 @@ def _ids_in(shards: Iterable[dict[bytes, int]]) -> Iterator[dict[bytes, JobId | 
 
 
 def _rows_of_summary(state: QueueState) -> Iterator[Scanned]:
-    """The part of a snapshot for the summary, and for why jobs have failed."""
-    if state.summary == Summary():
+    """The part of a snapshot for the summary, and for the kind of the last failure of each job that has one."""
+    if state.summary == Summary():  # nothing has been counted yet
         return iter(())
     number = state.number
-    lists = [
+    packed_lists = [
         (index, fate, jobs.packed())
         for index, partition in state.partitions.items()
         for fate, jobs in partition.failure_kinds.items()
     ]
-    of_jobs = (SummaryUpdate(jobs=[(index, fate, piece)]) for index, fate, pieces in lists for piece in pieces)
-    updates = chain(_updates_for(copy(state.summary)), of_jobs)
+    job_updates = (
+        SummaryUpdate(jobs=[(index, fate, piece)]) for index, fate, pieces in packed_lists for piece in pieces
+    )
+    updates = chain(_updates_for(copy(state.summary)), job_updates)
+    # Updates of the summary are stored as `ResultsMoved` without keys, and with the cursor of partition 0.
     return _rows(state.cursor_of(0), (ResultsMoved.updating(number, update) for update in updates))
 
 
@@ -119,7 +128,10 @@ def _updates_for(summary: Summary) -> Iterator[SummaryUpdate]:
 
 
 def _rows_of_queue(state: QueueState) -> Iterator[Scanned]:
-    """The part of a snapshot for the deduplication ids, the settings, the recent outcomes, and `_details_of`."""
+    """The part of a snapshot for what belongs to no partition, apart from trees, the summary and unmoved results.
+
+    Its rows have the deduplication ids, the settings, the recent outcomes, and details such as the errors of jobs.
+    """
     number = state.number
     settings: list[Untagged] = []
     if state.settings is not None:
@@ -127,11 +139,13 @@ def _rows_of_queue(state: QueueState) -> Iterator[Scanned]:
     if state.is_paused:
         settings.append(Paused(number, is_paused=True))
     details = _details_of(state)
+    # The outcomes are how the latest attempts have failed, and the answers to the latest requests to retry or cancel.
     has_outcomes = state.endings or state.results
     if not (state.dedup_ids or settings or has_outcomes or details):
         return iter(())
 
     cursor = state.cursor_of(0)  # rows about the whole queue repeat the cursor of partition 0 (rows.py)
+    # The deduplication ids are stored in pieces, as reads of partition 0 that have no jobs.
     pieces = chain.from_iterable(map(in_pieces, state.dedup_ids.copies()))
     ids = (MessagesRead(number, 0, cursor, dedup_ids=times, dedup_jobs=jobs) for times, jobs in map(unpacked, pieces))
     outcomes = []
@@ -141,7 +155,7 @@ def _rows_of_queue(state: QueueState) -> Iterator[Scanned]:
 
 
 def _details_of(state: QueueState) -> list[Untagged]:
-    """The changes that rebuild the errors and snooze reasons of jobs, the indexes, and where duplicates start."""
+    """The changes that rebuild the errors and snooze reasons of jobs, the job indexes, and `duplicates_start`."""
     number = state.number
     errors = [(id, error) for id, error in state.errors.items() if _is_unfinished(state, id)]
     snoozed = list(state.snooze_reasons.items())
@@ -155,7 +169,7 @@ def _details_of(state: QueueState) -> list[Untagged]:
     for start in range(0, len(blocks), _BLOCKS_PER_ROW):
         details.append(Indexed(number, blocks[start : start + _BLOCKS_PER_ROW]))
     if state.duplicates_start:
-        details.append(ResultsMoved(number, [], state.duplicates_start))
+        details.append(ResultsMoved(number, keys=[], duplicates_start=state.duplicates_start))
     return details
 
 
@@ -175,23 +189,29 @@ def _rows(cursor: int, *changes: Iterable[Untagged]) -> Iterator[Scanned]:
 def _rows_of_partition(number: int, index: int, jobs: PartitionState) -> Iterator[Tagged | Scanned]:
     """The part of a snapshot for one partition: its dead letters, locks, cursor, facts and jobs.
 
-    `number` is that of the queue. The attempts of locks are copied now, and the long lists only if they change.
+    `number` is the number of the queue, and `index` that of the partition. The jobs of each lock are copied now. For a
+    long list, `packed` captures the contents without copying them.
     """
     # Each item has a destination, its packed letters, and whether their jobs are revived.
-    letters = [(one, listed.packed(), False) for one, listed in jobs.buried.items()]
-    letters += [(one, listed.packed(), True) for one, listed in jobs.revived.items()]
-    buried = (Buried(number, index, one, piece, is_revived) for one, pieces, is_revived in letters for piece in pieces)
+    letters = [(destination, job_list.packed(), False) for destination, job_list in jobs.buried.items()]
+    letters += [(destination, job_list.packed(), True) for destination, job_list in jobs.revived.items()]
+    buried = (
+        Buried(number, index, destination, piece, is_revived)
+        for destination, pieces, is_revived in letters
+        for piece in pieces
+    )
 
     locks = jobs.locks()
     attempts = [lock.attempts.copy() for lock in locks]
     locked = (Locked(number, replace(lock, attempts=held)) for lock, held in zip(locks, attempts, strict=True))
 
     position = Scanned(number, index, jobs.cursor, gaps=jobs.gaps, anchors=jobs.anchors, zones=list(jobs.zones))
-    lists = _rows_of_lists(number, index, jobs)
+    facts_and_jobs = _rows_of_lists(number, index, jobs)
     cancelled_pieces = jobs.cancelled.packed()
-    # Finishing a job beyond the cursor marks it as cancelled, so these rows come after the cursor's.
+    # Jobs that were cancelled while unread are stored as finished jobs beyond the cursor, so these rows come after the
+    # cursor's.
     cancelled = (Finished(number, index, packed_offsets(piece)) for piece in cancelled_pieces)
-    return chain(buried, locked, [position], lists, cancelled)
+    return chain(buried, locked, [position], facts_and_jobs, cancelled)
 
 
 def _rows_of_lists(number: int, index: int, jobs: PartitionState) -> Iterator[Scanned]:
@@ -199,18 +219,20 @@ def _rows_of_lists(number: int, index: int, jobs: PartitionState) -> Iterator[Sc
     facts = [(name, jobs.fact(name).packed()) for name in ROW_FACTS]
     failed = in_pieces(jobs.failed)
     parked_at_gate = jobs.parked_at_gate
-    # Blocked, paced and other such jobs are stored as ready, since those moves are worked out again after a load.
-    ready = chain(*[one.packed() for one in reversed(jobs.due) if one not in parked_at_gate])
+    # `due` has the ready jobs, and the blocked, paced, set-aside and parked ones. All are stored as ready, since a load
+    # works those states out again. Only parked jobs that have given up their places are stored as gated.
+    ready = chain(*[job_list.packed() for job_list in reversed(jobs.due) if job_list not in parked_at_gate])
     delayed = jobs.delayed.packed()
-    gated = chain(jobs.gated.packed(), *[one.packed() for one in parked_at_gate])
+    gated = chain(jobs.gated.packed(), *[job_list.packed() for job_list in parked_at_gate])
 
-    read = partial(MessagesRead, number, index, jobs.cursor)
+    # The jobs are stored as if they had just been read, with a cursor that does not move.
+    messages_read = partial(MessagesRead, number, index, jobs.cursor)
     return _rows(
         jobs.cursor,
         # The facts come first, since ready jobs are kept by priority.
         (FactsSet(number, index, {name: piece}) for name, pieces in facts for piece in pieces),
-        (read(failed=piece) for piece in failed),
-        (read(ready=piece) for piece in ready),
-        (read(delayed=piece) for piece in delayed),
-        (read(delayed=piece, gated=packed_offsets(piece)) for piece in gated),  # gated jobs count as delayed
+        (messages_read(failed=piece) for piece in failed),
+        (messages_read(ready=piece) for piece in ready),
+        (messages_read(delayed=piece) for piece in delayed),
+        (messages_read(delayed=piece, gated=packed_offsets(piece)) for piece in gated),  # gated jobs count as delayed
     )

@@ -105,22 +105,22 @@ class StateLog:
         self._writing_ends = UnstoredEnds()
         self._is_write_due = False
         """Whether a write has to start as soon as possible."""
-        self._joins_commit = False
+        self._will_join_commit = False
         """Whether the store will call `_join_commit` before its next commit."""
         self._writer: asyncio.Task[None] | None = None
         """The task of a slow write: of a snapshot, or of rows that need several commits or wait for capacity."""
         self._timer: asyncio.TimerHandle | None = None
         self._sharing_timer: asyncio.TimerHandle | None = None
-        self._weight = 0
+        self._weight_since_snapshot = 0
         """The size of the rows since the last snapshot, with `_ROW_WEIGHT` for each."""
         self._snapshot_size = 0
         self._needs_snapshot = False
         """Whether the next write is a snapshot. No rows are kept meanwhile, since it will include their changes."""
         self._has_old_rows = False
         """Whether the log may have rows from before its last snapshot."""
-        self._saved_id_count = 0
+        self._snapshot_id_count = 0
         """The deduplication ids that the queues had when the last snapshot began. They expire without a row."""
-        self._unsaved: set[int] = set()
+        self._queues_left_to_snapshot: set[int] = set()
         """The queues that the snapshot in progress has not reached. It will include their changes."""
         self._last_number = 0
         self._is_failing = False
@@ -131,12 +131,16 @@ class StateLog:
 
         A snapshot replaces the queues only once its end has been read. If rows that were unreadable are back, their
         state is merged with that of the provisional snapshot after them.
+
+
+        `damage` stays set only if no complete snapshot follows the unreadable rows. `gap` also stays set if only
+        provisional snapshots follow them.
         """
         # Rows are applied to `target`: the queues, or those of a snapshot until it is complete. None after damage.
         target: dict[int, QueueState] | None = self.queues
         restored: dict[int, QueueState] | None = None  # the state from before a provisional snapshot
         is_provisional = False
-        turn_weight = 0
+        weight_since_pause = 0
         async for data in read_rows(self._store, self._partition):
             if isinstance(data, Damaged):
                 self.damage = self.gap = data
@@ -144,29 +148,29 @@ class StateLog:
                 continue
 
             weight = len(data) + _ROW_WEIGHT
-            self._weight += weight
-            turn_weight += weight
-            if turn_weight >= _TURN_WEIGHT:
-                turn_weight = 0
+            self._weight_since_snapshot += weight
+            weight_since_pause += weight
+            if weight_since_pause >= _TURN_WEIGHT:
+                weight_since_pause = 0
                 await asyncio.sleep(0)
 
             row = decode_row(data)
             if isinstance(row, SnapshotStart):
                 target = {}
                 is_provisional = row.is_provisional
-                self._weight = 0
-            elif target is None:
+                self._weight_since_snapshot = 0
+            elif target is None:  # after damage, rows are ignored up to the next snapshot
                 continue
             elif isinstance(row, SnapshotEnd):
                 if not is_provisional:
                     self.gap = None
                     restored = None
-                elif self.gap is None and restored is None:  # the rows that were unreadable then are back
+                elif self.gap is None and restored is None:  # the rows that it was written without are readable again
                     restored = self.queues
                 self.queues = target
                 self.damage = None
-                self._snapshot_size = self._weight
-                self._weight = 0
+                self._snapshot_size = self._weight_since_snapshot
+                self._weight_since_snapshot = 0
             else:
                 _replay(target, row)
 
@@ -186,19 +190,19 @@ class StateLog:
     def close(self) -> None:
         """Stop storing changes, and fail all callers that are waiting for a write."""
         self.is_closed = True
-        for task in (self._writer, self._timer, self._sharing_timer):
-            if task is not None:
-                task.cancel()
-        waiting = [*(self._writing or ()), *self._waiting]
+        for task_or_timer in (self._writer, self._timer, self._sharing_timer):
+            if task_or_timer is not None:
+                task_or_timer.cancel()
+        callbacks = [*(self._writing or ()), *self._waiting]
         self._writing = []  # not None, so that no further write starts
         self._waiting = []
-        call_each(waiting, _not_stored(_CLOSED))
+        call_each(callbacks, _not_stored(_CLOSED))
 
     # -- changing ------------------------------------------------------------------------------------------------------
 
     def next_number(self) -> int:
         """Return the number for a new queue. No number is used twice, as a deleted queue may still make a change."""
-        if not self._last_number:
+        if not self._last_number:  # the first call since the load
             self._last_number = max(self.queues, default=0)
         self._last_number += 1
         return self._last_number
@@ -210,7 +214,7 @@ class StateLog:
         `when_stored`.
         """
         if isinstance(change, (Created, Deleted)):
-            rows = [_encode(change)]
+            encoded_rows = [_encode(change)]
             _apply(self.queues, change)
         else:
             state = self.queues.get(change.queue)  # None if the queue has been deleted
@@ -220,19 +224,22 @@ class StateLog:
             else:
                 row = change
             if isinstance(row, Finished):
-                rows = list(map(_encode, row.rows()))
+                encoded_rows = list(map(_encode, row.rows()))
             else:
-                rows = [_encode(row)]
+                encoded_rows = [_encode(row)]
 
             if state is not None:
+                # Note which jobs the row may end, so that `flush_end` waits for it. This needs the state before the
+                # change.
                 if not isinstance(row, Locked):  # a lock ends no job
                     self._pending_ends.note(state, row)
                 state.apply(change)
 
-        self._weight += sum(map(len, rows)) + len(rows) * _ROW_WEIGHT
-        will_be_in_snapshot = self._needs_snapshot or change.queue in self._unsaved
+        self._weight_since_snapshot += sum(map(len, encoded_rows)) + len(encoded_rows) * _ROW_WEIGHT
+        # A snapshot that has yet to capture this queue will include the change, and then its rows are not needed.
+        will_be_in_snapshot = self._needs_snapshot or change.queue in self._queues_left_to_snapshot
         if not will_be_in_snapshot:
-            self._pending += rows
+            self._pending += encoded_rows
         if self._timer is None:
             self._write_soon()
 
@@ -245,13 +252,13 @@ class StateLog:
     def delete_old_rows(self, size_max: float) -> None:
         """Store a snapshot soon, so that the log's older rows, which may have users' data, can be deleted.
 
-        This does nothing if no rows would go, if rows are unreadable, or if the last snapshot was larger than
-        `size_max`.
+        This does nothing if rows are unreadable, if the last snapshot was larger than `size_max`, or if the log has
+        only a snapshot that is still up to date.
         """
         if self.gap is not None or self._snapshot_size > size_max:
             return
         # Deduplication ids expire without a row, so the last snapshot may have some that should be gone.
-        if self._weight or self._has_old_rows or self._dedup_id_count() != self._saved_id_count:
+        if self._weight_since_snapshot or self._has_old_rows or self._dedup_id_count() != self._snapshot_id_count:
             self.rewrite()
 
     def _dedup_id_count(self) -> int:
@@ -276,8 +283,9 @@ class StateLog:
     async def flush_end(self, queue: int, id: JobId) -> None:
         """Wait until the changes that have ended one job are stored. `queue` is the number of the job's queue.
 
-        This returns at once if no unstored change can have ended the job. If only the write in progress can have, this
-        waits for that write alone. In any other case it is a `flush`. Raises: as `flush`.
+        This is a whole `flush` if a pending row may have ended the job, if a snapshot is due, or if a slow write is in
+        progress. If only the write in progress may have ended the job, this waits for that write alone. Otherwise it
+        returns at once. Raises: as `flush`.
         """
         is_writing_slowly = self._writer is not None and not self._writer.done()
         if self.is_closed or self._needs_snapshot or is_writing_slowly or self._pending_ends.includes(queue, id):
@@ -295,7 +303,8 @@ class StateLog:
         if self.is_closed:
             stored(_not_stored(_CLOSED))
             return
-        if not (self._pending or self._needs_snapshot):  # nothing is unstored, except for a write in progress
+        # If no further write is needed, only a write in progress can have unstored changes.
+        if not (self._pending or self._needs_snapshot):
             if self._writing is None:
                 stored(None)
             else:
@@ -307,15 +316,15 @@ class StateLog:
             self._request_write()
             return
         # Join the store's next commit, or request one after `QUEUE_SHARING_DELAY_S` if none has come.
-        if not self._joins_commit:
-            self._joins_commit = True
+        if not self._will_join_commit:
+            self._will_join_commit = True
             self._store.before_next_commit(self._join_commit)
         if self._sharing_timer is None:
             self._sharing_timer = self._loop.call_later(QUEUE_SHARING_DELAY_S, self._stop_sharing)
 
     def _join_commit(self) -> None:
         """Add the pending rows to a commit that is about to be made anyway, if anybody is waiting for them."""
-        self._joins_commit = False
+        self._will_join_commit = False
         if self._waiting:
             self._write(at_once=False)
 
@@ -331,7 +340,10 @@ class StateLog:
         self._request_write()
 
     def _request_write(self) -> None:
-        """Write with the earliest commit that can follow the write in progress. Changes until then are included."""
+        """Mark a write as due, and request a commit for it. The write includes all changes until that commit.
+
+        If another write is in progress, the commit is requested when that write ends.
+        """
         if not self._is_write_due:
             self._is_write_due = True
             if self._writing is None:
@@ -353,6 +365,7 @@ class StateLog:
             self._is_write_due = True
             return
 
+        # This write takes over the pending rows, the callers that wait for them, and the jobs that they may end.
         rows = self._pending
         self._writing = self._waiting
         self._pending = []
@@ -361,13 +374,13 @@ class StateLog:
         self._pending_ends = UnstoredEnds()
         self._is_write_due = False
 
-        is_long = self._weight > max(QUEUE_LOG_SIZE_MIN, self._snapshot_size // _SNAPSHOT_FACTOR)
-        # While rows are unreadable, a snapshot would not shorten the log, since the older rows are kept.
-        if self._needs_snapshot or (is_long and self.gap is None and not self._would_copy_results()):
+        is_log_long = self._weight_since_snapshot > max(QUEUE_LOG_SIZE_MIN, self._snapshot_size // _SNAPSHOT_FACTOR)
+        # A snapshot shortens a long log, but not while rows are unreadable (`gap`), since the older rows are kept then.
+        if self._needs_snapshot or (is_log_long and self.gap is None and not self._would_copy_results()):
             self._needs_snapshot = True  # so that no row is kept until the snapshot has begun
-            self._writer = self._loop.create_task(self._write_slowly(None))
+            self._writer = self._loop.create_task(self._write_slowly(rows=None))
         elif not rows:
-            self._end_write(None)
+            self._end_write(error=None)
         elif self._store.backpressure() is not None or sum(map(len, rows)) > self._write_size_max:
             self._writer = self._loop.create_task(self._write_slowly(rows))
         else:
@@ -376,7 +389,9 @@ class StateLog:
     def _would_copy_results(self) -> bool:
         """Whether a snapshot should wait, since it would mostly repeat large results that are about to be moved."""
         size = sum([state.unmoved_size for state in self.queues.values()])
-        return size > 2 * MIB and 3 * size > self._weight  # over a third of the rows since the last snapshot
+        return (
+            size > 2 * MIB and 3 * size > self._weight_since_snapshot
+        )  # over a third of the rows since the last snapshot
 
     def _appended(self, appending: Appending) -> None:
         """End the write in progress with the result of its append."""
@@ -401,25 +416,28 @@ class StateLog:
         That limits the memory in use: a commit is copied several times, and many large results can come at once.
         """
         while rows:
-            ends = list(accumulate(map(len, rows)))
-            count = max(1, bisect_right(ends, self._write_size_max))  # a row that is too large goes alone
+            cumulative_sizes = list(accumulate(map(len, rows)))
+            count = max(1, bisect_right(cumulative_sizes, self._write_size_max))  # a row that is too large goes alone
             await self._append(rows[:count])
             del rows[:count]
 
     def _end_write(self, error: LogMQError | None) -> None:
-        """Tell all who wait for a write how it has ended. Allow the next write, or start to recover from the error."""
+        """End the write in progress. Allow the next write or recover from `error`, then tell the callers that wait."""
         if self.is_closed:
             return
-        waiting = self._writing or ()
+        callbacks = self._writing or ()
         if error is None:
             self._is_failing = False
             self._allow_write()
         else:
             self._recover(error)
-        call_each(waiting, None if error is None else _not_stored(str(error)))
+        call_each(callbacks, None if error is None else _not_stored(str(error)))
 
     def _recover(self, error: LogMQError) -> None:
-        """After a failed write, report the problem, drop the pending rows, and store a snapshot after a pause."""
+        """After a failed write, drop the pending rows, plan a snapshot for after a pause, and report the problem.
+
+        The log would lack the rows of the failed write, so it can continue only with a snapshot.
+        """
         self._needs_snapshot = True
         self._pending = []
         self._writing = []  # not None, so that no write starts until `_allow_write`
@@ -449,49 +467,50 @@ class StateLog:
         The older rows are kept if some of them are unreadable, since those may come back.
         """
         self._needs_snapshot = False
-        self._weight = 0
+        self._weight_since_snapshot = 0
         self._snapshot_size = 0
         self._has_old_rows = True
-        self._saved_id_count = self._dedup_id_count()
-        self._unsaved = set(self.queues)
+        self._snapshot_id_count = self._dedup_id_count()
+        self._queues_left_to_snapshot = set(self.queues)
 
-        first_offsets = []
+        piece_offsets = []
         piece = []
-        size = 0
-        turn_weight = 0
+        piece_weight = 0
+        weight_since_pause = 0
         for row in self._snapshot():
             data = row if isinstance(row, bytes) else _encode(row)
             piece.append(data)
             weight = len(data) + _ROW_WEIGHT
-            size += weight
-            turn_weight += weight
+            piece_weight += weight
+            weight_since_pause += weight
             self._snapshot_size += weight
 
-            if size >= _APPEND_SIZE or isinstance(row, SnapshotEnd):
-                first_offsets.append(await self._append(piece))
+            if piece_weight >= _APPEND_SIZE or isinstance(row, SnapshotEnd):
+                piece_offsets.append(await self._append(piece))
                 piece = []
-                size = 0
-            elif turn_weight >= _TURN_WEIGHT:
-                turn_weight = 0
+                piece_weight = 0
+            elif weight_since_pause >= _TURN_WEIGHT:
+                weight_since_pause = 0
                 await asyncio.sleep(0)
 
         if self.gap is None:
-            with suppress(LogMQError):  # the log keeps its length until the next snapshot
-                await self._store.trim(self._partition, first_offsets[0])  # up to the snapshot's start
+            with suppress(LogMQError):  # if the trim fails, the next snapshot tries again
+                await self._store.trim(self._partition, piece_offsets[0])  # up to the snapshot's start
                 self._has_old_rows = False
 
     def _snapshot(self) -> Iterator[Row | bytes]:
-        """Yield the rows of a snapshot. Each queue is captured as it is when its turn comes.
+        """Yield the rows of a snapshot. Each queue is captured only when the iteration reaches it.
 
-        The changes that queues have made since their turns follow before the end, and are already encoded.
+        The changes that queues have made after being captured follow before the end, as encoded rows.
         """
         yield SnapshotStart(is_provisional=self.gap is not None)
-        for number in sorted(self._unsaved):
-            self._unsaved.remove(number)
+        for number in sorted(self._queues_left_to_snapshot):
+            self._queues_left_to_snapshot.remove(number)
             if number in self.queues:
                 yield from snapshot_of(self.queues[number])
 
-        # A later queue may have a job that the end of a job in an earlier queue has released. Both must be stored.
+        # These changes bring all queues to the same moment. Otherwise the snapshot could have a job as released in a
+        # queue that was captured late, and lack the end of the job that released it in a queue that was captured early.
         changes = self._pending
         self._pending = []
         yield from changes
@@ -507,7 +526,9 @@ class StateLog:
     def _start_append(self, rows: list[bytes], *, at_once: bool) -> Appending:
         """Encode rows as frames, and start to append them to the state log's partition."""
         data, starts = frames.encode(rows)
-        return self._store.append([Append(self._partition, data, starts, starts, len(data))], at_once=at_once)
+        # The offsets of a plain log count bytes, so each row's offset is its position in `data`.
+        append = Append(self._partition, data, starts=starts, offsets=starts, offset_count=len(data))
+        return self._store.append([append], at_once=at_once)
 
 
 def _replay(queues: dict[int, QueueState], row: Created | Deleted | Tagged | Scanned) -> None:

@@ -72,9 +72,9 @@ class Enqueued(msgspec.Struct, frozen=True, gc=False):
         if message is None:
             return cls()
         task, uuid = identity_in(message.value, message.headers)
-        if message.timestamp_ms < 0:  # as in a plain topic
+        if message.timestamp_ms < 0:  # the message has no time, as in a topic of the plain format
             return cls(task, uuid)
-        if not message.headers:
+        if not message.headers:  # then it has no delay, and is due at the time at which it was enqueued
             return cls(task, uuid, message.timestamp_ms, message.timestamp_ms)
 
         expects_report = run_is_reported(message.headers)
@@ -177,9 +177,9 @@ class StoredEnd(msgspec.Struct, gc=False):
     def replaces(self, earlier: StoredEnd, version: int) -> bool:
         """Whether this end counts instead of `earlier`, which precedes it in the topic and has the same id or uuid.
 
-        A later message normally wins, but not against a final end of the same job: a broker that has been replaced may
-        still have been storing an older record. A copy wins only against the same record, or an older one. `version` is
-        the queue's present version.
+        If this end is a copy, it counts only instead of the record that it copies, or of an older record. Any other end
+        counts unless `earlier` is a final end of the same job, since a broker that has been replaced may still have
+        been storing an older record. `version` is the queue's present version.
         """
         if self.copied_ms is not None:
             is_same_record = self.key == earlier.key and self.time_ms == earlier.time_ms
@@ -209,7 +209,7 @@ def stored_end_of(message: BatchRecord, *, accepts_copy: bool = False) -> Stored
     copied_ms = None
     for name, value in message.headers:
         if name == HEADER:
-            with suppress(msgspec.DecodeError):  # a later release may have more outcomes
+            with suppress(msgspec.DecodeError):  # a record from a later release may have an unknown outcome
                 record = _decode(value or b"")
         elif name == _COPIED and value and _TIME.fullmatch(value):
             copied_ms = int(value)
@@ -235,6 +235,7 @@ def copies_of(messages: Iterable[BatchRecord], now_ms: int) -> list[BatchRecord]
     """
     batch = [BatchRecord(0, now_ms, _COPIES_KEY, b"")]
     for message in messages:
+        # A message that is a copy already has this header, which is replaced.
         headers = [(name, value) for name, value in message.headers if name != _COPIED]
         batch.append(replace(message, offset=len(batch), headers=(*headers, (_COPIED, b"%d" % now_ms))))
     return batch
@@ -250,7 +251,8 @@ def jobs_of(*unmoved: JobResult) -> set[Place]:
 def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
     """Make what the results topic stores for an unmoved result or record: one `StoredEnd` for each of its jobs.
 
-    The records are completed with what the messages of their jobs say.
+    `unmoved.end` has what the queue knows about how the jobs have ended. `messages` adds what the jobs' messages say,
+    such as their tasks and uuids.
     """
     if (end := unmoved.end) is None:  # the queue keeps no records, so there is only the result
         stored = stored_end_of(BatchRecord(0, unmoved.time_ms, unmoved.key, unmoved.value))
@@ -261,6 +263,7 @@ def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
         id = JobId(end.partition, offset)
         message = messages.get(id, _UNKNOWN)
         uuid = message.uuid
+        # For a duplicate, name the original job: by its uuid if that is known, and otherwise by its id.
         duplicate_of = end.original_uuid
         if end.original is not None:
             duplicate_of = messages.get(end.original, _UNKNOWN).uuid or str(end.original)
@@ -289,9 +292,10 @@ def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
             enqueued_by=message.enqueued_by,
         )
 
-        waited_ms = None if end.is_restart else _waited_ms(record, message)  # it had started before
+        # Only the wait for a job's very first start counts, so a job that had been snoozed or revived has none.
+        waited_ms = None if end.is_restart else _waited_ms(record, message)
         if end.reported_finish_ms is not None:  # a worker's report of a run
-            if not message.expects_report:  # nobody may rewrite the outcome of another kind of job
+            if not message.expects_report:  # a report on any other job is ignored, or it could rewrite an outcome
                 continue
             record = replace(record, finished_ms=end.reported_finish_ms)
             waited_ms = None  # it was counted with the acknowledgement
@@ -303,7 +307,7 @@ def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
             _, _, after_id = key.partition(b"@")
             key = b"%s@%s" % (id_text.encode(), after_id)
 
-        # A job that has a dead letter has failed before.
+        # `is_first` marks the very first attempt at a call. A job that has a dead letter has failed before.
         is_repeat = end.attempts != 1 or message.is_retry or bool(end.letters)
         is_first = not is_repeat and record.outcome in {"done", "retried", "failed"}
         ends.append(StoredEnd(key, id, unmoved.time_ms, unmoved.value, record, waited_ms, is_first=is_first))

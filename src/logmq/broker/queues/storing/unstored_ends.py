@@ -20,11 +20,15 @@ class UnstoredEnds:
         """Both are by queue and partition. From these offsets on, jobs may have ended without being named."""
 
     def note(self, state: QueueState, change: Tagged | Scanned) -> None:
-        """Note which jobs the row of a change may end. Other kinds of rows end none. Ordering: before it is applied."""
+        """Note which jobs the row of a change may end. Call this before the change is applied to `state`.
+
+        `Finished` and `Failed` name their jobs. For the other rows that can end jobs, all jobs from some offset on are
+        noted.
+        """
         match change:
             case Finished():
                 self._named[change.queue, change.partition].update(change.offsets)
-            # The row may have read messages, and duplicates and malformed ones among them end at once.
+            # The row may store a read of messages. Duplicates and malformed messages among them end at once.
             case Scanned() if not change.cancellations:
                 jobs = state.partitions[change.partition]
                 first_unread = jobs.gaps[0].start if jobs.gaps else jobs.cursor

@@ -227,7 +227,12 @@ def _last_offsets(served: ServedQueue, request: _Request) -> dict[int, int]:
 
 
 async def _change(served: ServedQueue, request: _Request) -> int:
-    """Change the named jobs at once, or all jobs in the request's states step by step. Returns their number."""
+    """Change the named jobs at once, or all jobs in the request's states step by step. Returns their number.
+
+
+    The queue first reads the messages of those jobs. If more of them become readable meanwhile, it reads on and changes
+    those jobs too.
+    """
     intake = served.intake
     for index, named in groupby(sorted(request.choice.ids or []), attrgetter("partition")):
         if 0 <= index < served.queue.topic().partition_count:

@@ -68,7 +68,10 @@ class _Search:
         self._size_left = _SEARCHED_SIZE_MAX
 
     async def check(self, index: int, offsets: list[int]) -> None:
-        """Check some failed jobs of a partition, in ascending order. Raises: JobOvertaken."""
+        """Raise JobOvertaken if a later event with the same key has run since any of these failed jobs.
+
+        `offsets` are in the partition `index`, and ascend.
+        """
         # The oldest failed job of each key. One read may cover only the first few of the offsets.
         firsts: dict[bytes, JobId] = {}
         while offsets:
@@ -84,6 +87,7 @@ class _Search:
 
         oldest = min(firsts.values())
         await self._check_partition(firsts, index, oldest.offset + 1)
+        # If the topic's partitions have changed since then, later events with these keys may be in other partitions.
         for other, start in self._later_generations(oldest).items():
             await self._check_partition(firsts, other, start)
 

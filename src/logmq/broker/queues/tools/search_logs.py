@@ -47,6 +47,10 @@ class SearchedLog(ABC):
     """The place of a search in one log. Not thread-safe. Its coroutines raise Damaged, Unavailable and UnknownTopic."""
 
     def __init__(self, served: ServedQueue, number: int, wanted: JobSelection, prefilter: Prefilter | None) -> None:
+        """Prepare to search the log with this `number` for the `wanted` jobs. `open` sets the range to search.
+
+        A `Place` is a position in the log from which a later page can continue the search.
+        """
         self.served = served
         self.number = number
         """A partition of the queue's topic, or `RESULTS_LOG`."""
@@ -61,9 +65,9 @@ class SearchedLog(ABC):
         self._start = 0
         self._end = 0
         """The offsets between these two have not been searched."""
-        self._reached_ms = NEVER
-        self._block_count = _BLOCK_COUNT_MIN
-        self._block_size = 0
+        self._oldest_examined_ms = NEVER
+        self._jobs_in_next_block = _BLOCK_COUNT_MIN
+        self._bytes_read_in_block = 0
         self._examined_count = 0
         """The jobs since the last block in which matches were common."""
         self._shared_prefilter = prefilter
@@ -82,7 +86,7 @@ class SearchedLog(ABC):
     def time_ms(self) -> int:
         """The time of its next match, or the time that it has reached."""
         if not self.found:
-            return self._reached_ms
+            return self._oldest_examined_ms
         _, job = self.found[0]
         return job.time_ms or 0
 
@@ -100,14 +104,14 @@ class SearchedLog(ABC):
 
     async def search_block(self) -> int:
         """Add the matches among the next jobs to `found`. Returns how many jobs it may have examined."""
-        count = self._block_count
-        self._block_size = 0
+        count = self._jobs_in_next_block
+        self._bytes_read_in_block = 0
         self.is_started = True
         await self._search(count)
         is_common = len(self.found) >= count * _COMMON_SHARE
         self._examined_count = 0 if is_common else self._examined_count + count
-        following = 2 * count if self._block_size < READ_SIZE else count // 2
-        self._block_count = max(_BLOCK_COUNT_MIN, min(_BLOCK_COUNT_MAX, following))
+        next_count = 2 * count if self._bytes_read_in_block < READ_SIZE else count // 2
+        self._jobs_in_next_block = max(_BLOCK_COUNT_MIN, min(_BLOCK_COUNT_MAX, next_count))
         return count
 
     @abstractmethod
@@ -134,7 +138,7 @@ class SearchedLog(ABC):
             wanted = self._offsets_in(window, offsets)
             selection = Selection(READ_SIZE)
             await window.select(wanted, selection)
-            self._block_size += selection.size
+            self._bytes_read_in_block += selection.size
             messages = selection.records()
             for message in filter(None, messages.values()):
                 yield message
@@ -162,5 +166,5 @@ class SearchedLog(ABC):
             offsets = [offset for _, offset in of_partition]
             await asyncio.sleep(0)
             async for offset, message in self.served.dead_letters.each_message(index, offsets):
-                self._block_size += 0 if message is None else size_of(message)
+                self._bytes_read_in_block += 0 if message is None else size_of(message)
                 yield JobId(index, offset), message

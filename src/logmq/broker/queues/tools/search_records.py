@@ -171,7 +171,7 @@ class Ended(SearchedLog):
             if record in jobs:
                 place = *record, self._end
                 self.found.append((place, jobs[record]))
-        self._reached_ms = min(self._reached_ms, some[0].time_ms)
+        self._oldest_examined_ms = min(self._oldest_examined_ms, some[0].time_ms)
 
     async def _is_durable(self, id: JobId) -> bool:
         """Wait until the end of a job is stored, and return whether it is.
@@ -202,7 +202,7 @@ class Ended(SearchedLog):
             return offsets[-count], offsets[-count:]
         if first is not None:
             start = first.base_offset
-            self._reached_ms = min(self._reached_ms, first.max_timestamp_ms)
+            self._oldest_examined_ms = min(self._oldest_examined_ms, first.max_timestamp_ms)
         return start, offsets
 
     async def _search_topic(self, count: int) -> None:
@@ -213,7 +213,7 @@ class Ended(SearchedLog):
         async for stored in self._read(self._topic, 0, offsets):
             end = stored_end_of(stored)
             if end is not None:
-                self._reached_ms = min(self._reached_ms, end.time_ms)
+                self._oldest_examined_ms = min(self._oldest_examined_ms, end.time_ms)
                 if end.is_reported:
                     self._replaced.add(end.replaced_key)
                 if self._may_match(end):
@@ -239,7 +239,7 @@ class Ended(SearchedLog):
         has_reports = "acknowledged" in self._outcomes and REPORTED in batch
         if header.compression or (has_names and (has_outcome or has_reports)):
             return super()._is_worth_decoding(header, batch)
-        self._reached_ms = min(self._reached_ms, header.max_timestamp_ms)
+        self._oldest_examined_ms = min(self._oldest_examined_ms, header.max_timestamp_ms)
         return False
 
     async def _is_last(self, end: StoredEnd, message: BatchRecord | None) -> bool:

@@ -41,25 +41,27 @@ class Unfinished(SearchedLog):
     async def _search(self, count: int) -> None:
         """Search the next block, which has either only unread messages or only jobs that the queue has read."""
         topic = self.served.queue.topic()
-        # These descend, so `known[0]` is the newest job and `known[-1]` the oldest.
-        known = self._known_offsets(count)
+        # The offsets of the next jobs that the queue has read, and the next range of messages that it has not read.
+        newest_first = self._known_offsets(count)
         unread = self._last_unread(topic, count)
 
         errors: dict[int, str] = {}
-        if unread is not None and (not known or known[0] < unread.end):  # the unread messages are the newest
-            start = unread.start
+        if unread is not None and (
+            not newest_first or newest_first[0] < unread.end
+        ):  # the unread messages are the newest
+            block_start = unread.start
             offsets = await self._prefiltered(range(unread.start, unread.end))
             messages = self._unread_messages(topic, offsets)
         else:
             # The block must not reach past the unread messages, or those would be skipped.
             if unread is not None:
-                known = [offset for offset in known if offset >= unread.end]
-            start = known[-1] if known else self._start
-            candidates = await self._prefiltered(known[::-1])
-            known = [offset for offset in candidates if self._has_wanted_failure(offset)]
+                newest_first = [offset for offset in newest_first if offset >= unread.end]
+            block_start = newest_first[-1] if newest_first else self._start
+            candidates = await self._prefiltered(newest_first[::-1])
+            to_read = [offset for offset in candidates if self._has_wanted_failure(offset)]
             if self._wanted.words:
-                errors = await self._errors_of_buried(known)
-            messages = self._messages_of([JobId(self.number, offset) for offset in known])
+                errors = await self._errors_of_buried(to_read)
+            messages = self._messages_of([JobId(self.number, offset) for offset in to_read])
 
         found: list[tuple[Place, FoundJob]] = []
         times_ms = []
@@ -68,11 +70,12 @@ class Unfinished(SearchedLog):
                 times_ms.append(message.timestamp_ms)
             job = self._match(id, message, errors.get(id.offset))
             if job is not None:
+                # A later page that is to begin with this job searches backwards from the offset after the job.
                 found.append(((id.offset + 1,), job))
 
         self.found.extend(reversed(found))
-        self._end = start
-        self._reached_ms = min([self._reached_ms, *times_ms])
+        self._end = block_start
+        self._oldest_examined_ms = min([self._oldest_examined_ms, *times_ms])
 
     async def _unread_messages(
         self, topic: TopicMetadata, offsets: Sequence[int]

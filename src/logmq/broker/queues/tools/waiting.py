@@ -47,6 +47,7 @@ async def _current_report(
     The queue is first brought up to date, unless the job is known to have finished.
     """
     is_done = not with_history and has_unmoved_result(served, id)  # no background work changes such a job
+    # A job that is done needs no update of the queue, and no wait for memory either if its message is at hand.
     if not is_done:
         is_surely_finished = served.queue.context.logs.alone and is_finished(served, id)  # a cluster's bounds may lag
         if not is_surely_finished:

@@ -2,11 +2,11 @@
 
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
-from typing import Any, Literal, TypedDict
+from typing import Any, Generic, Literal, TypedDict
 
 from logmq.api.arguments.values import Duration
 from logmq.api.codec.value_codec import ValueCodec
-from logmq.api.record import Record
+from logmq.api.record import Record, T_co
 from logmq.wire.job_state import FoundState, run_count
 
 
@@ -80,7 +80,7 @@ class JobRecord:
 
 
 @dataclass(frozen=True, slots=True)
-class JobInfo[T]:
+class JobInfo(Generic[T_co]):  # noqa: UP046
     """A job. `attempts` includes a running one, and `error` says why the last one failed.
 
     `state` is one of the states of `TaskStatus`. A job of Celery can also be `"acknowledged"` or `"retried"`, as in its
@@ -113,7 +113,7 @@ class JobInfo[T]:
     time: datetime | None
     error: str | None
     worker: str | None
-    message: Record[T] | None
+    message: Record[T_co] | None
     outcome: Literal["done", "cancelled"] | None = None
     result: Any = None
     progress: Any = None

@@ -150,7 +150,7 @@ async def test_a_job_is_reported_as_ended_only_when_that_is_stored(rig: Rig, end
     else:
         await asyncio.sleep(1)
         outcome = Outcome.DONE if end == "done" else Outcome.REJECT
-        coordinator.apply(GROUP, "w", [Ack(TOPIC, 0, [id.offset], outcome, job.token)], [])
+        coordinator.acks.apply(GROUP, "w", [Ack(TOPIC, 0, [id.offset], outcome, job.token)], [])
 
     if lookup_s:
         coordinator.log.when_stored(lambda _: None)

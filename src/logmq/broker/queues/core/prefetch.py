@@ -159,7 +159,7 @@ class PrefetchRules:
         jobs = queue.state.partitions[index]
         if tried + 1 >= queue.settings.attempts_max:  # this is its last attempt, and a crash would give it another
             return True
-        if tried and jobs.setbacks.of(offset).crashes_in_a_row:  # it may be killing its workers
+        if tried > 1 or (tried and jobs.setbacks.of(offset).crashes_in_a_row):
             return True
         if tried and offset in jobs.bookmarks.by_offset:  # it is a long job, however quickly its attempts fail
             return True

@@ -28,9 +28,13 @@ from zoneinfo import ZoneInfo
 import msgspec
 import pydantic
 
-from logmq.api.codec.json_values import json_conversions
 from logmq.api.jobs.handles import bookmark_json
 from logmq.api.task_queue.conversion.values import ValueType
+
+try:
+    from logmq.api.codec.json_values import json_conversions
+except ModuleNotFoundError:  # releases up to 0.15
+    from logmq.api.arguments.json_values import json_conversions
 
 VALUES_PER_TYPE = 6
 

@@ -24,8 +24,6 @@ CALLERS = {
     "protocols/kafka/kept_locks.py": (
         "tests/integration/python/workers/test_kept_locks.py::test_a_job_may_hold_the_gil_but_dies_with_its_process"
     ),
-        "tests/integration/databases/test_forks.py::test_sqlite_in_memory_keeps_its_contents"
-    ),
     "runtime/clock.py": "tests/unit/test_clock.py",
     "runtime/tcp.py": "tests/unit/test_tcp.py",
     "storage/system.py": "tests/unit/storage/local",

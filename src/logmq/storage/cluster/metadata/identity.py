@@ -61,26 +61,21 @@ async def claim(kv: KVStore, objects: Objects) -> None:
         await objects.put(CLUSTER_MARK, json.dumps({"cluster_id": await id_of(kv), "format": PROTOCOL}).encode())
 
 
-async def raise_protocol(kv: KVStore, objects: Objects, protocol: int) -> bool:
-    """Raise the mark's protocol number, which keeps older brokers out; returns False if there is no mark.
+async def raise_protocol(kv: KVStore, objects: Objects, protocol: int, *, unless: int | None = None) -> int | None:
+    """Raise the mark's protocol number, which keeps older brokers out, except if the mark has the number `unless`.
 
-    Raises: ForeignObjects, ServiceTimeout.
+    Returns the mark's number afterwards, or None if there is no mark. Raises: ForeignObjects, ServiceTimeout.
     """
     if not await check(kv, objects):
-        return False
+        return None
     try:
         mark = json.loads(await objects.get(CLUSTER_MARK, 0, _MARK_SIZE_MAX))
     except ObjectMissing:
-        return False
-    if mark["format"] < protocol:
-        await objects.put(CLUSTER_MARK, json.dumps(mark | {"format": protocol}).encode())
-    return True
-
-
-async def protocol_of(objects: Objects) -> int | None:
-    """The mark's protocol number; None if there is no mark. Raises: ForeignObjects, ServiceTimeout."""
-    mark = await _read_mark(objects)
-    return None if mark is None else mark.protocol
+        return None
+    if mark["format"] >= protocol or mark["format"] == unless:
+        return int(mark["format"])
+    await objects.put(CLUSTER_MARK, json.dumps(mark | {"format": protocol}).encode())
+    return protocol
 
 
 async def check_marked(objects: Objects) -> None:

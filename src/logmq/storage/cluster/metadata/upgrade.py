@@ -72,11 +72,13 @@ class FormatGate:
             return
 
         with suppress(identity.ForeignObjects):  # whatever else uses the location reports that
-            if not self._is_established(brokers) and await identity.protocol_of(self._objects) == PREVIOUS_PROTOCOL:
-                self.protocol = max(self.protocol, min(lowest, PREVIOUS_PROTOCOL))
+            kept = None if self._is_established(brokers) else PREVIOUS_PROTOCOL
+            marked = await identity.raise_protocol(self._kv, self._objects, lowest, unless=kept)
+            if marked is None:
                 return
-            is_marked = await identity.raise_protocol(self._kv, self._objects, lowest)
-            if is_marked and _lowest_protocol(await read_brokers(self._kv)) >= lowest:
+            if marked == kept:
+                self.protocol = max(self.protocol, min(lowest, marked))
+            elif _lowest_protocol(await read_brokers(self._kv)) >= lowest:
                 self.protocol = max(self.protocol, lowest)
 
     def _is_established(self, brokers: Mapping[str, Announcement]) -> bool:

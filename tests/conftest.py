@@ -52,6 +52,18 @@ def confine_nested_runs(tmp_path_factory: pytest.TempPathFactory) -> None:
     os.environ["PYTEST_DEBUG_TEMPROOT"] = str(tmp_path_factory.getbasetemp())
 
 
+@pytest.fixture(scope="module")
+def logmq_broker():
+    """The plugin's shared broker, but for one file only.
+
+    An outbox behaves differently while its process runs a test broker, so the tests of later files would notice it.
+    """
+    from logmq.testing import Broker  # noqa: PLC0415 - most files use none
+
+    with Broker() as broker:
+        yield broker
+
+
 @pytest.fixture(autouse=True)
 def restore_process_settings() -> Iterator[None]:
     """Put back the signal handlers and log levels that examples and commands change, since later tests rely on them."""

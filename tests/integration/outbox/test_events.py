@@ -111,8 +111,7 @@ def test_outboxes_can_share_their_metadata(sqlite_shop, tmp_path, monkeypatch, i
     assert sorted(shop.work()) == shipped
 
 
-def test_clients_of_different_brokers_cannot_share_a_table(monkeypatch):
-    monkeypatch.setattr("logmq.sqlalchemy.outbox.test_brokers", set())
+def test_clients_of_different_brokers_cannot_share_a_table():
     engine, metadata = sa.create_engine("sqlite://"), sa.MetaData()
     clients = [logmq.Client("first.invalid:1"), logmq.AsyncClient("first.invalid:1")]
     for mq in clients:

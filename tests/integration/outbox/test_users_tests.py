@@ -211,7 +211,7 @@ def test_the_jobs_of_one_test_do_not_reach_the_next(logmq_broker, engine):
 
 
 def test_outside_tests_no_job_precedes_the_real_commit(engine, monkeypatch):
-    monkeypatch.setattr("logmq.sqlalchemy.outbox.test_brokers", set())  # other tests have left a shared one running
+    monkeypatch.setattr("logmq.sqlalchemy.outbox.test_brokers", set())  # the test above has left its broker running
     with logmq.Broker() as broker:
         shop = new_shop(broker, with_savepoints(engine))
         with engine.begin() as connection:

@@ -157,6 +157,10 @@ JOB_RATE_MAX = 1_000_000
 JOB_UNSKIPPED_BACKOFF_MAX_MS = 60_000
 """In a queue that never skips a job, new code gets the failing jobs this soon after a deployment."""
 
+JOB_DEADLY_CRASHES = 10
+JOB_DEADLY_DELAY_MS = 3_600_000
+"""A job that is never skipped waits so long between its tries once it has lost so many workers in a row."""
+
 JOB_ATTEMPTS_MAX = 10_000
 """The highest limit that a group can set on attempts. Kafka's protocol counts them in 15 bits."""
 
@@ -232,6 +236,9 @@ JOB_ERRORS_KEPT_MAX = 1_000
 
 JOB_SNOOZE_REASONS_KEPT_MAX = 10_000
 """Jobs of a queue for which lists show why they were snoozed. Their reasons share `JOB_REASONS_SIZE`."""
+
+PAUSED_KEYS_MAX = 100_000
+"""Keys that the jobs of one queue may have paused at a time, at 500 bytes each. Beyond that, a job only snoozes."""
 
 JOB_DEPLOYMENT_WAIT_S = 3600.0
 """How long a job waits for a worker with other code before it fails."""

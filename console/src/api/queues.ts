@@ -49,6 +49,8 @@ export const getJobs = async (queue: QueueName, wanted: JobsQuery, signal: Abort
 export const getKeys = async (queue: QueueName, limit: number, signal: AbortSignal) =>
   (await call<Schemas["KeyList"]>(`${pathOf(queue)}/keys${query({ limit })}`, { signal })).keys;
 
+export const resumeKey = (group: string, hash: string) => call<unknown>(`/groups/${segment(group)}/keys/${hash}/resume`, { method: "POST" });
+
 export type Override = Schemas["OverrideLine"];
 
 const limitsOf = (group: string) => `/groups/${segment(group)}/limits`;

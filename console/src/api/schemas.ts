@@ -537,11 +537,12 @@ export interface components {
             first_job: string;
             task: string | null;
             arguments: string | null;
-            waits_for?: "key" | "place" | "rate";
+            waits_for?: "key" | "pause" | "place" | "rate";
             limit?: string | null;
             max_in_progress?: number | null;
             rate?: number | null;
             overridden?: boolean;
+            paused_until_ms?: number | null;
         };
         OverrideList: {
             overrides: components["schemas"]["OverrideLine"][];
@@ -554,6 +555,9 @@ export interface components {
         LimitNumbersBody: {
             max_in_progress?: number | null;
             rate?: number | null;
+        };
+        ResumedKey: {
+            was_paused: boolean;
         };
         ParentPage: {
             parents: components["schemas"]["ParentAnswer"][];

@@ -1,5 +1,6 @@
+import { execFileSync } from "node:child_process";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
-import { Broker } from "./support/broker";
+import { Broker, PYTHON } from "./support/broker";
 import { type Console, openConsole, PHONE } from "./support/console";
 
 let broker: Broker;
@@ -163,6 +164,33 @@ test("a busy key names its limit, which can be overridden", async () => {
   await page.getByLabel("Jobs at once").fill("");
   await page.getByRole("button", { name: "Clear the override" }).click();
   await until("/groups/tasks/limits", { overrides: [] });
+});
+
+const PAUSE_A_KEY = `
+import logmq, sys
+mq = logmq.Client(sys.argv[1])
+@mq.task(queue="hooks", limit=logmq.Limit("hooks", max_in_progress=2))
+def deliver():
+    raise logmq.Snooze(3600, whole_key=True)
+deliver.enqueue()
+mq.work(timeout=0)
+for _ in range(3):
+    deliver.enqueue()
+`;
+
+test("a paused key is shown with the end of its pause, and can be resumed", async () => {
+  execFileSync(PYTHON, ["-c", PAUSE_A_KEY, `127.0.0.1:${broker.port}`], { stdio: "ignore" });
+  expect(await take("hooks")).toBeUndefined();
+  const view = await openConsole({ url: broker.url });
+  await view.goto(pageOf("hooks", "keys"));
+  const causes = () => view.rows("Busiest keys").locator(".cell-cause").allInnerTexts();
+  await expect.poll(causes).toEqual(["the end of a pause in hooks"]);
+  await view.page.getByText(/A job has paused the key \w{16} until \d{4}/).waitFor();
+  await expectUsable(view);
+
+  await view.page.getByRole("button", { name: /End the pause of the key/ }).click();
+  await expect.poll(causes).toEqual(["a place in hooks (2 at once)"]);
+  expect(await take("hooks")).toBeDefined();
 });
 
 test("cancelling all waiting jobs leaves the delayed ones alone, also in a queue without tasks", async () => {

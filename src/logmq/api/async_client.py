@@ -466,6 +466,14 @@ class AsyncLog:
         """
         await task_admin(self, self._session().admin, group, None).override(name, max_in_progress, rate)
 
+    async def resume_key(self, key: str, *, group: str | None = None) -> bool:
+        """End the pause that a job has given its key with `Snooze(whole_key=True)`. Returns whether there was a pause.
+
+        `key` is the hash that `logmq task keys` and a job's `wait_reason` show. The jobs that have snoozed stay delayed
+        until their time, or until you call `retry_jobs(None, "delayed", key=key)`. `group` is as in `list_tasks`.
+        """
+        return await task_admin(self, self._session().admin, group, None).resume_key(key)
+
     async def list_limit_overrides(self, *, group: str | None = None) -> list[LimitOverride]:
         """Return the limits that `override_limit` or another tool has overridden, by name."""
         return await task_admin(self, self._session().admin, group, None).overrides()

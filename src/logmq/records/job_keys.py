@@ -4,6 +4,7 @@ An exclusive key belongs to the job's task. A limit belongs to the application, 
 The hashes are stored, so the functions that make them must never change.
 """
 
+import re
 from functools import lru_cache
 from hashlib import blake2b
 
@@ -67,6 +68,13 @@ def hash_of_name(limit_name: str) -> int:
 def shown_key(key: int) -> str:
     """The hash of a key as the tools show it."""
     return f"{key:016x}"
+
+
+def read_key(shown: str) -> int:
+    """The hash of a key, from the text that the tools show. Raises: ValueError."""
+    if not re.fullmatch("[0-9a-f]{16}", shown):
+        raise ValueError(f"a key must be given by its hash of 16 digits, as `logmq task keys` shows it, not {shown!r}")
+    return int(shown, 16)
 
 
 def _hash_of_key(task: str | None, key: bytes | None) -> int:

@@ -16,6 +16,7 @@ from logmq.errors import InvalidJobId, InvalidJobRequest
 from logmq.limits import (
     DECOMPRESSED_SIZE_MAX,
     JOB_BATCH_WAIT_MAX_MS,
+    JOB_DELAY_MAX_MS,
     JOB_LOCK_MAX_MS,
     JOB_LOCK_MIN_MS,
     JOB_PREFETCHED_WAIT_MAX_MS,
@@ -419,6 +420,8 @@ class Ack(Struct, frozen=True, array_like=True):
     """For RETURN of a single job that has not started: the keys with which it has to pass the gate."""
     outboxes: Sequence[str] = ()
     """For the end of a run of a tree's member: the outboxes to which it has added members, or `ALL_OUTBOXES`."""
+    key_pause_ms: Annotated[int, Meta(ge=0, le=JOB_DELAY_MAX_MS)] = 0
+    """For a snooze: for how long no job may start that has the same key in its limit."""
 
     @property
     def is_snooze(self) -> bool:

@@ -1,6 +1,7 @@
 """By default, no event with a key is skipped. Where one is, a retry does not undo the later events unasked."""
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
@@ -96,6 +97,76 @@ async def test_an_event_that_kills_its_workers_is_not_skipped(simulation: Simula
         if number == 1:
             await simulation.stop_all_brokers(1)
             await asyncio.sleep(60)
+
+
+class Supervised:
+    """A supervisor replaces each worker that the event "old" has killed. The release "fixed" survives that event."""
+
+    def __init__(self, simulation: Simulation) -> None:
+        self.release = "first"
+        self.kill_count = 0
+        self.written: list[str] = []
+        self._simulation = simulation
+        self.start_worker()
+
+    def start_worker(self) -> None:
+        party = self.party = self._simulation.party(f"worker-{self.release}-{self.kill_count}")
+        mq, release = self._simulation.client(), self.release
+
+        @mq.topic("moves", str).handler("addresses")
+        async def write(address: str) -> None:
+            if address == "old" and release != "fixed":
+                self._kills.set()
+                await asyncio.Event().wait()
+            self.written.append(address)
+
+        self._kills = asyncio.Event()
+        party.start(self._simulation.work(mq, release=release))
+
+    async def run(self, seconds: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while await self._kills.wait():
+                    self.kill_count += 1
+                    self.replace_worker()
+
+    def replace_worker(self) -> None:
+        self._simulation.network.kill(self.party, silence_s=0)
+        self.start_worker()
+
+
+@on_one_broker
+async def test_an_event_that_has_killed_ten_workers_is_tried_hourly_or_on_demand(simulation: Simulation) -> None:
+    queue = await send(simulation, old="ada", new="ada")
+    await queue.create()
+    await queue.configure(lock_time=3, max_backoff=1)
+    workers = Supervised(simulation)
+    await workers.run(120)
+    await send(simulation, other="bob")
+    await workers.run(5)
+    assert (workers.kill_count, workers.written) == (10, ["other"])
+    (problem,) = (await queue.info()).problems
+    assert "job 0-0 has lost 10 workers in a row, so it keeps its key and is tried only once an hour" in problem
+
+    simulation.skip(3600)
+    await workers.run(30)
+    assert workers.kill_count == 11
+
+    await queue.retry("0-0")
+    await workers.run(30)
+    assert workers.kill_count == 12
+
+    workers.release = "second"
+    workers.replace_worker()
+    await workers.run(30)
+    assert workers.kill_count == 13
+
+    workers.release = "fixed"
+    await simulation.stop_all_brokers(1)
+    workers.replace_worker()
+    await workers.run(10)
+    assert workers.written == ["other", "old", "new"]
+    assert not (await queue.info()).problems
 
 
 @pytest.mark.parametrize("way", ["id", "all", "search"])

@@ -21,10 +21,11 @@ from logmq.api.job_reports import FoundJob, LimitOverride, TaskInfo, WorkerInfo
 from logmq.api.record import time_of
 from logmq.errors import InvalidJobId, UnknownGroup
 from logmq.limits import JOB_SEARCH_PAGE_MAX
+from logmq.records.job_keys import read_key
 from logmq.values.arguments import check_count, checked
 from logmq.wire.http import tasks as calls
 from logmq.wire.http.call import HttpRequest
-from logmq.wire.http.queues import CLEAR_OVERRIDE, LIST_OVERRIDES, OVERRIDE_LIMIT, LimitNumbersBody
+from logmq.wire.http.queues import CLEAR_OVERRIDE, LIST_OVERRIDES, OVERRIDE_LIMIT, RESUME_KEY, LimitNumbersBody
 from logmq.wire.job_records import as_uuid
 from logmq.wire.job_state import CountedState, RetriedState
 from logmq.wire.jobs import JobId
@@ -142,6 +143,12 @@ class TaskAdmin:
             None if rate is None else checked_rate(rate, "rate"),
         )
         await self._call(f"override the limit {limit}", OVERRIDE_LIMIT(numbers, group=self._group, limit=limit))
+
+    async def resume_key(self, key: str) -> bool:
+        """End the pause of the key with this hash, and return whether it was paused."""
+        read_key(checked(key, str, "key"))
+        resumed = await self._call(f"resume the key {key}", RESUME_KEY(group=self._group, hash=key))
+        return resumed.was_paused
 
     async def failures(self, given: FailureArguments) -> list[FailureGroup]:
         """The groups of failed jobs or attempts, the largest first."""

@@ -444,12 +444,15 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         attempt.note_stop(stop)
         raise stop
 
-    def _snooze(self, delay: Duration, wait: bool) -> bool:
-        """Give the job back to run again after `delay`, and return `wait`. The outcome is sent in the background."""
+    def _snooze(self, delay: Duration, wait: bool, *, key_pause_ms: int = 0) -> bool:
+        """Give the job back to run again after `delay`, and return `wait`. The outcome is sent in the background.
+
+        For `key_pause_ms`, no job starts that has the same key in its limit.
+        """
         duration_ms(delay, "delay", 0, JOB_DELAY_MAX_MS)
         if self.is_stopping:
             self._attempt.interrupted()
-        return self._decide(Outcome.RETURN, wait, delay)
+        return self._decide(Outcome.RETURN, wait, delay, key_pause_ms=key_pause_ms)
 
     def __repr__(self) -> str:
         facts = f"topic={self.topic!r}, id={self.id!r}, attempt={self.attempt}, key={self.key!r}"
@@ -467,7 +470,9 @@ class HeldJob(Record[T_co], eq=False, gc=True):
                 handle.submit(attempt.decide(Outcome.RETRY, None, _DROPPED))
                 _log.warning("%s: %s", attempt, _DROPPED)
 
-    def _decide(self, outcome: Outcome, wait: bool, delay: Duration | None = None, reason: object = "") -> bool:
+    def _decide(
+        self, outcome: Outcome, wait: bool, delay: Duration | None = None, reason: object = "", *, key_pause_ms: int = 0
+    ) -> bool:
         """Give the job its outcome, and begin to send that to the broker.
 
         Returns `wait`, which says whether the caller waits for the confirmation next. Raises: TypeError, ValueError;
@@ -479,6 +484,8 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         checked(wait, bool, "wait")
 
         ack = attempt.ack_for(outcome, delay_ms, text)
+        if key_pause_ms:
+            ack = msgspec.structs.replace(ack, key_pause_ms=key_pause_ms)
         if not attempt.claim_outcome(ack):
             # The same outcome may be repeated, as after a timeout, until the broker has accepted it.
             is_accepted = attempt.state is CONCLUDED and attempt.error is None

@@ -16,6 +16,7 @@ from logmq.cli.jobs import (
     task_keys,
     task_limit,
     task_outboxes,
+    task_resume,
     task_starting,
     task_tree,
 )
@@ -317,5 +318,5 @@ def _job_row(job: calls.FoundJob) -> list[Cell]:
 
 for command in (task_job.job, task_job.wait, task_changes.retry, task_changes.cancel, task_keys.keys, task_limit.limit):
     task.add_command(command)
-for command in (task_starting.enqueue, task_starting.run, task_starting.rerun, task_tree.tree):
+for command in (task_starting.enqueue, task_starting.run, task_starting.rerun, task_tree.tree, task_resume.resume_key):
     task.add_command(command)

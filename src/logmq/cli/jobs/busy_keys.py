@@ -83,6 +83,8 @@ def _cause(found: KeyOfQueue) -> str:
     cause = "the exclusive key"
     if found.is_paused:
         cause = "the paused queue"
+    elif key.paused_until_ms is not None:
+        cause = f"a pause until {local_time(key.paused_until_ms)}"
     elif key.waits_for == "place":
         cause = f"a place (of {key.max_in_progress})" if key.max_in_progress else "a place"
     elif key.waits_for == "rate":

@@ -197,6 +197,8 @@ API_ROUTES: Sequence[ApiRoute] = (
         rights=needs("alter_configs group"), action="limit.override"),
     ApiRoute(queue_calls.CLEAR_OVERRIDE, limits.clear_override, "Clear a limit's override", "Queues",
         rights=needs("alter_configs group"), action="limit.clear", status=204),
+    ApiRoute(queue_calls.RESUME_KEY, limits.resume_key, "End the pause of a limit's key", "Queues",
+        rights=needs("read group"), action="key.resume", body_types=(), problems=(404,)),
     ApiRoute(queue_calls.DESCRIBE_JOB, queues.describe_job, "Get the state of one job", "Queues",
         rights=needs("describe group", "read topic"), problems=(404,), quota="fetch"),
     ApiRoute(queue_calls.LIST_PARENTS, queues.list_parents, "List the jobs that a job runs after", "Queues",

@@ -273,18 +273,18 @@ class KeysQuery(Query, frozen=True):
     limit: Annotated[int, Meta(ge=1, le=JOB_SEARCH_PAGE_MAX, description="the number of keys")] = 20
 
 
-KeyWait = Literal["key", "place", "rate"]
+KeyWait = Literal["key", "place", "rate", "pause"]
 
 
 class KeyLine(Struct, frozen=True):
     """An exclusive key, or the key of a `limit`, for which jobs wait. The broker keeps only a `hash` of the key.
 
     `backlog` counts the jobs of the queue that are due and wait, and `oldest_due_ms` is the earliest of their due
-    times. `waits_for` says why: another job has the exclusive `key`, no `place` is free, or the `rate` allows no start.
-    `holder_count` other jobs of the group hold the key or its places now. `first_job` is the id of the job that is
-    next. Its `arguments` are written as in a call, shortened, and with secrets masked. `max_in_progress` and `rate`
-    apply to that job, and `overridden` says that an operator has set either. While the jobs wait out the interval of an
-    earlier job, `rate` is that of the earlier job.
+    times. `waits_for` says why: another job has the exclusive `key`, no `place` is free, the `rate` allows no start, or
+    a job has asked for a `pause`, which ends at `paused_until_ms`. `holder_count` other jobs of the group hold the key
+    or its places now. `first_job` is the id of the job that is next. Its `arguments` are written as in a call,
+    shortened, and with secrets masked. `max_in_progress` and `rate` apply to that job, and `overridden` says that an
+    operator has set either. While the jobs wait out the interval of an earlier job, `rate` is that of the earlier job.
     """
 
     hash: str
@@ -299,12 +299,19 @@ class KeyLine(Struct, frozen=True):
     max_in_progress: int | None = None
     rate: float | None = None
     overridden: bool = False
+    paused_until_ms: int | None = None
 
 
 class KeyList(Struct, frozen=True):
     """Keys, the one with the longest backlog first."""
 
     keys: list[KeyLine]
+
+
+class ResumedKey(Struct, frozen=True):
+    """The answer to the end of a key's pause. `was_paused` is false if the key had no pause."""
+
+    was_paused: bool
 
 
 class LimitNumbersBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -385,3 +392,4 @@ RERUN_JOB = Call("POST", f"{QUEUE_PATH}/jobs/{{job}}/rerun", answer=NewJob)
 LIST_OVERRIDES = Call("GET", "/groups/{group}/limits", answer=OverrideList)
 OVERRIDE_LIMIT = Call("PUT", "/groups/{group}/limits/{limit}", body=LimitNumbersBody, answer=OverrideLine)
 CLEAR_OVERRIDE: Call[None] = Call("DELETE", "/groups/{group}/limits/{limit}")
+RESUME_KEY = Call("POST", "/groups/{group}/keys/{hash}/resume", answer=ResumedKey)

@@ -121,6 +121,34 @@ def test_an_operator_overrides_a_limit_and_finds_the_jobs_of_a_key(mq, logmq_own
     assert mq.list_limit_overrides() == []
 
 
+def test_an_operator_sees_and_ends_the_pause_of_a_key(mq, logmq_own_broker):
+    ran = []
+
+    @mq.task(limit=CRM)
+    def push(tenant: str) -> None:
+        ran.append(tenant)
+        if len(ran) == 1:
+            raise logmq.Snooze(3600, whole_key=True)
+
+    def task(*arguments):
+        return command("task", *arguments, f"--server=127.0.0.1:{logmq_own_broker.port}")
+
+    snoozed, waiting = push.enqueue("acme"), push.enqueue("acme")
+    mq.work(timeout=0)
+    (key,) = json.loads(task("keys", "--format=json")[1])
+    assert "a pause until" in task("keys")[1]
+    for job in (snoozed, waiting):
+        assert f"a job has paused its key {key['hash']} until" in task("job", job.uuid)[1]
+
+    assert "its hash of 16 digits" in task("resume-key", "acme")[1]
+    code, output = task("resume-key", key["hash"])
+    assert code == 0, output
+    assert "is not paused" in task("resume-key", key["hash"])[1]
+    assert mq.retry_jobs(None, "delayed", key=key["hash"]) == 1
+    mq.work(timeout=0)
+    assert states(snoozed, waiting) == ["done", "done"]
+
+
 def test_the_commands_point_out_mistakes_and_a_paused_queue(mq, logmq_own_broker):
     @mq.task(name="push it", limit=CRM)
     def push(tenant: str) -> None: ...

@@ -278,7 +278,7 @@ class Application:
         if behaviour == "raise":
             raise Crash if isinstance(slot, Child) and random.random() < 0.5 else RuntimeError("as planned")
         if behaviour == "snooze":
-            raise logmq.Snooze(self._settings.snooze_s)
+            raise logmq.Snooze(self._settings.snooze_s, whole_key=job.call.pauses_key)
         if behaviour == "reject" and slot is None:
             await logmq.current_job().reject("as planned")
         elif behaviour == "reject":

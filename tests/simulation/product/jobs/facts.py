@@ -146,6 +146,21 @@ class Facts:
     def busy_workers(self, start_s: float, end_s: float) -> set[str]:
         return {period.subject for period in self._busy if period.overlaps(start_s, end_s)}
 
+    def has_free_slot(self, worker: str, start_s: float, end_s: float) -> bool:
+        """Whether a worker has had a slot for any job throughout this time."""
+        work = [period for period in self._busy if period.subject == worker and period.overlaps(start_s, end_s)]
+        may_run_one_alone = any(self._may_be_suspect(job, start_s - MOMENT_S, end_s) for job in self.jobs)
+        return len(work) < self.settings.concurrency and not may_run_one_alone
+
+    def _may_be_suspect(self, job: Job, start_s: float, end_s: float) -> bool:
+        """Only lost workers make a job run alone, until a run of it ends by itself. (reference/jobs.md)"""
+        if all(run.ended_s < start_s for run in job.runs):
+            return False
+        ended = [run for run in job.runs if run.outcome in {"raise", "snooze"} and run.ended_s < start_s]
+        confirmed = [run for run in ended if not self.may_have_lost_lock(run, run.ended_s + MOMENT_S)]
+        since_s = confirmed[-1].ended_s if confirmed else job.sent_s - _RECOVERY_S
+        return self.has_fault(since_s, end_s)
+
     def _workers_with_other_work(self, start_s: float, end_s: float) -> set[str]:
         """Those in which a handler has taken a free slot in this time, or the child in such a slot may have died."""
         return {period.subject for period in self.history.other_work if start_s <= period.began_s <= end_s}

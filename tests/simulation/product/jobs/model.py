@@ -152,6 +152,20 @@ def a_paused_queue_hands_out_nothing(facts: Facts) -> Findings:
 
 
 @rule
+def a_paused_key_starts_no_job(facts: Facts) -> Findings:
+    """In any task or queue, and across restarts and failovers, but prefetched jobs go on. (jobs/many-customers.md)"""
+    for snooze in [run for run in facts.runs if run.outcome == "snooze" and run.job.call.pauses_key]:
+        stored_s = snooze.ended_s + MOMENT_S
+        if facts.may_have_lost_lock(snooze, stored_s) or not facts.is_calm(snooze.started_s, stored_s):
+            continue  # its outcome may never have been accepted
+        end_s = snooze.ended_s + facts.settings.snooze_s - facts.settings.skew_s - 0.02
+        for run in facts.runs:
+            is_in_pause = stored_s < facts.arrived_s(run) and run.started_s < end_s
+            if is_in_pause and run.job.call.limit == snooze.job.call.limit and not facts.was_held_up(run):
+                yield f"{run.job} has started while {snooze.job} had paused its key", [run.job, snooze.job]
+
+
+@rule
 def the_rate_limit_holds(facts: Facts) -> Findings:
     """Workers get jobs at even intervals, and an idle period allows no burst. (jobs/order-and-limits.md)"""
     if (rate := facts.settings.rate_limit) is None:
@@ -767,8 +781,25 @@ def an_idle_worker_gets_a_ready_job(facts: Facts) -> Findings:
             yield f"{job} was ready for {_PROMPT_S} s while {worker} was idle", [job]
 
 
+@rule
+def a_free_slot_gets_a_ready_job(facts: Facts) -> Findings:
+    """Whatever the worker's other jobs do, or have done before. (jobs/workers.md, reference/jobs.md)"""
+    within_s = (_PROMPT_S if facts.settings.auto_prefetch else 2 * MOMENT_S) + facts.settings.visible_s
+    for job in facts.jobs:
+        for worker in _able_workers(facts, job, _ready_s(facts, job), _leaves_ready_s(facts, job), within_s):
+            if facts.has_free_slot(worker.subject, worker.began_s, worker.ended_s):
+                yield f"{job} was ready for {within_s} s while {worker.subject} had a free slot", [job]
+
+
 def _idle_workers(facts: Facts, job: Job, ready_s: float, taken_s: float, within_s: float = _PROMPT_S) -> Iterator[str]:
     """Those that should have taken a job that was ready between these times."""
+    for worker in _able_workers(facts, job, ready_s, taken_s, within_s):
+        if worker.subject not in facts.busy_workers(worker.began_s, worker.ended_s):
+            yield worker.subject
+
+
+def _able_workers(facts: Facts, job: Job, ready_s: float, taken_s: float, within_s: float) -> Iterator[Period]:
+    """Those that only a lack of slots can have kept from a ready job, each with such a time of `within_s`."""
     history, settings = facts.history, facts.settings
     for worker in history.workers:
         start_s = max(ready_s, worker.began_s + MOMENT_S)
@@ -782,8 +813,8 @@ def _idle_workers(facts: Facts, job: Job, ready_s: float, taken_s: float, within
             continue
         busy = facts.busy_workers(start_s, end_s)
         is_limited = busy and (settings.prefetch or settings.max_in_progress or settings.rate_limit)
-        if worker.subject not in busy and not is_limited and facts.can_run(worker.subject, job):
-            yield worker.subject
+        if not is_limited and facts.can_run(worker.subject, job):
+            yield replace(worker, began_s=start_s, ended_s=end_s)
 
 
 @rule

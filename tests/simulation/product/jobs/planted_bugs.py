@@ -25,6 +25,7 @@ from logmq.broker.queues.core.key_rates import KeyRates
 from logmq.broker.queues.core.locks import Locks
 from logmq.broker.queues.core.outcomes import Outcomes
 from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.core.runs import Runs
 from logmq.broker.queues.gate import limits, parent_watch, uniqueness
 from logmq.broker.queues.gate.conditions import GateSteps
 from logmq.broker.queues.gate.dependencies import Child
@@ -41,7 +42,7 @@ from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.level import Level
 from logmq.broker.queues.storing import snapshots, state_log
-from logmq.broker.queues.storing.rows import Scanned
+from logmq.broker.queues.storing.rows import Scanned, row_of
 from logmq.broker.stalls import ServingClock
 from logmq.model import TopicPartition
 from logmq.protocols.http.handlers import records
@@ -277,6 +278,32 @@ def a_back_off_frees_the_key_with_the_place(patch: Patch) -> None:
 )
 def places_are_forgotten_at_a_start(patch: Patch) -> None:
     patch.setattr(limits.Limits, "add_holders", lambda *_: None)
+
+
+@planted(
+    "a_free_slot_gets_a_ready_job",
+    enqueue(0, calls(duration_s=4.5, script=("snooze",) * 16)),
+    enqueue(40, calls()),
+    *(enqueue(5.5, calls()) for _ in range(4)),
+    faults=[Step(1, "kill worker", 0.5), Step(6, "kill worker", 0.5)],
+    settings={"concurrency": 4, "max_attempts": 10},
+)
+def a_snooze_leaves_a_job_suspect(patch: Patch) -> None:
+    patch.setattr(Runs, "note_survived", lambda *_: None)
+
+
+@planted(
+    "a_paused_key_starts_no_job",
+    enqueue(0, calls(limit="l1", pauses_key=True, script=("snooze",))),
+    enqueue(12, calls(limit="l1")),
+    faults=[Step(6, "restart")],
+    settings={"snooze_s": 30},
+)
+def pauses_of_keys_are_forgotten_at_a_start(patch: Patch) -> None:
+    def without_pauses(change: Any, cursor_of: Any) -> Any:
+        return replace(row_of(change, cursor_of), key_pauses={})
+
+    patch.setattr(state_log, "row_of", without_pauses)
 
 
 @planted(

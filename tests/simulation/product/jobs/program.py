@@ -24,6 +24,8 @@ TENANT_SEEDS = range(20_000, 50_000, 7)
 LIMIT_SEEDS = range(20_004, 50_000, 7)
 AUTO_LIMIT_SEEDS = range(200_000, 300_000)
 """Most of their calls share one limit across tasks and queues, which their operator overrides now and then."""
+PAUSE_SEEDS = range(20_002, 50_000, 7)
+"""As the `LIMIT_SEEDS`, but many jobs snooze, often for their whole key, and workers are killed."""
 LIMIT_PLACES = 2
 SYNC_SEEDS = range(10_000, 100_000, 11)
 """Their single broker acknowledges before it syncs. It has no power cuts, which may lose acknowledged jobs."""
@@ -133,6 +135,8 @@ class Call:
     """Whether `delay_s` is its option `debounce`. All calls with its `unique` are then debounced."""
     limit: str | None = None
     """Its key in the limit that all tasks share. The key "rate" has only a rate, and the others `LIMIT_PLACES`."""
+    pauses_key: bool = False
+    """Whether its snoozes are for the whole key in that limit."""
 
     @property
     def places(self) -> int | None:
@@ -268,7 +272,9 @@ def generate(seed: int) -> Program:
     if seed in SYNC_SEEDS and broker_count == 1:
         features = ["kill broker" if feature == "cut power" else feature for feature in features]
         features.append(random.choice(list(_SYNC_INTERVALS_S)))
-    if seed in LIMIT_SEEDS or seed in AUTO_LIMIT_SEEDS:
+    if seed in PAUSE_SEEDS:
+        features += ["key pauses", "snooze", "kill worker"]
+    if seed in LIMIT_SEEDS or seed in AUTO_LIMIT_SEEDS or seed in PAUSE_SEEDS:
         features += ["shared limit", "exclusive", "raise", *random.sample(_LIMIT_OPTIONS, random.choice([2, 3, 4]))]
     features = list(dict.fromkeys(features))
 
@@ -317,7 +323,7 @@ class _Generator:
             max_attempts=random.choice([1, 2, 3]),
             backoff_s=random.choice([0.01, 0.5, 2]),
             time_limit_s=5,
-            snooze_s=random.choice([0, 1.5]),
+            snooze_s=self._choose("key pauses", [4, 8]) or random.choice([0, 1.5]),
             worker_count=self._choose("one slot", [1]) or random.choice([1, 2, 2]),
             concurrency=self._choose("one slot", [1]) or random.choice([1, 2, 4]),
             prefetch=self._choose("prefetch", [1, 5]) or 0,
@@ -456,6 +462,8 @@ class _Generator:
         if (key := random.choice([None, "l1", "l1", "l1", "l2", "rate" if has_rates else "l1"])) is None:
             return call
         exclusive = random.choice([None, "x1"])
+        if self._choose("key pauses", [True, False, False, False, False]):
+            call = replace(call, script=("snooze", *call.script), pauses_key=True)
         return replace(call, limit=key, exclusive=exclusive, has_rate=has_rates and key != "l1")
 
     def _script(self) -> tuple[str, ...]:

@@ -17,6 +17,7 @@ from tests.simulation.product.jobs.program import (
     AUTO_SEEDS,
     BATCH_SEEDS,
     LIMIT_SEEDS,
+    PAUSE_SEEDS,
     SYNC_SEEDS,
     TENANT_SEEDS,
     generate,
@@ -34,7 +35,7 @@ _CI_COUNT = 20
 _CI_AUTO_COUNT = 10
 _RELEASE_COUNT = 40
 _RELEASE_FEATURE_COUNT = 10
-_FEATURES = (BATCH_SEEDS, TENANT_SEEDS, SYNC_SEEDS, LIMIT_SEEDS, AUTO_LIMIT_SEEDS)
+_FEATURES = (BATCH_SEEDS, TENANT_SEEDS, SYNC_SEEDS, LIMIT_SEEDS, AUTO_LIMIT_SEEDS, PAUSE_SEEDS)
 _FEATURE_SEEDS = [seed for seeds in _FEATURES for seed in seeds[:_RELEASE_FEATURE_COUNT]]
 _CI_FEATURE_SEEDS = [seed for seed in _FEATURE_SEEDS if seed % 10 in (0, 3, 6, 9)]
 """Four for each feature. A seed that ends in 9 runs on a cluster."""
@@ -76,6 +77,7 @@ def check(seed: int) -> Outcome:
         *at_length(TENANT_SEEDS[_RELEASE_FEATURE_COUNT:_LONG_TENANT_COUNT]),
         *at_length(LIMIT_SEEDS[_RELEASE_FEATURE_COUNT:_LONG_LIMIT_COUNT]),
         *at_length(AUTO_LIMIT_SEEDS[_RELEASE_FEATURE_COUNT:_LONG_LIMIT_COUNT]),
+        *at_length(PAUSE_SEEDS[_RELEASE_FEATURE_COUNT:_LONG_LIMIT_COUNT]),
         *at_length(SYNC_SEEDS[_RELEASE_FEATURE_COUNT:_LONG_SYNC_COUNT]),
     ],
 )

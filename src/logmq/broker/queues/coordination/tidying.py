@@ -81,6 +81,7 @@ class Tidying:
         """Do the work of every second, which concerns what a queue has in memory."""
         served.queue.forget_old_endings()
         served.queue.wake_job_waiters()
+        served.queue.offer_deadly_jobs()
         served.history.sample(served.queue.counters, self._clock.now_ms())
         served.attendance.sample()
         served.remind_workers()

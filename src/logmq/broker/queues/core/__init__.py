@@ -21,6 +21,7 @@ These end attempts:
     acknowledgements.py   checks a worker's acknowledgement
     outcomes.py           decides what becomes of a job when an attempt ends
     runs.py               saves bookmarks, and counts the runs that use no attempt
+    deadly_jobs.py        slows the jobs down that are never skipped, and keep killing their workers
     computed_keys.py      sends a job to the gate with the keys that its worker has computed
     owner.py              applies and stores each change, and tells the listeners
 
@@ -41,6 +42,7 @@ What it keeps beside its state:
     refusals.py           what workers have said that they cannot run
     rate.py               limits the jobs that start per second
     key_rates.py          does so for each key of a limit
+    key_pauses.py         the keys of limits that jobs have paused; pausing.py stores and ends their pauses
     limit_numbers.py      the places and the rate of a job, with the overrides of operators
     background.py         background work whose failure is noticed
     steps.py              how much is done in one turn of the event loop

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from logmq.broker.queues.core.computed_keys import send_to_gate
 from logmq.broker.queues.core.locks import TOKEN_MIN
 from logmq.broker.queues.core.outcomes import shortened
+from logmq.broker.queues.core.pausing import pause_keys
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.partition_state import PartitionState
@@ -122,6 +123,8 @@ def _return(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
         send_to_gate(queue, lock, offsets, ack.keys)
         return
 
+    if ack.key_pause_ms:  # first, since a cancelled job ends below, and then has no key
+        pause_keys(queue, lock.partition, offsets, ack.key_pause_ms)
     is_refused = _note_if_refused(queue, ack)
     if ack.splits_batch:
         _split(queue, lock, offsets, ack)

@@ -7,6 +7,8 @@ A job starts when it is handed out, so that is when it is checked. The limit the
 ready, and jobs that have gathered while the workers were busy cannot start together. A paced job holds its place and is
 shown as ready. A job's *interval* is 1 / rate: the time for which its start keeps the next job of its key waiting.
 Only that interval is stored, so after a restart each key allows its first start at once.
+
+A key that a job has paused (key_pauses.py) allows no start either, whether or not its limit has a rate.
 """
 
 import asyncio
@@ -16,9 +18,11 @@ from itertools import count
 from math import inf
 from typing import NamedTuple
 
+from logmq.broker.queues.core.key_pauses import KeyPauses
 from logmq.broker.queues.core.limit_numbers import LimitNumbers
 from logmq.broker.queues.core.rate import BURST_S
 from logmq.broker.queues.state.partition_state import PartitionState
+from logmq.broker.queues.state.state import QueueState
 from logmq.runtime.clock import Clock
 
 _KEYS_PER_TURN = 500
@@ -58,14 +62,15 @@ class _Start(NamedTuple):
 
 
 class KeyRates:
-    """The keys of one group that have started a job within its interval. Not thread-safe."""
+    """The keys of one group that have started a job within its interval, or are paused. Not thread-safe."""
 
     def __init__(self, numbers: LimitNumbers, clock: Clock) -> None:
+        self.pauses = KeyPauses(clock)
         self._limit_numbers = numbers
         self._clock = clock
         self._last_starts: dict[int, _Start] = {}
         self._allowed_s: dict[int, float] = {}
-        """For each key, from when on it allows its next start."""
+        """For each key, from when on its rate allows the next start."""
         self.lines: dict[int, list[_Paced]] = {}
         """For each key with paced jobs, a heap of them."""
         self._checks: list[tuple[float, int]] = []
@@ -79,24 +84,34 @@ class KeyRates:
 
         `offsets` are in the order in which the jobs would start. `wake` is called when a paced job is ready again.
         """
+        if self.pauses.ends:
+            paused = self.pauses.paused_jobs(jobs, offsets)
+            for offset, key in paused.items():
+                self._pace(jobs, offset, key, wake)
+            if paused:  # the caller chooses again, and then asks about the rates
+                return True
         if not self._limit_numbers.may_have_rates(jobs):
             return False
+
         now_s = self._clock.monotonic()
         planned_s: dict[int, float] = {}  # by key, when it will allow a start after the jobs that this loop lets pass
         paced_before = jobs.paced.count
         for offset, key, interval_s in self._jobs_with_rates(jobs, offsets):
             next_s = planned_s.get(key) or self._allowed_s.get(key)
             first = self._first_in_line(key)
-            rank = _rank_of(jobs, offset)
-            is_behind_others = first is not None and first.rank < rank
+            is_behind_others = first is not None and first.rank < _rank_of(jobs, offset)
             if is_behind_others or _is_too_early(next_s, now_s):
                 self._start_tracking(key, check_s=now_s)
-                paced = _Paced(rank, next(self._serial_numbers), jobs, wake)
-                heappush(self.lines.setdefault(key, []), paced)
-                jobs.pace(offset)
+                self._pace(jobs, offset, key, wake)
             else:
                 planned_s[key] = _next_allowed_s(next_s, now_s, interval_s)
         return jobs.paced.count > paced_before
+
+    def _pace(self, jobs: PartitionState, offset: int, key: int, wake: Callable[[], None]) -> None:
+        """Move a ready job into the line of its key, which must be tracked."""
+        paced = _Paced(_rank_of(jobs, offset), next(self._serial_numbers), jobs, wake)
+        heappush(self.lines.setdefault(key, []), paced)
+        jobs.pace(offset)
 
     def spend(self, jobs: PartitionState, offsets: Iterable[int]) -> None:
         """Note that these jobs of a partition start now, so that their keys allow no other start for an interval."""
@@ -133,13 +148,30 @@ class KeyRates:
             interval_s = start.own_interval_s if override is None or override.rate is None else 1 / override.rate
             self._allowed_s[key] += interval_s - start.interval_s
             self._last_starts[key] = start._replace(interval_s=interval_s)
-        # The times have moved, so the heap is made anew. A sorted list is a valid heap.
-        self._checks = sorted([(allowed_s, key) for key, allowed_s in self._allowed_s.items()])
+        self._plan_checks_anew()
+
+    def adopt_pause(self, state: QueueState, key: int) -> None:
+        """Hold back the jobs of a key until the end of the pause that a queue's state has for it."""
+        self.pauses.add(state, key)
+        self._start_tracking(key, check_s=self.pauses.end_s(key))
+
+    def end_pause(self, key: int) -> None:
+        """Let the jobs of a paused key start again, as soon as its rate allows."""
+        self.pauses.forget(key)
+        self._plan_checks_anew()
+
+    def _plan_checks_anew(self) -> None:
+        """Rebuild the heap of checks, since some keys may allow a start sooner than was planned."""
+        self._checks = sorted([(self._next_start_s(key), key) for key in self._allowed_s])  # a sorted list is a heap
         self._set_timer()
+
+    def _next_start_s(self, key: int) -> float:
+        """From when on both the rate and the pause of a tracked key allow a start."""
+        return max(self._allowed_s[key], self.pauses.end_s(key))
 
     def next_release_s(self) -> float:
         """The monotonic time at which the next paced job may start; infinite if no job is paced."""
-        return min([self._allowed_s[key] for key in self.lines if key in self._allowed_s], default=inf)
+        return min([self._next_start_s(key) for key in self.lines if key in self._allowed_s], default=inf)
 
     def last_interval_s(self, key: int) -> float:
         """The interval of the job that has started last with a key; 0 if the key has been idle since."""
@@ -147,11 +179,12 @@ class KeyRates:
         return 0 if start is None else start.interval_s
 
     def paced_count(self, key: int) -> int:
-        """How many jobs wait for the rate of a key."""
+        """How many jobs wait for the rate of a key, or for the end of its pause."""
         return sum([1 for one in self.lines.get(key, ()) if one.jobs.paced.get(one.rank.offset)])
 
     def close(self) -> None:
         """Forget all keys, and stop the timer, as the group's queues are no longer served."""
+        self.pauses.ends.clear()
         self.lines.clear()
         self._allowed_s.clear()
         self._last_starts.clear()
@@ -171,9 +204,13 @@ class KeyRates:
             if not self._checks or _is_too_early(self._checks[0][0], now_s):  # the time of the earliest check
                 break
             _, key = heappop(self._checks)
-            if _is_too_early(self._allowed_s[key], now_s):  # its next start has moved since the check was set
-                heappush(self._checks, (self._allowed_s[key], key))
-            elif self._first_in_line(key) is None:  # no job waits, so the key is idle
+            next_s = self._next_start_s(key)
+            if _is_too_early(next_s, now_s):  # its next start has moved since the check was set
+                heappush(self._checks, (next_s, key))
+                continue
+
+            self.pauses.forget(key)  # if it had a pause, that is over
+            if self._first_in_line(key) is None:  # no job waits, so the key is idle
                 del self._allowed_s[key]
                 self._last_starts.pop(key, None)
             else:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from logmq.broker.queues.core.cancelled_jobs import CancelledJobs
 from logmq.broker.queues.core.chains import Chains
 from logmq.broker.queues.core.counts import Counting
+from logmq.broker.queues.core.deadly_jobs import DeadlyJobs
 from logmq.broker.queues.core.limit_numbers import LimitNumbers
 from logmq.broker.queues.core.owner import StateOwner
 from logmq.broker.queues.core.recorder import Recorder
@@ -22,6 +23,7 @@ from logmq.broker.queues.state.values import Ending, Failure, JobEnd, JobResult,
 from logmq.config.groups import QueueSettings
 from logmq.limits import (
     JOB_ATTEMPTS_MAX,
+    JOB_DEADLY_DELAY_MS,
     JOB_ENDINGS_KEPT_MAX,
     JOB_REASON_SIZE_MAX,
     JOB_REASON_SIZE_MIN,
@@ -64,6 +66,7 @@ class Outcomes:
         self.counters = Counting(owner).counters
         self.records = Recorder(state, owner, clock, lambda: settings().keeps_records)
         self.cancelled = CancelledJobs(state, owner, clock, lambda: settings().result_retention_ms)
+        self.deadly = DeadlyJobs(state, owner.apply, clock)
         self.payers: dict[JobId, str] = {}
         """For failed jobs, the users whose quotas pay for their dead letters."""
         self._state = state
@@ -180,6 +183,8 @@ class Outcomes:
             retry = self._retry_after(attempts - forgiven.get(offset, 0), delay_ms, never_fails=never_fails)
             if retry is None:
                 exhausted.append(offset)
+            elif never_fails and self.deadly.note_failure(JobId(lock.partition, offset), lock.release):
+                requeued.append(offset, failed_ms + JOB_DEADLY_DELAY_MS, attempts)
             else:
                 assert retry.delay_ms is not None  # a group always has a back-off
                 requeued.append(offset, failed_ms + retry.delay_ms, attempts)

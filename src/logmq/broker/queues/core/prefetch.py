@@ -177,8 +177,11 @@ class PrefetchRules:
         """Whether a job that has passed the gate may be prefetched: only if it has an exclusive key or a limit.
 
         A unique job may not, since calls are merged into it only until it is handed out. Nor may a job with a rate,
-        since it counts as started once it is handed out.
+        since it counts as started once it is handed out, or a job whose key is paused.
         """
+        pauses = self._queue.gate.rates.pauses
+        if pauses.ends and pauses.paused_jobs(jobs, [offset]):
+            return False
         numbers = self._queue.gate.numbers
         if jobs.unique_keys.count and jobs.unique_keys.get(offset):
             return False

@@ -156,9 +156,13 @@ class Queue:
         """Start the queue's listeners, locks and timer."""
         self.capacity.adopt_rate()
         self.gate.adopt_overrides(self.settings.limit_overrides)
+        for key in self.state.key_pauses:
+            self.gate.rates.adopt_pause(self.state, key)
         self._listen()
         if self.state.upgraded_ms is None:  # a release before 0.15 has stored the queue
             self.apply(Upgraded(self.state.number, self.context.clock.now_ms()))
+        if self.settings.is_ordered or self.settings.never_skips:  # other queues give up on their jobs
+            self.outcomes.deadly.find_loaded()
         self.locks.resume()
         self.timer.run_within(0.0)
 
@@ -257,7 +261,7 @@ class Queue:
         timer = self.timer
         if timer.due_ms != NEVER and not timer.is_behind and timer.has_due_jobs:
             timer.move_due_jobs()
-        if self.gate.rates.lines:  # some jobs wait for the rates of their keys
+        if self.gate.rates.lines:  # some jobs wait for the rates of their keys, or for the end of pauses
             self.gate.rates.advance()
 
     def _adopt(self, settings: QueueSettings) -> None:
@@ -302,6 +306,13 @@ class Queue:
 
         self.progress.keep_only(self.state.is_running)
         self.cancelled.forget_old(now_ms)
+
+    def offer_deadly_jobs(self) -> None:
+        """Let a release that has newly connected try the jobs that keep killing their workers."""
+        deadly = self.outcomes.deadly
+        if deadly.killed_releases:
+            deadly.offer_to({profile.release for profile in self.workers.connected()})
+            self.wake()
 
     def wake_job_waiters(self) -> None:
         """Wake the requests that wait for jobs which have ended without a change that names them, as in a purge."""
@@ -428,6 +439,7 @@ def _drop_jobs(state: QueueState) -> None:
     state.errors.clear()
     state.unmoved_results.clear()
     state.snooze_reasons.clear()
+    state.key_pauses.clear()
     state.blocks.clear()
     state.summary.intervals.clear()
 

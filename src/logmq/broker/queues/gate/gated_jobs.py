@@ -46,7 +46,7 @@ class GatedJobs(GatedJobsView):
         if not source.jobs.cleared.get(id.offset):
             return steps.dependencies.waits_for(source, id.offset) or _UNEXAMINED
         if steps.keys_and_places.limits.is_in_line(source, id.offset):
-            return "a place in its limit"
+            return self._with_pause("a place in its limit", source, id.offset)
 
         holder = self._holder_before(source, id.offset)
         if holder is None:
@@ -65,7 +65,7 @@ class GatedJobs(GatedJobsView):
             jobs = await steps.read_jobs(source, [id.offset])
             for job in jobs:  # none if the message cannot be read
                 if job.keys.limit is not None:
-                    return f"a place in the limit {job.keys.limit.name!r}"
+                    return self._with_pause(f"a place in the limit {job.keys.limit.name!r}", source, id.offset)
             return ""
 
         holder = self._holder_before(source, id.offset)
@@ -77,6 +77,11 @@ class GatedJobs(GatedJobsView):
             if job.uuid:
                 return _same_key(job.uuid)
         return ""
+
+    def _with_pause(self, place: str, source: Source, offset: int) -> str:
+        """Add the pause of a job's key, if it has one, to the words for the place that the job waits for."""
+        pause = self._rates.pauses.describe(source.jobs, offset)
+        return f"{place}, and {pause}" if pause else place
 
     def _holder_before(self, source: Source, offset: int) -> tuple[Source, int] | None:
         """The holder of the exclusive key for which a job waits; None if there is none, or the job is not due yet."""

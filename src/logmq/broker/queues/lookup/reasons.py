@@ -1,17 +1,16 @@
 """Says why a job has not started. Every client, command and page shows this text. This module does no I/O."""
 
-import time
-
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.lookup.keys import keys_of_job
 from logmq.records.job_keys import NO_KEY
+from logmq.values.dates import utc_text
 from logmq.wire.jobs import JobId, JobReport, JobState, WorkerProfile
 
 
 def wait_reason(queue: Queue, job: JobReport) -> str:
     """A sentence such as `it is ready, but its queue is paused`; empty unless the job is ready or delayed."""
     if job.state is JobState.DELAYED:
-        return _why_delayed(job)
+        return _why_delayed(queue, job)
     if job.state is not JobState.READY:
         return ""
 
@@ -27,15 +26,15 @@ def wait_reason(queue: Queue, job: JobReport) -> str:
     return "it is ready, and a worker is free for it"
 
 
-def _why_delayed(job: JobReport) -> str:
+def _why_delayed(queue: Queue, job: JobReport) -> str:
     """Say what a delayed or waiting job waits for: other jobs, or its due time."""
     if job.waits_for:
         return f"it waits for {job.waits_for}"
     assert job.time_ms is not None
-    due = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(job.time_ms // 1000))
-    delayed = f"it is delayed until {due} UTC"
-    if job.snooze_reason:
-        return f"{delayed}; {job.snooze_reason}"
+    delayed = f"it is delayed until {utc_text(job.time_ms)}"
+    pause = queue.gate.rates.pauses.describe(queue.state.partitions[job.id.partition], job.id.offset)
+    if job.snooze_reason or pause:
+        return f"{delayed}; {job.snooze_reason or pause}"
     return f"{delayed}, since attempt {job.attempts} has failed" if job.attempts else delayed
 
 
@@ -63,6 +62,9 @@ def _own_obstacle(queue: Queue, job: JobReport) -> str:
         return "its message cannot be read"
     if jobs.blocked.get(id.offset) or queue.chains.is_follower(*id):
         return "an earlier job with the same key has not ended"
+    pause = queue.gate.rates.pauses.describe(jobs, id.offset)
+    if pause:
+        return pause
     if jobs.paced.get(id.offset):
         return _rate_obstacle(queue, job)
     return ""
@@ -77,7 +79,7 @@ def _rate_obstacle(queue: Queue, job: JobReport) -> str:
 
     limit = keys_of_job(queue, job.id, job.record).limit
     key = "its key" if limit is None else f"its key in the limit {limit.name!r}"
-    if not interval_s:  # an override has just been cleared
+    if not interval_s:  # an override has just been cleared, or a pause has just ended
         return f"{key} is about to admit it"
     rate = f"{1 / interval_s:.3g} per second"
     if queue.gate.numbers.override_of(jobs, offset).rate is not None:

@@ -9,6 +9,7 @@ from contextlib import suppress
 
 from logmq.broker.queues.coordination.coordinator import QueueCoordinator
 from logmq.broker.queues.core.context import QueueContext
+from logmq.broker.queues.core.pausing import resume_key
 from logmq.broker.queues.operations.preconditions import Preconditions
 from logmq.broker.queues.tools.changing import JobChoice
 from logmq.broker.tables.coordinators import Coordinators
@@ -100,6 +101,24 @@ class QueueChanges:
     async def _set_paused(self, group: str, topic: str, is_paused: bool) -> None:
         """On the group's coordinator, pause or resume a queue. Cancelling the caller does not stop this."""
         await uninterrupted(self.coordinators.of(group).life_cycle.set_paused(group, topic, is_paused))
+
+    async def resume_key(self, group: str, key: int) -> bool:
+        """End the pause of a limit's key, and return whether the key was paused.
+
+        Durability: when it returns. Raises: UnknownGroup, DiskFull.
+        """
+        await self._preconditions.check_exists(group)
+        return await self._resume_key(group, key)
+
+    @routed("queues.resume_key", once=True)
+    async def _resume_key(self, group: str, key: int) -> bool:
+        """On the group's coordinator, end the pause of a key."""
+        queues = [served.queue for served in self.coordinators.of(group).of_group(group)]
+        if not queues:
+            raise UnknownGroup(group)
+        was_paused = resume_key(queues, key)
+        await queues[0].log.flush()  # the queues of a group share their state log
+        return was_paused
 
     async def override_limits(self, group: str, changes: Mapping[str, str | None]) -> None:
         """Change those settings of a group that override limits, and return when its queues use them.

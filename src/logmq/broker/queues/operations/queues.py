@@ -122,6 +122,7 @@ class Queues:
         self.lift_limit = changes.lift_limit
         self.start_at_loss = changes.start_at_loss
         self.set_paused = changes.set_paused
+        self.resume_key = changes.resume_key
         self.override_limits = changes.override_limits
         self.seek = changes.seek
         self.delete = changes.delete

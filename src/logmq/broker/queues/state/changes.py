@@ -225,6 +225,13 @@ class Paused(QueueNote, frozen=True):
     is_paused: bool
 
 
+class KeysPaused(QueueNote, frozen=True):
+    """Jobs have paused their keys in their limits, or an operator has ended such pauses."""
+
+    ends_ms: dict[int, int]
+    """By the hash of each key, when its pause is over. 0 removes the pause."""
+
+
 class Upgraded(QueueNote, frozen=True):
     """A queue that a release before 0.15 has stored was loaded. Its jobs from before then are not merged afterwards."""
 

@@ -22,6 +22,7 @@ from logmq.broker.queues.state.changes import (
     Failed,
     Finished,
     Indexed,
+    KeysPaused,
     LettersCopied,
     Locked,
     MessagesRead,
@@ -83,6 +84,8 @@ class QueueState:
         self.dedup_ids = DedupIds()
         self.trees = QueueTrees()
         self.is_paused = False
+        self.key_pauses: dict[int, int] = {}
+        """By the hash of a limit's key, the end of the pause that a job of this queue has asked for."""
         self.last_start_ms = created.last_start_ms
         """When it last handed out a job."""
         self.upgraded_ms = created.upgraded_ms
@@ -246,6 +249,8 @@ class QueueState:
         match change:
             case Paused():
                 self.is_paused = change.is_paused
+            case KeysPaused():
+                self._set_key_pauses(change.ends_ms)
             case Upgraded():
                 self.upgraded_ms = change.time_ms
             case SettingsCopied():
@@ -262,11 +267,18 @@ class QueueState:
             case TreesSet() | TreesExpired():
                 self.trees.apply(change)
             case ErrorsKept():
-                for id, error in change.errors:
-                    self._note_error(id, error)
+                self._note_errors(change.errors)
             case SnoozesKept():
                 for id, reason in change.reasons:
                     self._note_snooze(id, reason)
+
+    def _set_key_pauses(self, ends_ms: dict[int, int]) -> None:
+        """Note until when some keys are paused. The end 0 removes a pause."""
+        for key, end_ms in ends_ms.items():
+            if end_ms:
+                self.key_pauses[key] = end_ms
+            else:
+                self.key_pauses.pop(key, None)
 
     def _add_lock(self, jobs: PartitionState, lock: Lock) -> None:
         """Mark the jobs of a lock as running, and remember that the lock's token has been used."""
@@ -447,6 +459,11 @@ class QueueState:
         """Keep the ready jobs of a partition by priority from now on."""
         self.has_priorities = True
         jobs.rank()
+
+    def _note_errors(self, errors: Iterable[tuple[JobId, str]]) -> None:
+        """Remember the last error of each of some jobs."""
+        for id, error in errors:
+            self._note_error(id, error)
 
     def _note_error(self, id: JobId, error: str) -> None:
         """Remember why a job's last attempt has failed, and forget the oldest error beyond `JOB_ERRORS_KEPT_MAX`."""

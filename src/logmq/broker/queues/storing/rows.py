@@ -17,6 +17,7 @@ from logmq.broker.queues.state.changes import (
     ErrorsKept,
     FactsSet,
     Indexed,
+    KeysPaused,
     LettersCopied,
     MessagesRead,
     PartitionNote,
@@ -97,6 +98,7 @@ class Scanned(Struct, frozen=True, array_like=True, gc=False, tag=4):
     tree_parts: list[TreePart] = []
     expired_tree_ids: list[str] = []
     expired_trees: list[str] = []
+    key_pauses: dict[int, int] = {}
 
 
 _NOTE_FIELDS: dict[type[Untagged], tuple[str, ...]] = {
@@ -104,6 +106,7 @@ _NOTE_FIELDS: dict[type[Untagged], tuple[str, ...]] = {
     Searched: ("zones",),
     LettersCopied: ("copied_letters",),
     Paused: ("is_paused",),
+    KeysPaused: ("key_pauses",),
     SettingsCopied: ("settings",),
     RequestsAnswered: ("results",),
     ResultsMoved: ("moved_results", "duplicates_start", "summary"),

@@ -18,6 +18,7 @@ from logmq.broker.queues.state.changes import (
     FactsSet,
     Finished,
     Indexed,
+    KeysPaused,
     Locked,
     MessagesRead,
     Moving,
@@ -138,6 +139,7 @@ def _rows_of_queue(state: QueueState) -> Iterator[Scanned]:
         settings.append(SettingsCopied(number, state.settings))
     if state.is_paused:
         settings.append(Paused(number, is_paused=True))
+    settings += [KeysPaused(number, piece) for piece in in_pieces(state.key_pauses)]
     details = _details_of(state)
     # The outcomes are how the latest attempts have failed, and the answers to the latest requests to retry or cancel.
     has_outcomes = state.endings or state.results

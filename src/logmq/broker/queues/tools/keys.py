@@ -41,7 +41,10 @@ async def busiest_keys(served: ServedQueue, count_max: int) -> KeyList:
         limit = keys_of_job(queue, key.first, message).limit
         if limit is not None and limit.key == key.hash:
             row = _with_limit(row, limit, queue.settings.limit_overrides.get(limit.name))
-            if row.waits_for == "rate":
+            paused_until_ms = queue.gate.rates.pauses.end_ms(key.hash)
+            if paused_until_ms is not None:
+                row = replace(row, waits_for="pause", paused_until_ms=paused_until_ms)
+            elif row.waits_for == "rate":
                 row = _with_interval(row, queue.gate.rates.last_interval_s(key.hash))
         rows.append(row)
 

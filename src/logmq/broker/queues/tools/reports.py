@@ -56,6 +56,7 @@ def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueRepo
             *queue.problems.values(),
             *queue.capacity.backpressure_problems(),
             *hold_problems,
+            *queue.outcomes.deadly.problems(),
             *_failing_jobs(queue),
             *_stuck_jobs(queue),
             *_unable_workers(workers),
@@ -137,6 +138,7 @@ def _failing_jobs(queue: Queue) -> list[str]:
     failing = [
         id for id in state.errors if state.partitions[id.partition].failed_attempts(id.offset) >= _FAILING_ATTEMPTS
     ]
+    failing = [id for id in failing if id not in queue.outcomes.deadly.killed_releases]  # which have their own problem
     if not queue.settings.never_skips:
         failing = [id for id in failing if queue.chains.may_have_key(*id)]
     if not failing:

@@ -36,6 +36,7 @@ PARTS_OF_PATHS: Mapping[str, PathParameter] = {
         "the uuid of the root of a tree", "01a2c019-c21a-786c-8f3e-5b0454c4a710", r"^[0-9a-fA-F-]{32,36}$"
     ),
     "schedule": PathParameter("the name of the schedule", "nightly", r"^[A-Za-z0-9._:-]{1,249}$"),
+    "hash": PathParameter("the hash of a key, as the list of keys shows it", "3f9c0a17d2b4e865"),
     "limit": PathParameter("the name of the limit, or of a task with max_per_key or rate_per_key", "crm"),
     "outbox": PathParameter("the name of the outbox", "default", f"^{NAME_PATTERN}$"),
     "user": PathParameter("the name of the user", "alice"),
@@ -253,6 +254,7 @@ EXAMPLES: Mapping[tuple[str, str], Example] = {
     ("GET", f"{_QUEUE}/keys"): Example(answer={"keys": []}),
     ("POST", f"{_QUEUE}/jobs/retry"): Example(body={"states": ["failed"]}, answer={"count": 1}),
     ("POST", f"{_QUEUE}/jobs/cancel"): Example(body={"ids": ["0-1"]}, answer={"count": 1}),
+    ("POST", "/groups/{group}/keys/{hash}/resume"): Example(answer={"was_paused": True}),
     ("GET", "/groups/{group}/limits"): Example(answer={"overrides": []}),
     ("PUT", "/groups/{group}/limits/{limit}"): Example(
         body={"rate": 2}, answer={"limit": "crm", "max_in_progress": None, "rate": 2.0}

@@ -1,4 +1,4 @@
-"""The overrides of the limits that tasks share. They are stored among the settings of their group."""
+"""The limits that tasks share: their overrides, which are among the settings of their group, and their paused keys."""
 
 import msgspec
 from starlette.requests import Request
@@ -10,7 +10,8 @@ from logmq.protocols.http.calls.auditing import about
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import InvalidInput
 from logmq.protocols.http.requests.bodies import answer_json, json_of
-from logmq.wire.http.queues import LimitNumbersBody, OverrideLine, OverrideList
+from logmq.records.job_keys import read_key
+from logmq.wire.http.queues import LimitNumbersBody, OverrideLine, OverrideList, ResumedKey
 
 
 async def list_overrides(request: Request) -> Response:
@@ -35,6 +36,16 @@ async def clear_override(request: Request) -> Response:
     """Let the jobs of a limit use their own numbers again."""
     await _store(request, LimitNumbersBody())
     return Response(status_code=204)
+
+
+async def resume_key(request: Request) -> Response:
+    """End the pause that a job has given its key with `Snooze(whole_key=True)`. Snoozed jobs stay delayed."""
+    try:
+        key = read_key(request.path_params["hash"])
+    except ValueError as error:
+        raise InvalidInput(str(error)) from None
+    was_paused = await context_of(request).broker.queues.resume_key(request.path_params["group"], key)
+    return answer_json(ResumedKey(was_paused))
 
 
 async def _store(request: Request, numbers: LimitNumbersBody) -> None:

@@ -1,0 +1,81 @@
+"""The jobs that are never skipped, although they keep killing their workers.
+
+Such a job is *deadly* once it has lost `JOB_DEADLY_CRASHES` workers in a row. Each try then costs the other jobs of a
+worker an attempt, so the job is tried only after `JOB_DEADLY_DELAY_MS`, or when a release that it has not killed yet
+connects. The killed releases are not stored, so each load of the queue allows one early try.
+"""
+
+import shlex
+from collections.abc import Callable, Collection
+
+from logmq.broker.queues.state.changes import Change, Requeued
+from logmq.broker.queues.state.job_list import Columns
+from logmq.broker.queues.state.runs import Setbacks
+from logmq.broker.queues.state.state import QueueState
+from logmq.limits import JOB_DEADLY_CRASHES, JOB_UNSKIPPED_BACKOFF_MAX_MS
+from logmq.runtime.clock import Clock
+from logmq.wire.jobs import JobId
+
+
+class DeadlyJobs:
+    """The deadly jobs of one queue. Not thread-safe."""
+
+    __slots__ = ("_apply", "_clock", "_state", "killed_releases")
+
+    def __init__(self, state: QueueState, apply: Callable[[Change], None], clock: Clock) -> None:
+        self.killed_releases: dict[JobId, set[str]] = {}
+        """For each deadly job, the releases of the workers that it has lost since it became deadly."""
+        self._state = state
+        self._apply = apply
+        self._clock = clock
+
+    def find_loaded(self) -> None:
+        """Find the deadly jobs of a state that has been loaded, except for those that will soon be tried anyway."""
+        soon_ms = self._clock.now_ms() + JOB_UNSKIPPED_BACKOFF_MAX_MS
+        for index, jobs in self._state.occupied.items():
+            entries = jobs.setbacks.entries()
+            offsets = [entry[0] for entry in entries if Setbacks.of(entry).crashes_in_a_row >= JOB_DEADLY_CRASHES]
+            for offset, due_ms, _ in jobs.delayed.get_many(offsets).entries():
+                if due_ms > soon_ms:
+                    self.killed_releases[JobId(index, offset)] = set()
+
+    def note_failure(self, id: JobId, release: str) -> bool:
+        """Note that an attempt of a job that is never skipped has failed. Returns whether the job is deadly.
+
+        Ordering: after a lost worker has been counted among the job's setbacks.
+        """
+        if not self._is_deadly(id):
+            return False
+        self.killed_releases.setdefault(id, set()).add(release)
+        return True
+
+    def _is_deadly(self, id: JobId) -> bool:
+        """A job that has ended has no setbacks."""
+        return self._state.partitions[id.partition].setbacks.of(id.offset).crashes_in_a_row >= JOB_DEADLY_CRASHES
+
+    def offer_to(self, releases: Collection[str]) -> None:
+        """Make the deadly jobs ready that have not killed all these connected releases. The caller wakes workers."""
+        for id, killed in list(self.killed_releases.items()):
+            if not self._is_deadly(id):
+                del self.killed_releases[id]
+                continue
+
+            delayed = self._state.partitions[id.partition].delayed.get(id.offset)
+            if delayed is not None and not killed.issuperset(releases):
+                offset, _, attempts = delayed
+                ready = Columns.of([(offset, self._clock.now_ms(), attempts)])
+                self._apply(Requeued(self._state.number, id.partition, ready.pack(), is_delayed=False))
+
+    def problems(self) -> list[str]:
+        """The problem that the queue has deadly jobs, if it has any."""
+        deadly = sorted(filter(self._is_deadly, self.killed_releases))
+        if not deadly:
+            return []
+
+        others = "" if len(deadly) == 1 else f", as have {len(deadly) - 1} more"
+        job = shlex.join([self._state.group, self._state.topic, str(deadly[0])])
+        return [
+            f"job {deadly[0]} has lost {JOB_DEADLY_CRASHES} workers in a row{others}, so it keeps its key and is tried"
+            f" only once an hour; deploy a fix under a new --release, try it now with: logmq group retry {job},"
+            f" or skip it with: logmq group cancel {job}"
+        ]

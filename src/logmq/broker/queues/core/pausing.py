@@ -1,0 +1,40 @@
+"""Stores the beginning of a key's pause, and its early end by an operator. key_pauses.py has the pauses in force."""
+
+from collections.abc import Sequence
+
+from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.state.changes import KeysPaused
+from logmq.limits import PAUSED_KEYS_MAX
+
+
+def pause_keys(queue: Queue, index: int, offsets: list[int], duration_ms: int) -> None:
+    """Pause the keys that these running jobs have in their limits. A key that has a longer pause keeps that."""
+    state = queue.state
+    rates = queue.gate.rates
+    end_ms = queue.context.clock.now_ms() + duration_ms
+
+    for key in sorted(set(state.partitions[index].limit_keys.get_many(sorted(offsets)).values)):
+        if end_ms <= (rates.pauses.end_ms(key) or 0):
+            continue
+        if key not in state.key_pauses and len(state.key_pauses) >= PAUSED_KEYS_MAX:
+            problem = f"a job could not pause its key, and has only snoozed: {PAUSED_KEYS_MAX} keys are paused already"
+            queue.report_problem("paused keys", problem)
+            continue
+        queue.apply(KeysPaused(state.number, {key: end_ms}))
+        rates.adopt_pause(state, key)
+
+
+def resume_key(queues: Sequence[Queue], key: int) -> bool:
+    """End the pause of a key, given all queues of its group, of which there is one at least.
+
+    Returns whether the key was paused.
+    """
+    rates = queues[0].gate.rates  # the queues of a group share their gate
+    if rates.pauses.end_ms(key) is None:
+        return False
+
+    for queue in queues:
+        if key in queue.state.key_pauses:
+            queue.apply(KeysPaused(queue.state.number, {key: 0}))
+    rates.end_pause(key)
+    return True

@@ -1,1 +1,0 @@
-import{An as e,Dr as t,on as n,xn as r}from"./index-C6WLPZ49.js";function i(n,r,i={}){return e(`tasks`,...n?[n]:[])+t({...i,...r})}var a={delayed:`warn`,waiting:`warn`,running:`accent`,done:`good`,retried:`warn`,failed:`bad`,expired:`warn`};function o({state:e}){return r(n,{tone:a[e]??`plain`,children:e})}export{i as n,o as t};

@@ -56,7 +56,7 @@ class BackgroundWork:
                 break
             except Exception as error:
                 message = f"{self._name} has failed and is being retried; please report this bug: {error!r}"
-                if not has_failed:
+                if not has_failed:  # only once, or the retries would fill the log
                     _log.exception("%s", message)
                 has_failed = True
                 self._report(message)

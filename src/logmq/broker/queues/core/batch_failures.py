@@ -46,14 +46,17 @@ class BatchFailures:
         self._state = state
         self._apply = owner.apply
         self._clock = clock
+
         self._pause_s = 0.0
+        """The length of the pauses between calls; 0 unless the queue is pacing."""
         self._paused_until_s = 0.0
         self._latest_token = 0
-        """The token of the newest batch's lock."""
+        """The token of the newest batch's lock. A later lock has a higher token."""
         self._round_token = 0
         """The newest token when the pause last grew. Failures of locks up to this one do not make it grow again."""
         self._just_probed: set[int] = set()
         """The partitions whose last call was a probe."""
+
         self._successes: Counter[int] = Counter()
         """By partition, the calls with limited jobs that have succeeded since the last failure."""
 
@@ -100,7 +103,8 @@ class BatchFailures:
         Ordering: before the jobs are finished, which removes their limits.
         """
         self.resume()
-        if self._state.partitions[index].batch_limits.of(offsets[0]).size != NEVER:  # the first job has a limit
+        first_has_limit = self._state.partitions[index].batch_limits.of(offsets[0]).size != NEVER
+        if first_has_limit:
             self._successes[index] += 1
 
     def resume(self) -> None:
@@ -166,6 +170,6 @@ def _size_after_loss(old: BatchLimit, lock: Lock) -> int:
     batch_size = len(lock.attempts)
     if batch_size == 1 and (old.losses or old.size <= 1):  # alone, after an earlier loss or failure: a suspect
         return 0
-    if old.losses:
+    if old.losses:  # its jobs have lost a worker again
         return min(old.size, ceil(batch_size / _PARTS_AFTER_LOSS))
     return min(old.size, JOBS_BATCHED_MAX)  # a first loss is no evidence, so any batch is still allowed

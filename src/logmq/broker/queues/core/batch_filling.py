@@ -44,6 +44,7 @@ class BatchFilling:
         self._full_counts: dict[int, int] = {}
         """By partition, how many jobs made a full batch at the last call of `wait_left_s`."""
         self._counts: dict[int, _Count] = {}
+        """By partition, the last count of `has_jobs_for`."""
         self._sizes = defaultdict[int, _Sizes](_Sizes)
 
     def wait_left_s(self, index: int, wait_ms: int, full_count: int) -> float:
@@ -110,7 +111,8 @@ class BatchFilling:
     def count_within(self, index: int, size: int) -> int:
         """About how many of a partition's next messages fit into so many bytes; NEVER if nothing is known of them."""
         sizes = self._sizes[index]
-        mean_size = max(sizes.last_mean_size, sizes.read_size / max(1, sizes.read_count))
+        read_mean_size = sizes.read_size / max(1, sizes.read_count)
+        mean_size = max(sizes.last_mean_size, read_mean_size)
         return max(1, int(size / mean_size)) if mean_size else NEVER
 
     def note_read(self, index: int, count: int, size: int) -> None:

@@ -36,6 +36,7 @@ def batch_wait_s(queue: Queue, index: int, request: TakeRequest, batching: Batch
     if not may_delay(queue, batching):
         return 0
     capacity = queue.capacity
+    # How many more jobs the limits on running jobs allow: that of the partition, and that of the whole queue.
     free_count = capacity.of_partition(queue.state.partitions[index])
     if queue.settings.running_max is not None:
         free_count = min(free_count, queue.settings.running_max - capacity.running_count())
@@ -52,13 +53,14 @@ def next_batch_wait_s(queue: Queue, request: TakeRequest) -> float:
     batching = batching_of(queue, request)
     if batching is None or not may_delay(queue, batching):
         return 0
-    partitions = request.topics[queue.state.topic]
+    partitions = request.topics[queue.state.topic]  # None for all
     if queue.needs_keys(partitions):  # the keys of its jobs are unread, and only a take reads them
         return 0
 
     waits_s = []
     for index, jobs in queue.state.occupied.items():
         is_wanted = partitions is None or index in partitions
-        if is_wanted and jobs.ready.count and queue.capacity.of_partition(jobs):
+        has_startable_job = is_wanted and jobs.ready.count and queue.capacity.of_partition(jobs)
+        if has_startable_job:
             waits_s.append(batch_wait_s(queue, index, request, batching))
     return max(0, min(waits_s, default=0))

@@ -2,6 +2,9 @@
 
 A *batch* is the jobs of one lock, which share a slot and an outcome. A job that has used an attempt, has conditions or
 has a bookmark is never in a batch. batch_filling.py tells when a batch is full, and batch_failures.py splits it.
+
+A job's *batch limit* is the size of the largest batch that it may be in, which falls when its batches fail. A queue is
+*pacing* while it pauses between calls of the handler, because all of them fail.
 """
 
 from bisect import bisect_left
@@ -68,9 +71,10 @@ class Batches:
         pause_s = self.failures.pause_left_s() if batching.may_pause else 0
         if pause_s:
             return pause_s
-        if not batching.wait_ms:
+        if not batching.wait_ms:  # the handler does not want to wait for fuller batches
             return 0
-        if room >= full_count and self.filling.has_jobs_for(index, full_count):
+        can_be_full = room >= full_count and self.filling.has_jobs_for(index, full_count)
+        if can_be_full:
             return 0
 
         _, most_urgent = self._state.partitions[index].most_urgent()
@@ -99,7 +103,8 @@ class Batches:
         if not (has_followers or has_limits or any(ready.values())):
             return Batch(attempts=dict.fromkeys(ready, 1), after={})  # all are in their first attempt
 
-        if jobs.conditional.get(next(iter(ready))):  # the first job has conditions, so it cannot be in a batch
+        first_offset = next(iter(ready))
+        if jobs.conditional.get(first_offset):  # the first job has conditions, so it cannot be in a batch
             return Batch(attempts={}, after={})
         # Leave out the other jobs with conditions. The rest is in offset order, which the next call relies on.
         if jobs.conditional.count:
@@ -116,7 +121,7 @@ class Batches:
         limits.
         """
         jobs = self._state.partitions[index]
-        batch_priority = jobs.priorities.priority_of(next(iter(ready)))
+        batch_priority = jobs.priorities.priority_of(next(iter(ready)))  # all of `ready` have this priority
         batch = Batch(attempts={}, after={})
 
         # A heap. Each candidate has its offset, its used attempts, and the chosen job that it follows, if any.
@@ -134,7 +139,7 @@ class Batches:
 
             if previous is not None:
                 if jobs.priorities.count and jobs.priorities.priority_of(offset) < batch_priority:
-                    continue
+                    continue  # a less urgent follower stays out, and with it the rest of its key
                 batch.after[offset] = previous
             batch.attempts[offset] = 1  # every job of a batch is in its first attempt
 
@@ -156,7 +161,7 @@ class Batches:
         Jobs that have used an attempt are left out, so that an outage does not use up their attempts.
         """
         limits = self._limits_of_ready(index)
-        if not limits or not self.failures.is_probe_next(index):
+        if not limits or not self.failures.is_probe_next(index):  # this call gets the oldest jobs
             return dict.fromkeys(list(limits)[:count], 0)
 
         # This call is a probe. The higher a job's limit, the less often it has failed.
@@ -178,7 +183,7 @@ class Batches:
             offsets = sorted(set(offsets).difference(self._chains.followers(index, offsets)))
 
         limits = {offset: self._batch_limit_of(index, offset, tried[offset]) for offset in offsets}
-        return {offset: limit for offset, limit in limits.items() if limit}
+        return {offset: limit for offset, limit in limits.items() if limit}  # 0: the job has to run without a batch
 
     def _batch_limit_of(self, index: int, offset: int, tried: int) -> int:
         """The size of the largest batch that a job with `tried` used attempts may be in.

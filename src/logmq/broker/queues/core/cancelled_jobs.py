@@ -20,7 +20,8 @@ class CancelledJobs:
         self._retention_ms = retention_ms
         self._still_running: dict[str, dict[JobId, int]] = {}
         """By worker, the jobs that were cancelled while it ran them, with their tokens. Some may have ended since."""
-        for index, jobs in state.partitions.items():
+
+        for index, jobs in state.partitions.items():  # a loaded state may have cancelled jobs that still run
             if jobs.cancellations.count:
                 self._note_attempts(index, filter(jobs.cancellations.get, jobs.running))
 
@@ -43,7 +44,7 @@ class CancelledJobs:
         for offset in offsets:
             lock = running.get(offset)
             if lock is not None:
-                worker = lock.workers.get(offset, lock.worker)
+                worker = lock.workers.get(offset, lock.worker)  # `workers` is filled only if several share the lock
                 self._still_running.setdefault(worker, {})[JobId(index, offset)] = lock.token
 
     def held_by(self, worker: str) -> list[CancelledJob]:

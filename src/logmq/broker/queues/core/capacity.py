@@ -1,6 +1,7 @@
 """How many more jobs a queue's limits allow to start, and which limit holds a job back.
 
-A result is *unmoved* while it is in the queue's memory, and not yet in the results topic.
+A result is *unmoved* while it is in the queue's memory, and not yet in the results topic. The queue's timer is
+*behind* while more jobs are due than it has handled in one turn, so that expired jobs may still be among the ready.
 """
 
 from __future__ import annotations
@@ -108,6 +109,7 @@ class Capacity:
         queue = self._queue
         is_damaged = "damage" in queue.problems
         has_unreadable_jobs = is_damaged or any(jobs.unreadable.count for jobs in self._state.occupied.values())
+        # `keep_keyed`: a worker's handler never gives up on an event that has a key.
         return has_unreadable_jobs and (queue.settings.never_skips or queue.workers.keep_keyed)
 
     # -- the memory for results ----------------------------------------------------------------------------------------
@@ -151,7 +153,7 @@ class Capacity:
             return "its queue never skips a job, and some of its messages cannot be read"
         if self._room_for_results() <= 0:
             return "the broker has no memory for more large results until earlier ones are stored (memory_bytes)"
-        if self.of_queue() <= 0:
+        if self.of_queue() <= 0:  # the other causes of that have been ruled out above
             return f"its queue is at its limit of running jobs ({settings.running_max})"
         if not self.of_partition(self._state.partitions[index]):
             return "its partition has too many running jobs, or failed ones that have yet to be stored"

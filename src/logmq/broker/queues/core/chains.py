@@ -4,7 +4,8 @@ When a topic grows, keys move to other partitions. So a job also waits for those
 (decision 44). A *generation* is the time between two such changes, and a *boundary* has the offsets at which all
 partitions ended at a change. To know the earlier jobs, the queue must have read every partition up to the boundary.
 
-Here, a *follower* is any job that has to wait for an earlier job with its message key.
+Here, a *follower* is any job that has to wait for an earlier job with its message key. A key is *unread* until its job
+has joined a chain, which takes a read of the message. `KeyOrder.unread` is the range of offsets with such jobs.
 """
 
 from bisect import bisect_left
@@ -25,10 +26,11 @@ class Chains:
         """`on_blocked` is called when jobs have been blocked that may hold places of a limit."""
         self.orders: dict[int, KeyOrder] | None = None
         """By partition. None unless the group runs keys in order and reading the keys has begun."""
-        self._incomplete = set[int]()
-        """The partitions that may have unread keys."""
         self._state = state
         self._on_blocked = on_blocked
+        self._incomplete = set[int]()
+        """The partitions that may have unread keys."""
+
         self._boundaries: list[Sequence[int]] = []
         """The ends of the partitions in each generation but the last."""
         self._is_paused = False
@@ -120,7 +122,7 @@ class Chains:
         """Block those of these followers that are ready. Returns whether there were any."""
         jobs = self._state.partitions[index]
         has_blocked = jobs.block(followers)
-        if has_blocked and jobs.limit_keys.count:
+        if has_blocked and jobs.limit_keys.count:  # some jobs have limits, so the blocked ones may hold places
             self._on_blocked()
         return has_blocked
 
@@ -128,7 +130,7 @@ class Chains:
         """The given jobs that have to wait for their key. The offsets must ascend."""
         assert self.orders is not None
         followers = self.orders[index].followers(offsets)
-        if not self._boundaries:
+        if not self._boundaries:  # the topic has never grown, so each key is in one partition
             return followers
         return sorted({*followers, *self._behind_other_partitions(index, offsets)})
 
@@ -202,7 +204,8 @@ class Chains:
         moved_end = _end_in(self._boundaries[-1], index) if self._boundaries else 0  # with 0, no key has moved
         moved_hashes = [order.hash_of(offset) for offset in finished if offset < moved_end]
 
-        for first in order.finish(finished):
+        new_firsts = order.finish(finished)
+        for first in new_firsts:
             jobs.unblock_one(first)
         for hashed in moved_hashes:
             if hashed is not None:

@@ -22,7 +22,7 @@ def next_jobs(queue: Queue, index: int, count: int, *, is_batch: bool = False) -
     Returns the offsets and the used attempts of up to `count` jobs of a partition. This may wake waiting workers.
     """
     if queue.state.partitions[index].deadlines.count:
-        queue.advance()
+        queue.advance()  # which drops the expired jobs
     return _choose(queue, index, count, is_batch=is_batch)
 
 
@@ -41,7 +41,7 @@ def next_ordinary_jobs(
     Call `Queue.advance` before choosing the worker. Nothing may wake that worker until `start_ordinary` has served it.
     """
     partitions = request.topics[queue.state.topic]
-    if partitions is not None and index not in partitions:
+    if partitions is not None and index not in partitions:  # the worker wants only other partitions
         return []
     if batching is not None and (may_delay(queue, batching) or queue.batches.may_choose(index)):
         return []
@@ -52,7 +52,7 @@ def next_ordinary_jobs(
 
     offsets, attempts = _choose(queue, index, count)
     jobs = queue.state.partitions[index]
-    # The jobs in this list cannot be sent without a take.
+    # A job needs a take if it has used an attempt, or is in this list.
     need_take = jobs.unique_keys if will_commit else jobs.conditional
     if any(attempts) or (need_take.count and any(map(need_take.get, offsets))):
         return []
@@ -66,7 +66,8 @@ def is_suspect(queue: Queue, index: int, offset: int, used_attempts: int) -> boo
     """
     setbacks = queue.state.partitions[index].setbacks.of(offset)
     settings = queue.settings
-    is_last_attempt = not settings.never_skips and used_attempts - setbacks.forgiven + 1 >= settings.attempts_max
+    counted_attempts = used_attempts - setbacks.forgiven  # those before a resumable job has advanced do not count
+    is_last_attempt = not settings.never_skips and counted_attempts + 1 >= settings.attempts_max
     return setbacks.crashes_in_a_row >= (1 if is_last_attempt else _SUSPECT_CRASHES)
 
 
@@ -96,6 +97,7 @@ def _choose(queue: Queue, index: int, count: int, *, is_batch: bool = False) -> 
             offsets, attempts = ready.front(count_max)
 
         paced_before = jobs.paced.count
+        # Only jobs with limits have rates. `hold_back` paces those that may not start now.
         has_paced_some = jobs.limit_keys.count and queue.gate.rates.hold_back(jobs, offsets, queue.wake)
         if not has_paced_some:
             return offsets, attempts
@@ -120,7 +122,7 @@ def _front_in_key_order(queue: Queue, index: int, count_max: int) -> tuple[list[
         offsets, attempts = ready.front(count_max)
         _keep_while(set(checked).__contains__, offsets, attempts)  # only those that were checked
 
-    if queue.settings.is_ordered:
+    if queue.settings.is_ordered:  # from `known_end` on, a job may be behind another whose key has not been read
         is_before_unread_keys = chains.known_end(index).__gt__
         _keep_while(is_before_unread_keys, offsets, attempts)
     return offsets, attempts

@@ -37,7 +37,8 @@ def send_to_gate(queue: Queue, lock: Lock, offsets: list[int], keys: ComputedKey
     limit = keys_of(None, conditions).limit
 
     had_keys = bool(jobs.cleared.exclusive_keys(offsets) or jobs.unique_keys.get(offset))
-    if had_keys and (limit is None or conditions.unique or conditions.exclusive):
+    adds_only_limit = limit is not None and not (conditions.unique or conditions.exclusive)
+    if had_keys and not adds_only_limit:
         raise InvalidJobRequest("the job already has keys")
     gets_second_limit = limit is not None and jobs.limit_keys.get(offset)
     repeated_headers = dict(earlier_headers).keys() & dict(keys.headers)
@@ -49,13 +50,16 @@ def send_to_gate(queue: Queue, lock: Lock, offsets: list[int], keys: ComputedKey
         queue.outcomes.give_back(lock, offsets)  # which ends the job
         return
 
+    # The job gets in line by the time at which it was first due. The worker says when, but may not name the future.
+    first_due_ms = min(max(0, keys.due_ms), queue.context.clock.now_ms())
+    due_ms = first_due_ms + (conditions.debounce_ms or 0)
+    waiting = Columns.of([(offset, due_ms, lock.attempts[offset] - 1)])  # the running attempt is not used up
+
     # A crash may cut the log after any of the following changes. The job then passes the gate without keys, and a
     # worker computes them again.
-    due_ms = min(max(0, keys.due_ms), queue.context.clock.now_ms()) + (conditions.debounce_ms or 0)
-    waiting = Columns.of([(offset, due_ms, lock.attempts[offset] - 1)])  # the running attempt is not used up
     if jobs.conditional.get(offset) is None:  # list it as a job with conditions; NEVER means "without parents"
         queue.apply(FactsSet(number, index, {"conditional": pack_run(offsets, NEVER)}))
-    queue.outcomes.keep_keys(index, offsets)
+    queue.outcomes.keep_keys(index, offsets)  # an exclusive key that the job holds stays with it at the gate
     queue.apply(Requeued(number, index, waiting.pack(), is_delayed=True, is_gated=True))
 
     facts: dict[str, Any] = {"computed_headers": ComputedHeaders.pack(offset, [*earlier_headers, *keys.headers])}

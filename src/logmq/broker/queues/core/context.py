@@ -50,6 +50,7 @@ class QueueContext(QueueServices, frozen=True):
 
     reader: JobReader
     ends: TopicEnds
+    """Hands new messages to the queues that wait at the ends of their topics, on a single broker."""
     settings_of: Callable[[str, str], QueueSettings]
     """Takes a group and a topic."""
     renew_holds: Callable[[list[str]], Awaitable[None]]

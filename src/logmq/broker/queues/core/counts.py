@@ -10,6 +10,7 @@ class Counting:
     """Keeps the counters of one queue up to date, by listening to its changes."""
 
     def __init__(self, owner: StateOwner) -> None:
+        # Attempts are counted by their durations, in these buckets and in one more for all that took longer.
         self.counters = QueueCounters(running_counts=[0] * (len(JOB_BUCKETS_S) + 1))
         owner.after(Finished, self._count_finished)
         owner.after(Failed, self._count_failed)

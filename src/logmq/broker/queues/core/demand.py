@@ -42,18 +42,22 @@ class Demand(ABC):
         self.request_id = request.id
         self.turn = next(_turns)
         """The demand with the lowest turn is served first. Heartbeats do not change it."""
+
         self.is_take_due = False
         """Whether a queue has asked for a take at its next heartbeat or poll, which otherwise looks at no queue."""
         self.is_between_polls = False
         """Whether this is an empty poll that waits to be repeated. It keeps its turn, but counts as no worker."""
         self.unknown_tasks: dict[str, Sequence[str]] = {}
         """By topic, the tasks that all workers lack, until its owner has passed them on."""
+
         self.is_waiting = False
         """Whether the demand is in a call of `wait`, and has not been woken."""
         self._queues: dict[DemandQueue, None] = {}
         """The queues at which it waits."""
         self._registrations: dict[str, RegisteredDemands] = {}
+        """By topic, the `Workers.registered` of each queue that counts it among its workers."""
         self._woken: asyncio.Future[None] | None = None
+        """Completing this makes `wait` return."""
 
     def register(self, topic: str, registered: RegisteredDemands) -> None:
         """Add this demand to the workers of a queue until `unregister` is called, even while it has no credit."""

@@ -33,7 +33,8 @@ class Followers:
         """Note the followers in a lock that is new, or has been loaded."""
         running = self._state.partitions[lock.partition].running
         for offset, previous in lock.after.items():
-            if offset in lock.attempts and previous in running:
+            are_both_running = offset in lock.attempts and previous in running  # `after` also keeps ended jobs
+            if are_both_running:
                 self._link(lock.partition, previous, offset)
 
     def _link(self, index: int, previous: int, offset: int) -> None:

@@ -1,9 +1,9 @@
 """The lines of jobs that share a key. Key order, exclusive keys and limits are built on them.
 
-A job is a row of numbers: the hash of its key, then its place in the line, then whatever identifies it. Jobs that have
-been admitted get the lowest place, so that a job which joins later cannot get ahead of them.
+A job is a row of numbers: the hash of its key, then its *rank* in the line, then whatever identifies it. Jobs that have
+been admitted get the lowest rank, so that a job which joins later cannot get ahead of them.
 
-All lines are one sorted sequence of rows, in blocks. So a job can join its line at any place, and no operation takes
+All lines are one sorted sequence of rows, in blocks. So a job can join its line anywhere, and no operation takes
 longer for a long line or for many keys. Keys with the same hash merely wait for each other.
 
 A bound such as `start` or `end` is a row, or only its first numbers. So `(key,)` is where the line of a key begins.
@@ -22,6 +22,7 @@ type _Block = list[array[int]]
 """One array for each column. As tuples, a million rows would add 50 ms to a garbage collection."""
 
 _BLOCK_COUNT = 512
+"""The rows of a new block. A block is split when it has twice as many."""
 
 
 class KeyLines:
@@ -50,16 +51,16 @@ class KeyLines:
             return None
         return tuple([column[index] for column in block])
 
-    def places_from(self, start: Row) -> Iterator[int]:
-        """Yield the places in the line of the key `start[0]`, from `start` on. The lines must not change meanwhile."""
+    def ranks_from(self, start: Row) -> Iterator[int]:
+        """Yield the ranks in the line of the key `start[0]`, from `start` on. The lines must not change meanwhile."""
         first_number, index, _ = self._find(start)
         for number in range(first_number, len(self._blocks)):
-            keys, places = self._blocks[number][:2]
+            keys, ranks = self._blocks[number][:2]
             end = bisect_right(keys, start[0], index)
-            yield from places[index:end]
+            yield from ranks[index:end]
             if end < len(keys):  # the line ends in this block
                 return
-            index = 0
+            index = 0  # it may go on at the start of the next block
 
     def walk(self, *start: int) -> Iterator[Row]:
         """Yield the rows in the line of the key `start[0]`, from `start` on. The lines may change between two rows."""
@@ -103,31 +104,31 @@ class KeyLines:
             self._split(number)
         return not is_there
 
-    def add_many(self, key: int, places: list[int]) -> None:
-        """Insert a row `(key, place)` for each of these ascending places. The rows must have two columns.
+    def add_many(self, key: int, ranks: list[int]) -> None:
+        """Insert a row `(key, rank)` for each of these ascending ranks. The rows must have two columns.
 
         If no existing row lies between the new ones, they are inserted as one slice, which is quicker.
         """
-        if len(places) > 1:
-            number, index, _ = self._find((key, places[0]))
+        if len(ranks) > 1:
+            number, index, _ = self._find((key, ranks[0]))
             # The last new row belongs at the same position as the first, and is not there yet.
-            fits_one_gap = self._find((key, places[-1])) == (number, index, False)
-            if fits_one_gap:
+            fits_as_one_slice = self._find((key, ranks[-1])) == (number, index, False)
+            if fits_as_one_slice:
                 keys, column = self._blocks[number]
-                keys[index:index] = array("Q", (key,)) * len(places)
-                column[index:index] = array("Q", places)
+                keys[index:index] = array("Q", (key,)) * len(ranks)
+                column[index:index] = array("Q", ranks)
                 self._split(number)
                 return
-        for place in places:
-            self.add((key, place))
+        for rank in ranks:
+            self.add((key, rank))
 
     def add_rows(self, rows: list[Row]) -> None:
         """Insert ascending rows. If no existing row lies between them, they go in as one slice, which is quicker."""
         if len(rows) > 1:
             number, index, _ = self._find(rows[0])
             # The last new row belongs at the same position as the first, and is not there yet.
-            fits_one_gap = self._find(rows[-1]) == (number, index, False)
-            if fits_one_gap:
+            fits_as_one_slice = self._find(rows[-1]) == (number, index, False)
+            if fits_as_one_slice:
                 new_columns = zip(*rows, strict=True)
                 for column, values in zip(self._blocks[number], new_columns, strict=True):
                     column[index:index] = array("Q", values)

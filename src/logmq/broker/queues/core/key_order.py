@@ -3,8 +3,8 @@
 The unfinished jobs of a key form a chain, of which only the first may run. The chains are kept in memory only: they are
 rebuilt from the messages when a queue is loaded, as far as workers need them. Messages without a key are in no chain.
 
-A chain is a line of key_lines.py. Each job has a *row* there: the hash of its key, and its *place* in the line.
-The places are in the order of offsets, with one exception. An earlier job may join while a later job is running, as
+A chain is a line of key_lines.py. Each job has a *row* there: the hash of its key, and its *rank* in the line.
+The ranks are in the order of offsets, with one exception. An earlier job may join while a later job is running, as
 when a failed job is retried. The running job then *leads*: it stays ahead of the earlier job.
 """
 
@@ -21,7 +21,7 @@ type Keys = dict[int, bytes | None]
 """The keys of some messages, by their ascending offsets."""
 
 _IN_TURN = 1 << 63
-"""The bit that is added to the offset of a job that does not lead, so that its place sorts after the leading jobs."""
+"""The bit that is added to the offset of a job that does not lead, so that its rank sorts after the leading jobs."""
 
 
 def _hash(key: bytes) -> int:
@@ -30,7 +30,7 @@ def _hash(key: bytes) -> int:
 
 
 def _row_of(offset: int, hashed: int, *, leads: bool = False) -> Row:
-    """A job's row in the lines: the hash of its key, and its place."""
+    """A job's row in the lines: the hash of its key, and its rank."""
     return hashed, offset if leads else _IN_TURN | offset
 
 
@@ -46,7 +46,7 @@ class KeyOrder:
         """Whether all running jobs are in their chains, even those whose offsets are within `unread`."""
         self._hashes = KeyHashes()
         """Entries of (offset, hash of the key, leads). The third column, called `attempts` in job lists, is 1 or 0."""
-        self._lines = KeyLines(width=2)  # the hash of the key, and the place
+        self._lines = KeyLines(width=2)  # the hash of the key, and the rank
 
     def lacking(self, offsets: list[int]) -> list[int]:
         """The given jobs that are in no chain. There must be some offsets, in ascending order."""
@@ -58,7 +58,7 @@ class KeyOrder:
         """Note that the jobs with offsets in `[start, end)` have to join their chains."""
         known = self.unread or Range(start, end)
         self.unread = Range(min(start, known.start), max(end, known.end))
-        self.knows_running = False
+        self.knows_running = False  # the range may have running jobs
 
     @property
     def known_end(self) -> int:
@@ -101,7 +101,8 @@ class KeyOrder:
     def followers(self, offsets: list[int]) -> list[int]:
         """The given jobs that have to wait for another one of their key. The offsets must ascend."""
         chained = self._hashes.get_many(offsets)
-        firsts = set(map(self.first_of, set(chained.values)))
+        hashes = set(chained.values)
+        firsts = set(map(self.first_of, hashes))
         return list(filterfalse(firsts.__contains__, chained.offsets))
 
     def first_before(self, offset: int) -> int | None:
@@ -136,13 +137,13 @@ class KeyOrder:
         for hashed in set(chained.values):
             if count >= count_max:
                 break
-            chain_end = (hashed, _IN_TURN | NEVER)  # beyond the place of any job
+            chain_end = (hashed, _IN_TURN | NEVER)  # beyond the rank of any job
             count += self._lines.count_before(chain_end)
         return count
 
     def _offsets_from(self, start: Row) -> Iterator[int]:
         """The offsets of the jobs in a chain, from this row on."""
-        return map(NEVER.__and__, self._lines.places_from(start))  # which removes `_IN_TURN`
+        return map(NEVER.__and__, self._lines.ranks_from(start))  # which removes `_IN_TURN`
 
     def has_jobs_before(self, end: int) -> bool:
         """Whether any chain has a job with a lower offset."""
@@ -158,8 +159,8 @@ class KeyOrder:
         row = self._lines.first_from((hashed,))
         if row is None:
             return None
-        _, place = row
-        return place & NEVER  # which removes `_IN_TURN`
+        _, rank = row
+        return rank & NEVER  # which removes `_IN_TURN`
 
     def _keep_running_ahead(self, hashed: int, offset: int, running: Set[int]) -> None:
         """Before the job at `offset` joins a chain, let the running jobs at the front of that chain lead."""

@@ -30,7 +30,8 @@ class LimitNumbers:
         """The override of a job's limit, which has no numbers if there is none."""
         if not self.overrides:
             return _NO_OVERRIDE
-        return self.overrides.get(jobs.limit_names.key_of(offset) or 0, _NO_OVERRIDE)
+        name_hash = jobs.limit_names.key_of(offset)  # None if the job has no limit, or its name is not stored
+        return self.overrides.get(name_hash or 0, _NO_OVERRIDE)
 
     def places_of(self, jobs: PartitionState, offset: int) -> int:
         """How many places a job's limit has for the job's key; 0 if the job has no limit, or only a rate."""

@@ -63,7 +63,7 @@ def lock_jobs(queue: Queue, index: int, request: TakeRequest, *, credit: int, co
     locked only alone, for a request that has no other job yet. The lock cannot expire before it is delivered.
     """
     offsets, used_attempts = next_jobs(queue, index, count_max)
-    if any(used_attempts):
+    if any(used_attempts):  # only a job that has used an attempt can be a suspect here
         is_first = credit == request.count_max  # the request has no job yet
         attempts = _next_attempts(queue, index, dict(zip(offsets, used_attempts, strict=True)), is_first=is_first)
     else:
@@ -139,7 +139,7 @@ def lock_batch(queue: Queue, index: int, request: TakeRequest, batching: Batchin
 def _ready_for_batch(queue: Queue, index: int, request: TakeRequest, batching: Batching) -> dict[int, int]:
     """By offset, the used attempts of the jobs with which a batch can begin now; empty if the batch has to wait."""
     jobs = queue.state.partitions[index]
-    if not jobs.ready.count or batch_wait_s(queue, index, request, batching):
+    if not jobs.ready.count or batch_wait_s(queue, index, request, batching):  # no job, or some of the wait is left
         return {}
 
     blocked_before = jobs.blocked.count

@@ -55,13 +55,15 @@ class Parking:
         """`tell_gate` gets the partition and the offsets of jobs with limits that were parked or are back."""
         self.is_in_use = False
         """False only if no job is parked."""
+        self.refusals = refusals
         self._state = state
         self._apply = owner.apply
         self._chains = chains
         self._outcomes = outcomes
         self._tell_gate = tell_gate
-        self.refusals = refusals
+
         self._offered: list[JobId] = []
+        """The jobs that `offer_again` has unparked last."""
         self._calls_to_skip = 0
         """For how many calls `offer_again` pauses after the jobs that it has offered were taken."""
 
@@ -76,7 +78,7 @@ class Parking:
         """
         unfit: JobsByKey = {}
         refusals = self.refusals
-        if profile.tasks is None and not refusals.is_in_use:
+        if profile.tasks is None and not refusals.is_in_use:  # a worker that lists no tasks is taken to have them all
             return unfit
 
         parked = self._state.partitions[index].parked
@@ -116,7 +118,7 @@ class Parking:
 
             jobs = self._state.partitions[index]
             parked = jobs.park(key, offsets)
-            with_limits = jobs.limit_keys.taking_turns(parked)
+            with_limits = jobs.limit_keys.taking_turns(parked)  # the jobs that take turns are those with limits
             if with_limits:
                 self._tell_gate(index, with_limits)
             if key.shape:  # a worker has refused these jobs or their shape
@@ -127,7 +129,9 @@ class Parking:
     def _park_at_gate(self, index: int, key: ParkingKey, offsets: list[int]) -> bool:
         """Send the ready jobs that hold places to the gate, and park them there. Returns whether there were any."""
         jobs = self._state.partitions[index]
-        ready_with_limits = list(filter(jobs.ready.get, jobs.limit_keys.taking_turns(offsets)))
+        with_limits = jobs.limit_keys.taking_turns(offsets)
+        ready_with_limits = list(filter(jobs.ready.get, with_limits))
+        # This selects the jobs that hold places, and stores that they keep their exclusive keys at the gate.
         holders = self._outcomes.leave_places(index, ready_with_limits)
         leaving = Columns.of(filter(None, map(jobs.ready.get, holders)))
         if not leaving.offsets:
@@ -190,8 +194,10 @@ class Parking:
 
         # If the jobs of the last offer have run or failed, the next ones probably will too, so more are offered.
         ended_count = len(self._offered) - len(still_refused)
-        usual_count = min(ceil(self.refusals.value_count / _CALLS_PER_ROUND), _OFFERED_USUAL_MAX)
+        refused_count = self.refusals.value_count  # the jobs that are refused for their argument values
+        usual_count = min(ceil(refused_count / _CALLS_PER_ROUND), _OFFERED_USUAL_MAX)
         count = min(usual_count + _GROWTH * ended_count, _OFFERED_MAX)
+        # The oldest of these refusals are forgotten, so that the same workers may be sent those jobs again.
         self._offered = self.refusals.expire_values(count, is_parked=self.find)
         for id in self._offered:
             key = self.find(id)

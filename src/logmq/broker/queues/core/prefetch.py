@@ -2,6 +2,9 @@
 
 A job *needs a slot* if it must not wait at a worker, for example because its *kind*, which is its task or its topic,
 is not known to be quick. Prefetching never skips such a job. It stops there, so that the job soon gets a slot.
+
+A `Prefetch` is what one worker accepts. Its `kinds` are the quick ones, and after `wait_ms` the worker gives back a job
+that has not started. Its `stream_ids` are the request ids by which that worker's locks and demand are recognized.
 """
 
 import asyncio
@@ -32,7 +35,9 @@ class _Choice(Struct):
     """The jobs of one partition that were chosen so far. The first two fields become those of their `Lock`."""
 
     attempts: dict[int, int] = {}
+    """The number of each job's attempt, by offset."""
     after: dict[int, int] = {}
+    """For each follower, the job with the same key that has to succeed before it."""
     needs_slot: bool = False
     """Whether the job after these needs a free slot."""
 
@@ -42,13 +47,16 @@ class PrefetchRules:
 
     def __init__(self, queue: Queue) -> None:
         self._queue = queue
+        self._clock = queue.context.clock
         self._has_tasks = is_task_queue(queue.state.group, queue.state.topic)
+        """Whether the jobs are calls of tasks. Otherwise they are events, whose kind is their topic."""
         self._slow_kinds: dict[int, dict[int, str]] = {}
         """The kinds of the jobs last found to need a slot, by partition and offset. This saves reading them again."""
-        self._clock = queue.context.clock
+
         self._settled_s = -inf
         """By when the jobs that are prefetched now have started or are back, unless their workers are frozen."""
         self._paused_until_s = -inf
+
         if self._has_prefetched_jobs():  # from before a restart or a failover
             self._note_held_for(JOB_PREFETCHED_WAIT_MAX_MS)
 
@@ -159,7 +167,7 @@ class PrefetchRules:
         jobs = queue.state.partitions[index]
         if tried + 1 >= queue.settings.attempts_max:  # this is its last attempt, and a crash would give it another
             return True
-        if tried > 1 or (tried and jobs.setbacks.of(offset).crashes_in_a_row):
+        if tried > 1 or (tried and jobs.setbacks.of(offset).crashes_in_a_row):  # it has failed twice, or has crashed
             return True
         if tried and offset in jobs.bookmarks.by_offset:  # it is a long job, however quickly its attempts fail
             return True
@@ -184,7 +192,8 @@ class PrefetchRules:
             return False
         if numbers.may_have_rates(jobs) and numbers.interval_s(jobs, offset):
             return False
-        return bool(jobs.cleared.key_of(offset) or jobs.limit_keys.get(offset))
+        exclusive_key = jobs.cleared.key_of(offset)
+        return bool(exclusive_key or jobs.limit_keys.get(offset))
 
     # -- several jobs of one key ---------------------------------------------------------------------------------------
 
@@ -211,7 +220,7 @@ class PrefetchRules:
             offset, previous, followers = heappop(candidates)
             tried = blocked.attempts_of(offset)  # None if the job is not blocked, as when it is delayed
             if tried is None or self._needs_slot(index, offset, tried, prefetch, back_ms):
-                continue
+                continue  # this ends the key's chain: its later jobs are not pushed, since none may overtake this one
             choice.attempts[offset] = tried + 1
             choice.after[offset] = previous
             following = next(followers, None)
@@ -236,6 +245,7 @@ class PrefetchRules:
         own = [lock.attempts for lock in locks if lock.request_id in prefetch.stream_ids and lock.started_ms > since_ms]
         hash_by_offset = order.hashes_of(sorted(chain(choice.attempts, *own)))
 
+        # The offsets ascend, so the last one of each key remains.
         last_offsets = {hashed: offset for offset, hashed in hash_by_offset.items()}
         counts = Counter(hash_by_offset.values())
         hashes = sorted(last_offsets, key=counts.__getitem__, reverse=True)

@@ -20,6 +20,7 @@ class ProgressBudget:
 
     def __init__(self) -> None:
         self.size = 0
+        """The bytes that all of them use."""
         self.users: dict[QueueProgress, None] = {}
         """The queues that keep any progress."""
 
@@ -34,14 +35,15 @@ class QueueProgress:
 
     def __init__(self, budget: ProgressBudget) -> None:
         self.size = 0
+        """The bytes that this queue uses of the budget."""
         self._budget = budget
         self._reports: dict[JobId, tuple[int, bytes]] = {}
         """Each with the token of its lock, oldest first."""
 
     def get(self, id: JobId, token: int) -> bytes | None:
         """What the attempt with this token has last reported; None if nothing, or only another attempt has."""
-        reporter, progress = self._reports.get(id, (0, None))
-        return progress if reporter == token else None
+        reporting_token, progress = self._reports.get(id, (0, None))
+        return progress if reporting_token == token else None
 
     def set(self, id: JobId, token: int, progress: bytes) -> None:
         """Replace the progress of a job."""

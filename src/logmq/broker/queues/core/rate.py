@@ -9,6 +9,7 @@ from logmq.runtime.pacing import TokenBucket
 BURST_S = 0.05
 """The bucket holds the tokens of this time, or one if that is more. That makes up for late timers and workers."""
 _ROUNDING = 1e-6
+"""Added to the tokens before they are rounded down, so that 0.9999999 counts as a whole one."""
 
 
 class _Batch(NamedTuple):
@@ -31,6 +32,7 @@ class StartRate:
         self._batches: deque[_Batch] = deque()
         """The batches of the last second, the oldest first."""
         self._batched_count = 0
+        """The jobs of those batches."""
 
     def allowed(self, now_s: float) -> int:
         """How many jobs may start now."""

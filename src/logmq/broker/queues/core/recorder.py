@@ -1,7 +1,8 @@
 """Makes the records of a queue's jobs when their attempts end. result_mover.py moves them to their topic.
 
 A record is *unmoved* while it is in the queue's memory, and not yet in that topic. A `JobEnd` is the content of a
-record.
+record. Its key is the key of the job's result and a *suffix*, such as `REPORTED`, which says what kind of record it is
+(storing/stored_ends.py).
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -53,7 +54,7 @@ class Recorder:
         """The results of running jobs, with their records if the queue keeps those."""
         now_ms = self._clock.now_ms()
         keys = self._state.result_keys(lock.partition, offsets)
-        ends = self._ends_of(lock, offsets, "done", "") if self._is_wanted() else repeat(None)
+        ends = self._ends_of(lock, offsets, "done", "") if self._is_wanted() else repeat(None)  # None: no record
         return [
             JobResult(key, values[offset], now_ms, lock.user, end)
             for key, offset, end in zip(keys, offsets, ends, strict=False)
@@ -73,6 +74,7 @@ class Recorder:
         if not (offsets and self.is_on):
             return []
         jobs = self._state.partitions[index]
+        # The record names the jobs' dead letters, which may outlive their messages.
         letters = _letters(jobs.buried, offsets) + _letters(jobs.revived, offsets)
         end = JobEnd(index, offsets, "cancelled", letters=letters)
         return self._records(index, _FINAL, [end])
@@ -83,7 +85,7 @@ class Recorder:
             return []
         jobs = self._state.partitions[end.partition]
         end = replace(end, letters=_letters(jobs.revived, end.offsets))
-        if jobs.returns.count:
+        if jobs.returns.count:  # some jobs were snoozed or interrupted
             end = _with_returns(end, jobs)
         return self._records(end.partition, _FINAL, [end])
 
@@ -160,6 +162,7 @@ class Recorder:
 def _with_returns(end: JobEnd, jobs: PartitionState) -> JobEnd:
     """Add to the end of a job how often the job was snoozed or interrupted."""
     returns = jobs.returns.of(end.offsets[0])
+    # Such a run uses no attempt, so the job has started earlier than its attempts show.
     is_restart = end.is_restart or returns.snoozes + returns.interruptions > 0
     return replace(end, snoozes=returns.snoozes, interruptions=returns.interruptions, is_restart=is_restart)
 

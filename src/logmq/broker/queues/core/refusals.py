@@ -26,6 +26,7 @@ from logmq.wire.job_refusals import WAITED, Refusal, shape_of
 from logmq.wire.jobs import JobId, records_of
 
 _SKIPPED_JOBS_MAX = 100
+"""`expire_values` looks at so many jobs more than it wants, since it skips those that are not parked."""
 
 
 class _RefusedJob(NamedTuple):
@@ -41,12 +42,14 @@ class Refusals:
         self.is_in_use = False
         """Whether any refusal may still be remembered."""
         self._clock = clock
+
         self._expiries_ms: dict[tuple[int, Refusal], int] = {}
         """When each refusal expires, by partition, so that the first job of each is offered again."""
         self._shapes: dict[str, str] = {}
         """The shapes that are refused as a whole, with the reasons."""
         self._jobs: OrderedDict[JobId, _RefusedJob] = OrderedDict()
-        """The jobs that are refused for their values, in the order of their turns."""
+        """The jobs that are refused for their values, in the order in which they are offered again."""
+
         self._waiting_since: defaultdict[int, JobList] = defaultdict(JobList)
         """By partition, the jobs that wait, each with the `_counted_ms` at which it began to."""
         self._snoozed_until_ms = 0
@@ -71,6 +74,7 @@ class Refusals:
         if not refusal.covers_shape:
             self._add_job(id, refusal.instance, reason)
             return
+        # The reasons share a budget, so the more there are, the shorter a new one is cut.
         self._shapes[refusal.shape] = shortened(reason, job_count=len(self._shapes) + 1)
         if not self._is_in_force(id.partition, refusal):  # it is not renewed, or new jobs would keep it for ever
             self._expiries_ms[id.partition, refusal] = now_ms + delay_ms
@@ -169,7 +173,7 @@ class Refusals:
                 del self._jobs[id]
                 expired.append(id)
             else:
-                self._jobs.move_to_end(id)
+                self._jobs.move_to_end(id)  # so that it does not keep the next calls from reaching the others
         return expired
 
     def is_waiting(self, id: JobId) -> bool:

@@ -29,13 +29,16 @@ def build_taken(queue: Queue, lock: Lock, messages: Selection, request: TakeRequ
     else:
         data = messages.data()
 
-    if jobs.computed_headers.count and any(map(jobs.computed_headers.by_offset.get, offsets)):
+    has_computed_keys = jobs.computed_headers.count and any(map(jobs.computed_headers.by_offset.get, offsets))
+    if has_computed_keys:
         data = b"".join([encode([jobs.computed_headers.added_to(record)]) for record in records_of(data)])
     numbers = queue.gate.numbers
-    if numbers.overrides and any(numbers.has_more_places(jobs, offset) for offset in offsets):
+    has_overridden_places = numbers.overrides and any(numbers.has_more_places(jobs, offset) for offset in offsets)
+    if has_overridden_places:
         data = b"".join([encode([numbers.shown_to_worker(jobs, record)]) for record in records_of(data)])
 
-    if jobs.returns.count:  # some jobs were snoozed or interrupted, and may be stalled
+    # A job that keeps being snoozed or interrupted is reported as stalled, by its task, which only its message names.
+    if jobs.returns.count:
         queue.runs.note_handed_out(lock.partition, messages)
 
     # Crashes may have used up a job's attempts, so its worker is told of them, unless the queue retries for ever.
@@ -53,7 +56,7 @@ def build_taken(queue: Queue, lock: Lock, messages: Selection, request: TakeRequ
         payloads=payloads,
         result_size_max=queue.result_size_max,
         is_prefetched=lock.keeps_attempts and not lock.is_batch,
-        after={} if lock.is_batch else lock.after,
+        after={} if lock.is_batch else lock.after,  # the jobs of a batch share one outcome, so none waits for another
         is_ordered=settings.is_ordered,
         bookmarks=queue.runs.bookmarks_of(lock.partition, offsets) if jobs.bookmarks.size else None,
         forgiven=jobs.forgiven_attempts(offsets) if jobs.setbacks.count else None,

@@ -38,6 +38,7 @@ class Timer:
         self._clock = queue.context.clock
         self._handle: asyncio.TimerHandle | None = None
         self._time_s = inf
+        """When `_handle` will run the timer, on the monotonic clock; infinite while it is not set."""
 
     def stop(self) -> None:
         """Cancel the timer, because the queue is closed."""
@@ -50,7 +51,10 @@ class Timer:
         return self.due_ms <= self._clock.now_ms()
 
     def has_expired_jobs(self, jobs: PartitionState) -> bool:
-        """While the timer is behind: whether a partition has expired jobs that have yet to be dropped."""
+        """Whether a partition may have expired jobs that have yet to be dropped.
+
+        This matters only while `is_behind`, since `Queue.advance` has otherwise dropped them all.
+        """
         return jobs.deadlines.wake_ms() <= self._clock.now_ms()
 
     def note_due(self, due_ms: int) -> None:
@@ -84,7 +88,8 @@ class Timer:
         self.run_within(max(TIMER_MIN_S, delay_s))
 
         batches = queue.batches
-        may_hold_jobs_back = queue.capacity.rate is not None or batches.filling.since_s or batches.failures.is_pacing
+        waiting_batches = batches.filling.since_s  # the partitions whose batches wait to get fuller
+        may_hold_jobs_back = queue.capacity.rate is not None or waiting_batches or batches.failures.is_pacing
         if may_hold_jobs_back:  # a rate or a batch's wait may have ended, which changes no state
             queue.wake()
 

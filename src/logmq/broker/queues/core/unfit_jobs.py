@@ -16,6 +16,7 @@ def park_locked(queue: Queue, lock: Lock, unfit: JobsByKey) -> bool:
 
     Returns whether any parked job has given up its place in a limit.
     """
+    # The jobs will not start, so they count towards neither the queue's rate nor the rates of their keys.
     queue.capacity.refund_starts(len(lock.attempts))
     queue.gate.rates.refund(queue.state.partitions[lock.partition], lock.attempts)
     queue.outcomes.give_back(lock, list(lock.attempts))
@@ -28,7 +29,7 @@ def unpark_for(queue: Queue, request: TakeRequest, count: int) -> None:
     if count <= 0:
         return
 
-    partitions = request.topics[queue.state.topic]
+    partitions = request.topics[queue.state.topic]  # None for all
     for index, jobs in queue.state.partitions.items():
         if partitions is None or index in partitions:
             for key in queue.parking.keys_for(request.profile, index):

@@ -57,7 +57,7 @@ class Workers:
         """The profiles of the workers, by name. A worker without a stream counts while it waits or holds jobs."""
         found = {}
         for lock in self._queue.state.locks():
-            names = lock.by_worker() if lock.workers else [lock.worker]
+            names = lock.by_worker() if lock.workers else [lock.worker]  # several workers may share a lock
             found.update(dict.fromkeys(names, WorkerProfile(lock.release)))  # a lock knows only the release
         for demand in (*self.waiting_now(), *self.registered):
             found[demand.request.worker] = demand.request.profile
@@ -90,7 +90,7 @@ class Workers:
         partitions = queue.state.partitions
         indexes = [index for index, jobs in partitions.items() if jobs.parked and queue.capacity.of_partition(jobs)]
         for demand in self.waiting:
-            wanted = demand.request.topics[queue.state.topic]
+            wanted = demand.request.topics[queue.state.topic]  # None for all partitions
             for index in indexes:
                 if (wanted is None or index in wanted) and queue.parking.keys_for(demand.request.profile, index):
                     return demand
@@ -147,8 +147,9 @@ class Workers:
             if wait_s:
                 queue.timer.run_within(max(TIMER_MIN_S, wait_s))
                 continue
-            partitions = demand.request.topics[queue.state.topic]
-            if partitions is None or needs_keys or queue.capacity.available_count(partitions):
+            partitions = demand.request.topics[queue.state.topic]  # None for all
+            can_use_jobs = partitions is None or needs_keys or queue.capacity.available_count(partitions)
+            if can_use_jobs:
                 woken.append(demand)
                 job_count -= demand.credit
                 if job_count <= 0:

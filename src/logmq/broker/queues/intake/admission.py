@@ -1,4 +1,8 @@
-"""Enters the messages that a queue has read as jobs: each is ready, delayed, gated, malformed or a duplicate."""
+"""Enters the messages that a queue has read as jobs: each is ready, delayed, gated, malformed or a duplicate.
+
+`ids` is the `Deduplication` of one step of reading. It collects the new ids in `times_ms`, or for members of trees in
+`tree_ids`. Its `originals` have the offset of each duplicate, with the job that the duplicate repeats.
+"""
 
 from msgspec.structs import replace
 
@@ -14,6 +18,7 @@ from logmq.errors import UnreadableBatch
 from logmq.wire.jobs import JobId
 
 _LAST_JOBS_COUNT = 500
+"""So many of a partition's newest gated jobs are searched by `_last_due_ms`."""
 _CLOCK_ERROR_MAX_MS = 3_600_000
 """How far a timestamp may be ahead. The broker corrects only those of messages with a deduplication id."""
 
@@ -32,7 +37,8 @@ def _last_due_ms(jobs: PartitionState, queue: Queue) -> int:
 def _is_duplicate(message: Message, ids: Deduplication, arrived_ms: int) -> bool:
     """Whether a message repeats a deduplication id: within its tree, or else within the queue's window."""
     assert message.dedup_id is not None
-    if (tree := message.conditions.tree) is not None and message.is_id_of_tree:
+    tree = message.conditions.tree
+    if tree is not None and message.is_id_of_tree:
         return ids.is_duplicate_in_tree(message.first_offset, message.dedup_id, tree.root)
     return ids.is_duplicate(message.first_offset, message.dedup_id, arrived_ms)
 
@@ -43,31 +49,36 @@ class Admission:
     def __init__(self, queue: Queue) -> None:
         self.has_gated = False
         """Whether it has given jobs to the gate since the intake last waited for that."""
+
+        # What the broker knows about when messages have arrived. Their timestamps are chosen by their producers.
         self.arrived_ms: dict[int, int] = {}
         """For each partition, when it was last read to its end. Its unread messages have arrived since then."""
         self.idle_ms = 0
-        """A time at which all partitions had been read to their ends."""
+        """A time at which all partitions had been read to their ends. coordination/roster.py sets it."""
         self.read_ms: dict[int, int] = {}
-        """For each partition, a time before which its unread messages cannot have arrived."""
+        """For each partition, a time before which its unread messages cannot have arrived. Unlike `arrived_ms`, it
+        also advances within a backlog, so that old deduplication ids can be forgotten."""
         self._exclusive_ms = {index: _last_due_ms(jobs, queue) for index, jobs in queue.state.partitions.items()}
-        """For each partition, see `NewJobs.exclusive_ms`."""
+        """For each partition, when its last job with an exclusive key or a limit has arrived."""
+
         self._queue = queue
         self._state = queue.state
         self._clock = queue.context.clock
 
-    def enter(self, progress: MessagesRead, found: list[Found], *, is_in_turn: bool) -> None:
-        """Enter the messages that were `found` in a partition as jobs, and move the cursor as `progress` says.
+    def enter(self, change: MessagesRead, found: list[Found], *, is_in_turn: bool) -> None:
+        """Enter the messages that were `found` in a partition as jobs, and move the cursor as `change` says.
 
         Each message becomes a ready, delayed, gated or failed job, or ends at once as a duplicate. `is_in_turn` is
         False if earlier messages of the partition were skipped for these.
         """
-        index = progress.partition
+        index = change.partition
         now_ms = self._clock.now_ms()
         state = self._state
         new = NewJobs(self._exclusive_ms.get(index, 0))
         ids = Deduplication(index, state.dedup_ids, self._queue.settings.dedup_window_ms, state.trees.dedup_ids)
-        # Without zones, a gap comes from damage. Its messages may be of any age, unlike those at the cursor.
-        was_damaged = progress.gaps is not None and not self._state.partitions[index].zones
+        # The change has `gaps` only if this read alters them. Without zones, a gap comes from damage, and its messages
+        # may be of any age, unlike those at the cursor.
+        was_damaged = change.gaps is not None and not self._state.partitions[index].zones
         earliest_ms = 0 if was_damaged else max(self.arrived_ms.get(index, 0), self.idle_ms)
 
         arrived_ms = earliest_ms
@@ -76,11 +87,11 @@ class Admission:
                 new.failed[item.first_offset] = self._failure_of(index, item)
                 continue
             # Producers choose their timestamps, so these count only within what the broker itself has seen.
-            sent_ms = now_ms if item.time_ms < 0 else item.time_ms
+            sent_ms = now_ms if item.time_ms < 0 else item.time_ms  # negative: it has no timestamp
             arrived_ms = min(now_ms, max(earliest_ms, sent_ms))
             if isinstance(item, KeyedRun):
                 new.add_keyed(item, earliest_ms, now_ms)
-            elif not isinstance(item, Message):
+            elif not isinstance(item, Message):  # a `Run` or a `RankedRun`
                 new.add_run(item, arrived_ms)
             elif item.error:
                 new.failed[item.first_offset] = Failure(0, item.error, now_ms)  # after 0 attempts
@@ -96,19 +107,20 @@ class Admission:
         orders = self._queue.chains.orders
         if orders is not None:
             self._join_chains(index, orders[index], new.messages, found)
-        self._store(progress, new, ids)
+        self._store(change, new, ids)
 
-    def _store(self, progress: MessagesRead, new: NewJobs, ids: Deduplication) -> None:
+    def _store(self, change: MessagesRead, new: NewJobs, ids: Deduplication) -> None:
         """Apply the change that enters the new jobs, tell the gate about them, and end the duplicates."""
-        index = progress.partition
+        index = change.partition
         records: list[JobResult] = []
-        if ids.times_ms or ids.tree_ids or ids.originals:
-            progress, records = self._with_dedup_ids(progress, ids)
+        has_dedup_ids = ids.times_ms or ids.tree_ids or ids.originals
+        if has_dedup_ids:
+            change, records = self._with_dedup_ids(change, ids)
 
         if new.members:  # the group's trees must listen before the change is applied
             self._queue.trees.follow(self._queue)
-        self._queue.apply(new.added_to(progress))
-        if new.gated.offsets:
+        self._queue.apply(new.added_to(change))
+        if new.gated.offsets:  # the gate gets their decoded conditions, and so need not read their messages again
             self._queue.gate.describe(self._queue, index, new.messages, new.keyed_runs)
         if ids.originals:
             self._queue.outcomes.finish(index, list(ids.originals), records, "duplicate")
@@ -118,17 +130,17 @@ class Admission:
             first_failed = min(new.failed)
             self.report_malformed(index, first_failed, new.failed[first_failed].reason)
 
-    def _with_dedup_ids(self, progress: MessagesRead, ids: Deduplication) -> tuple[MessagesRead, list[JobResult]]:
+    def _with_dedup_ids(self, change: MessagesRead, ids: Deduplication) -> tuple[MessagesRead, list[JobResult]]:
         """Add the new deduplication ids to a change. Returns that change, and a record for each duplicate.
 
         Each record names the first job with the same id. There are no records unless the queue keeps them.
         """
-        row = replace(progress, dedup_ids=ids.times_ms, tree_ids=ids.tree_ids)
+        with_ids = replace(change, dedup_ids=ids.times_ms, tree_ids=ids.tree_ids)
         if not self._queue.settings.keeps_records:
-            return row, []
+            return with_ids, []
 
-        row = replace(row, dedup_jobs=list(ids.jobs.values()))
-        return row, self._queue.records.of_duplicates(progress.partition, ids.originals)
+        with_ids = replace(with_ids, dedup_jobs=list(ids.jobs.values()))
+        return with_ids, self._queue.records.of_duplicates(change.partition, ids.originals)
 
     def _join_chains(self, index: int, order: KeyOrder, messages: list[Message], found: list[Found]) -> None:
         """In a queue that runs keys in order, put each new job behind the earlier jobs with the same key.

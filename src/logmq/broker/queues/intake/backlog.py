@@ -90,7 +90,7 @@ class Backlog:
         cursor = self._queue.state.partitions[index].cursor
         if self._queue.settings.reads_uncommitted:
             return max(0, bounds.high_watermark - max(cursor, bounds.log_start_offset))
-        return bounds.lag(cursor)
+        return bounds.lag(cursor)  # the same, but only up to an open transaction
 
     def note_read(self, index: int, window: Window) -> None:
         """Update a partition's density after the queue has read a chunk.
@@ -112,9 +112,10 @@ class Backlog:
             if index in self._densities and not again:
                 continue
             bounds = self.bounds(index)
-            if bounds is None:
+            if bounds is None:  # its leader has not been asked yet
                 continue
-            if self._length(index, bounds) or self._queue.state.partitions[index].zones:
+            has_unread_messages = self._length(index, bounds) or self._queue.state.partitions[index].zones
+            if has_unread_messages:
                 with suppress(LogMQError):  # then the estimate stays as it is
                     self._densities[index] = await self._measured(topic, index, counter)
 
@@ -124,10 +125,11 @@ class Backlog:
         uncommitted = self._queue.settings.reads_uncommitted
         jobs = self._queue.state.partitions[index]
         gaps = jobs.gaps if jobs.zones else []  # gaps without zones are damaged, and cannot be counted
-        start = jobs.zones[0].start if jobs.zones else jobs.cursor
+        start = jobs.zones[0].start if jobs.zones else jobs.cursor  # where a sample would begin
         edges = [*chain(*gaps), jobs.cursor]  # the start and the end of each gap, and then the cursor
 
         if topic.format is Format.BATCH and not uncommitted:
+            # `count` gives the messages from an edge to the end of the log, and `lag` the offsets.
             for snapshot in (await take_snapshots(self._logs, [partition])).values():  # at most one
                 counts = [await counter.count(snapshot, edge) for edge in edges]
                 if all(count.exact for count in counts):
@@ -151,7 +153,7 @@ def _density(window: Window, offset: int) -> float:
     """The messages per offset in a chunk that was read from this offset."""
     if window.is_plain:
         count = len(window.offsets)
-    else:
+    else:  # a control batch is the marker of a transaction, and has no messages
         count = sum([header.record_count for _, header in window.headers if not header.attributes & CONTROL])
     length = window.chunk.next_offset - min(offset, window.chunk.first_offset)
     return count / max(1, length)

@@ -60,6 +60,7 @@ class ChunkReader:
         self.new_messages = NewMessages(queue, admission)
         self._urgent_count = 0
         """The searches for priorities that have the lock or wait for it."""
+
         self._queue = queue
         self._backlog = backlog
         self._damage = damage
@@ -86,7 +87,7 @@ class ChunkReader:
         For each partition that has been read to its end, this notes the time, since its next messages will arrive
         later.
         """
-        if len(self._state.partitions) > 1:
+        if len(self._state.partitions) > 1:  # skip those without new commits, which would not pay for a single one
             indexes = self.new_messages.among(indexes)
 
         behind = []
@@ -110,7 +111,9 @@ class ChunkReader:
     def has_capacity(self, topic: TopicMetadata, index: int) -> bool:
         """Whether to read more of a partition: workers lack jobs, or the limit on reading ahead is not reached."""
         jobs = self._state.partitions[index]
-        if self._queue.workers.waiting and (not jobs.ready.count or self._queue.batches.filling.needs_jobs(index)):
+        queue = self._queue
+        workers_lack_jobs = queue.workers.waiting and (not jobs.ready.count or queue.batches.filling.needs_jobs(index))
+        if workers_lack_jobs:
             return True  # however many jobs wait for their keys, the next one may have another key
         return jobs.ready.count + jobs.blocked.count < _read_ahead_count(topic)
 
@@ -184,6 +187,7 @@ class ChunkReader:
         The caller must hold `lock`. This stops early if a search for priorities needs the lock.
         """
         failure = None
+        # If the logs are remote and reads turn out to be slow, this starts the reads of the next partitions early.
         prefetcher = Prefetcher(self._logs.records, indexes, self._planned)
         for number, index in enumerate(indexes):
             if number and self._urgent_count and self.should_give_way():  # the first partition is always read
@@ -219,10 +223,10 @@ class ChunkReader:
         except Damaged as error:
             self._skip_damaged(index, damaged_range(error, cursor))
             return
-        except OffsetOutOfRange as error:
+        except OffsetOutOfRange as error:  # the messages have been deleted, so skip to the start of the log
             end = min(unread.end, max(cursor + 1, error.log_start_offset))
             self._admission.report_lost(end - cursor, f"in partition {index}, {error}")
-            queue.apply(self._progress(index, unread, end))
+            queue.apply(self._change_for(index, unread, end))
             return
 
         self._backlog.note_read(index, window)
@@ -237,18 +241,20 @@ class ChunkReader:
             queue.topic()  # it may have been replaced while it was read
             end = max(cursor, next_offset)
             id_count = len(self._state.dedup_ids)
-            self._admission.enter(self._progress(index, unread, end, anchors), found, is_in_turn=is_in_turn)
+            self._admission.enter(self._change_for(index, unread, end, anchors), found, is_in_turn=is_in_turn)
             # `Intake.tidy` alone might not keep up, so up to twice as many ids are forgotten as were just added.
             if id_count > _IDS_AT_ONCE:
                 self.forget_old_ids(topic, 2 * (len(self._state.dedup_ids) - id_count))
-            if end < window.chunk.next_offset and may_stop() and _is_worth_a_read(window, end - cursor):
+            has_more = end < window.chunk.next_offset
+            if has_more and may_stop() and _is_worth_a_read(window, end - cursor):
                 break
 
-        # These jobs will be the next to be handed out, so their messages are cached.
+        # These jobs will be the next to be handed out, so their messages are cached, unless the read has left batches
+        # out, such as aborted ones.
         if was_empty and jobs.ready.count and window.is_complete:
             reader.keep((topic.id, index), window)
 
-    def _progress(self, index: int, unread: Range, end: int, anchors: list[Anchor] | None = None) -> MessagesRead:
+    def _change_for(self, index: int, unread: Range, end: int, anchors: list[Anchor] | None = None) -> MessagesRead:
         """The change that says that the range `unread` has been read up to `end`. The caller adds the jobs.
 
         It shortens a gap if the range is before the cursor. Otherwise it moves the cursor, and any messages that were
@@ -286,7 +292,7 @@ class ChunkReader:
         if not window.offsets:  # the window is empty
             return None
         latest = window.anchor(len(window.offsets) - 1)
-        if latest is None:
+        if latest is None:  # the last batch cannot be an anchor, as when it is the marker of a transaction
             return None
 
         start = bounds.log_start_offset if bounds else 0

@@ -24,7 +24,10 @@ class Damage:
         self._queue = queue
         self._partitions = queue.state.partitions
         self._ranges: defaultdict[int, set[Range]] = defaultdict(set)
+        """By partition, the ranges that are known to be damaged."""
         self._recheck_s = queue.context.clock.monotonic() + QUEUE_RECHECK_S
+        """When `recheck` may next try to read them."""
+
         for partition, start, end in queue.context.logs.store.recovery.unreadable:
             if partition.topic == queue.state.topic:
                 self.note(partition.index, Range(start, end))
@@ -103,6 +106,7 @@ class Damage:
         known = [(index, one) for index, ranges in self._ranges.items() for one in sorted(ranges)]
         for index, one in known:
             with suppress(Damaged, OffsetOutOfRange):  # still damaged, or deleted, which `forget_before` handles
+                # With a size limit of 1 byte, this reads as little as it can.
                 await context.reader.read(self._queue.topic(), index, one.start, 1, uncommitted=True)
                 self._forget(index, one)
                 has_changed = True

@@ -5,7 +5,8 @@ while enough jobs are ready, so a long backlog stays on disk. Only its urgent pa
 the topic, the task sleeps for as long as new messages are ordinary and the queue has workers (arrivals.py).
 
 *Ordinary* messages have no job headers, and are neither compressed nor in a transaction. A partition is *behind* if it
-may have unread messages.
+may have unread messages. An *anchor* is the offset and the checksum of a batch that the queue has read, by which it
+notices if the topic's files are replaced.
 """
 
 import asyncio
@@ -38,6 +39,7 @@ class _Watch(Struct, frozen=True):
     """A wait of the background task for new messages."""
 
     timeout: asyncio.Timeout
+    """Making it expire ends the wait."""
     indexes: Sequence[int]
     """The partitions. There are none if the task only pauses."""
     is_uncommitted: bool
@@ -69,13 +71,15 @@ class Intake:
         self._damage = damage
         self._state = queue.state
         self._logs = queue.context.logs
+        self._hand_out = hand_out
+
         self._watch: _Watch | None = None
         """The current wait for new messages, if any."""
         self._arrived: set[int] = set()
         """The partitions that have had commits during that wait, whose messages have yet to be entered."""
         self._pause: asyncio.TimerHandle | None = None
         """The timer that enters those messages if no worker has got credit within `_IDLE_PAUSE_S`."""
-        self._hand_out = hand_out
+
         self._following = queue.background_work("reading messages", self._follow)
         self._following.start()
 
@@ -103,7 +107,8 @@ class Intake:
 
         ends = {}  # messages that arrive from now on do not prolong the call
         for index in behind:
-            if bounds := self.backlog.bounds(index):
+            bounds = self.backlog.bounds(index)
+            if bounds:
                 ends[index] = self.backlog.end_of(bounds)
 
         while behind:
@@ -140,6 +145,7 @@ class Intake:
         After `QUEUE_CATCH_UP_S`, the search continues in the background, and later calls return without waiting for it.
         Raises: as `fill`.
         """
+        # In a cluster, the known ends may be outdated. The leaders are asked only if urgent messages may be unread.
         if not self._logs.alone and (self._state.has_priorities or self._chunks.has_backlog(topic)):
             await self.refresh()
         elif self.has_read_all(topic):
@@ -147,7 +153,8 @@ class Intake:
             return
 
         indexes = range(topic.partition_count) if partitions is None else partitions
-        if ends := self._priorities.unsearched_ends(indexes, count):
+        ends = self._priorities.unsearched_ends(indexes, count)
+        if ends:
             await self._priorities.search(ends, count)
         else:
             self._priorities.deadline_s = None
@@ -188,8 +195,8 @@ class Intake:
         for index in ends:
             await self.unstable.read(index)
         if self._state.has_priorities:
-            await self._priorities.read_doubtful(topic)
-        await self.isolation.sweep()
+            await self._priorities.read_doubtful(topic)  # the zones that may have delayed jobs or duplicates
+        await self.isolation.sweep()  # drops the jobs of aborted transactions
         await self.backlog.measure(topic, again=True)
 
     async def read_duplicates(self) -> None:
@@ -197,7 +204,8 @@ class Intake:
 
         Call this before a unique job starts. Raises: as `fill`.
         """
-        if behind := self._chunks.behind(self._chunks.with_capacity(self._queue.topic())):
+        behind = self._chunks.behind(self._chunks.with_capacity(self._queue.topic()))
+        if behind:
             await self._chunks.read(behind)
         if self._queue.gate.has_unexamined_jobs:
             await self._queue.gate.settle(self._queue, until=lambda: not self._queue.gate.has_unexamined_jobs)
@@ -209,7 +217,8 @@ class Intake:
         have not been measured yet. Raises: as `fill`.
         """
         topic = self._queue.topic()
-        if behind := self._chunks.behind(self._chunks.with_capacity(topic)):
+        behind = self._chunks.behind(self._chunks.with_capacity(topic))
+        if behind:
             await self._chunks.read(behind)
         for index in range(topic.partition_count):
             await self.unstable.read(index, chunk_count=1)
@@ -244,7 +253,8 @@ class Intake:
             try:
                 indexes = self._chunks.with_capacity(self._queue.topic())
                 if not self._chunks.behind(indexes):
-                    if not await self._wait(indexes):  # interrupted, so the partitions are checked again
+                    has_messages = await self._wait(indexes)
+                    if not has_messages:  # interrupted, so the partitions are checked again
                         continue
                     if not self._queue.workers.waiting:
                         pause_s = read_s + _IDLE_PAUSE_S - loop.time()
@@ -284,7 +294,7 @@ class Intake:
         finally:
             self._watch = None
             self._arrived.clear()
-            self._queue.owner.note_activity()
+            self._queue.owner.note_activity()  # a queue may sleep only while its intake waits for new messages
         return True
 
     def _receive(self, indexes: Collection[int], read: ReadArrival) -> bool:
@@ -295,7 +305,7 @@ class Intake:
         """
         queue = self._queue
         self._arrived.update(indexes)
-        if queue.owner.on_activity is not None:
+        if queue.owner.on_activity is not None:  # the queue is asleep
             queue.owner.note_activity()
         if queue.workers.waiting:
             queue.advance()  # adopt changed settings, expire locks, and make due jobs ready
@@ -339,7 +349,9 @@ class Intake:
         their partition has enough jobs in memory, or the queue runs keys in order.
         """
         queue = self._queue
-        if self._watch is None or self.lock.locked() or queue.settings.is_ordered or queue.chains.orders is not None:
+        if self._watch is None or self.lock.locked():  # the wait is over, or somebody else may move the cursors
+            return False
+        if queue.settings.is_ordered or queue.chains.orders is not None:  # the jobs need the keys of their messages
             return False
         if self._pause is not None:
             self._pause.cancel()
@@ -348,10 +360,11 @@ class Intake:
         while self._arrived:
             index = self._arrived.pop()
             jobs = self._state.partitions[index]
-            if jobs.gaps or jobs.zones or not self._chunks.has_capacity(topic, index):
+            has_earlier_unread = jobs.gaps or jobs.zones
+            if has_earlier_unread or not self._chunks.has_capacity(topic, index):
                 return False
             arrival = read(topic, index, jobs.cursor)
-            if arrival is None:
+            if arrival is None:  # the messages are too many, not in memory, or not ordinary
                 return False
 
             if arrival.anchor is not None:  # None if there are no new messages
@@ -362,6 +375,7 @@ class Intake:
                 queue.apply(
                     MessagesRead(self._state.number, index, arrival.next_offset, anchors=anchors, ready=arrival.ready)
                 )
+            # The partition has been read to its end, so its next messages will arrive later.
             self.admission.arrived_ms[index] = self.admission.read_ms[index] = arrival.time_ms
         return True
 
@@ -386,7 +400,7 @@ class Intake:
 
     def restart(self) -> None:
         """Follow the topic again, after someone else has moved the cursors or a gap has become readable."""
-        self.admission.arrived_ms.clear()
+        self.admission.arrived_ms.clear()  # the messages that are unread now may be of any age
         self.admission.read_ms.clear()
         self.admission.idle_ms = 0
         self._chunks.new_messages.forget()
@@ -398,7 +412,7 @@ class Intake:
         if self._watch is not None and not self._watch.timeout.expired():
             self._watch.timeout.reschedule(0)  # a time in the past, so it expires at once
         self._watch = None
-        self._queue.owner.note_activity()
+        self._queue.owner.note_activity()  # a queue may sleep only while its intake waits for new messages
 
     def tidy(self) -> None:
         """Do the intake's periodic work. To be called every second or so.
@@ -421,7 +435,8 @@ class Intake:
             self._damage.forget_before(index, start)
             if index not in state.occupied or jobs.has_revived:  # a revived job can run from its dead letter
                 continue
-            if min([waiting.first_offset() for waiting in jobs.waiting]) < start:
+            first_waiting = min([waiting.first_offset() for waiting in jobs.waiting])
+            if first_waiting < start:  # its message has been deleted
                 before = jobs.waiting_count + jobs.gaps_length
                 self._queue.apply(Purged(state.number, index, start))
                 after = jobs.waiting_count + jobs.gaps_length

@@ -29,10 +29,11 @@ class Isolation:
         self._queue = queue
         self._backlog = backlog
         self._partitions = queue.state.partitions
+
         self._doubtful_ends = {index: jobs.cursor for index, jobs in self._partitions.items()}
         """For each partition, the offset before which jobs may have been read uncommitted."""
         self._unswept: dict[int, int] = {}
-        """For each partition, from where the waiting jobs are known to include uncommitted ones."""
+        """For each partition, the offset from which `sweep` has to check jobs that were read with transactions."""
         self._held: dict[int, int] = {}
         """For each partition, from where jobs were set aside because of an open transaction."""
         self._committed: dict[int, Range] = {}
@@ -59,9 +60,9 @@ class Isolation:
         index = lock.partition
         end = self._doubtful_ends[index]
         bounds = self._backlog.bounds(index)
-        stable = NEVER if bounds is None else bounds.last_stable_offset
+        stable = NEVER if bounds is None else bounds.last_stable_offset  # where the oldest open transaction begins
 
-        for batch in selection.transactional:
+        for batch in selection.transactional:  # the offsets of each batch that was written in a transaction
             is_decided = batch.start < min(stable, end)  # it is in doubt, and its transaction has ended
             if is_decided and batch != self._committed.get(index):
                 await self._drop_if_aborted(lock, batch)
@@ -93,7 +94,7 @@ class Isolation:
         """Make the jobs ready again that `check` has set aside, as far as their transactions have ended since."""
         for index, start in list(self._held.items()):
             bounds = self._backlog.bounds(index)
-            if bounds is None:
+            if bounds is None:  # its leader has not been asked yet
                 continue
             end = self._backlog.end_of(bounds)
             if end > start:
@@ -107,7 +108,7 @@ class Isolation:
         for index in list(self._unswept):
             while not self._queue.settings.reads_uncommitted and index in self._unswept:
                 start = self._first_unswept_job(index)
-                if start >= self._doubtful_ends[index]:
+                if start >= self._doubtful_ends[index]:  # all jobs in doubt have been checked
                     del self._unswept[index]
                     break
                 hidden, end = await self._hidden(index, start, READ_SIZE)
@@ -141,7 +142,8 @@ class Isolation:
 
         # The chunk has only committed batches, so the hidden ranges are those before, between and after them.
         starts = [offset, *[header.next_offset for _, header in window.headers]]
-        ranges = map(Range, starts, [*window.offsets, window.chunk.next_offset], strict=False)
+        ends = [*window.offsets, window.chunk.next_offset]
+        ranges = map(Range, starts, ends, strict=False)
         return [one for one in ranges if one.start < one.end], window.chunk.next_offset
 
     async def _drop_waiting(self, index: int, aborted: Range) -> None:

@@ -2,6 +2,9 @@
 
 The chains of keys are not stored, so they are rebuilt after a queue is loaded. A take waits only until one job may
 start. If there are several partitions, the rest is read in the background, so that each gets its turn.
+
+A partition's `KeyOrder` has its chains. Its `unread` is the range of offsets in which jobs may still be missing from
+them. The queue *lacks* keys while any partition has such a range, and *needs* keys if no job can start without them.
 """
 
 import asyncio
@@ -96,6 +99,7 @@ class KeyReader:
                 queue.chains.start()
             orders = queue.chains.orders or {}
             if index is None and (lacking := self._lacking()):
+                # Choose the partition with the lowest `known_end`, the offset up to which its keys are known.
                 _, index = min([(order.known_end, number) for number, order in lacking.items()])
             if index in orders and orders[index].unread:
                 await self._read_next_keys(index, orders[index])
@@ -125,7 +129,7 @@ class KeyReader:
         offsets = sorted([offset for waiting in lists for offset in waiting.offsets_in(*unread, _KEYS_AT_ONCE)])
         del offsets[_KEYS_AT_ONCE:]
         end = await self._add_keys(index, order, offsets) if offsets else unread.end
-        if order.unread is unread:
+        if order.unread is unread:  # otherwise it has changed during the read, and the next step starts over
             order.unread = Range(end, unread.end) if end < unread.end else None
 
     async def _add_keys(self, index: int, order: KeyOrder, offsets: list[int]) -> int:
@@ -136,7 +140,7 @@ class KeyReader:
         """
         queue = self._queue
         jobs = self._state.partitions[index]
-        lacking = order.lacking(offsets)
+        lacking = order.lacking(offsets)  # the jobs that are in no chain yet
         keys = await self._keys_of(index, lacking) if lacking else {}
         if (queue.chains.orders or {}).get(index) is not order:
             return NEVER
@@ -159,7 +163,10 @@ class KeyReader:
         if len(followers) < len(read):
             jobs.unblock(filterfalse(set(followers).__contains__, read))
         queue.chains.block(index, followers)
-        return lacking[len(read)] if len(read) < len(lacking) else end
+
+        if len(read) < len(lacking):  # the read has covered only the first jobs
+            return lacking[len(read)]
+        return end
 
 
 def _chained_lists(jobs: PartitionState) -> list[Jobs]:

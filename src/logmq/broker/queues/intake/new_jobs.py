@@ -17,19 +17,28 @@ class NewJobs:
     def __init__(self, exclusive_ms: int) -> None:
         self.exclusive_ms = exclusive_ms
         """When the last job with an exclusive key or a limit has arrived. No later job gets ahead of it in a line."""
+
+        # Each job is in one of these three.
         self.ready = Columns()
         self.delayed = Columns()
-        self.gated = Columns()
-        """These are also in `delayed`. Their values are those of `PartitionState.conditional`."""
-        self.deadlines = Columns()
         self.failed: dict[int, Failure] = {}
+        """By offset, the jobs whose messages are malformed or cannot be decoded. `Admission` adds them."""
+
+        # Facts about some of the jobs.
+        self.gated = Columns()
+        """The jobs in `delayed` that have conditions. The value is when a job with parents has arrived, else NEVER."""
+        self.deadlines = Columns()
+        self.members = defaultdict[str, list[int]](list)
+        """The offsets of the members of trees, by root."""
+        self._roots: list[str] = []
+        """The trees whose roots are among those members."""
+        self._priorities = Columns()
+
+        # What was decoded, so that the gate and the chains need not read the messages again.
         self.messages: list[Message] = []
         """The jobs that were not added in runs."""
         self.keyed_runs: list[KeyedRun] = []
-        self.members = defaultdict[str, list[int]](list)
-        """Their offsets, by root."""
-        self._roots: list[str] = []
-        self._priorities = Columns()
+        """The runs of gated jobs."""
 
     def add_run(self, run: Run | RankedRun, arrived_ms: int) -> None:
         """Add jobs that are ready at once, and note those of their priorities that are not 0."""
@@ -52,7 +61,8 @@ class NewJobs:
             self.ready.append_run(run.offsets, min(now_ms, max(earliest_ms, run.time_ms)))
             return
 
-        # No job is due before an earlier job, so that the jobs get in line in their order.
+        # No job is due before an earlier job, so that the jobs get in line in their order. So each gets the latest time
+        # so far. `accumulate` first yields the initial value, which belongs to no job.
         _, *times_ms = accumulate(run.times_ms, max, initial=max(self.exclusive_ms, earliest_ms))
         if times_ms[-1] > now_ms:
             times_ms = [min(time_ms, now_ms) for time_ms in times_ms]
@@ -65,7 +75,7 @@ class NewJobs:
 
     def add(self, message: Message, arrived_ms: int, now_ms: int) -> None:
         """Add the job of one message as ready, delayed or gated, with its priority and deadline, as its headers say."""
-        if message.relative_headers:
+        if message.relative_headers:  # its delay or expiry counts from its arrival
             message = message.arrived_at(arrived_ms)
         offset = message.first_offset
         conditions = message.conditions
@@ -87,7 +97,7 @@ class NewJobs:
 
         is_gated = conditions.involve_other_jobs
         if is_gated:
-            self.gated.append(offset, arrived_ms if conditions.after else NEVER)  # only a job with parents has a time
+            self.gated.append(offset, arrived_ms if conditions.after else NEVER)  # `after` names its parents
         if is_gated or due_ms > now_ms:
             self.delayed.append(offset, due_ms)
         else:
@@ -102,16 +112,16 @@ class NewJobs:
         if message.conditions.tree is not None:
             self.members.setdefault(message.conditions.tree.root, [])
 
-    def added_to(self, progress: MessagesRead) -> MessagesRead:
-        """Return a copy of the change `progress` that also enters all these jobs."""
+    def added_to(self, change: MessagesRead) -> MessagesRead:
+        """Return a copy of the change `change` that also enters all these jobs."""
         return replace(
-            progress,
+            change,
             ready=self.ready.pack(),
             delayed=self.delayed.pack(),
             failed=self.failed,
             priorities=self._priorities.pack(),
-            gated=self.gated.offsets.tolist(),
-            conditional=self.gated.pack(),
+            gated=self.gated.offsets.tolist(),  # where these jobs wait now
+            conditional=self.gated.pack(),  # the fact that they keep after they have passed the gate
             deadlines=self.deadlines.pack(),
             new_members=dict(self.members),
             roots=self._roots,

@@ -17,9 +17,11 @@ class NewMessages:
         """The intake removes a partition when it finds nothing unread there."""
         self._queue = queue
         self._admission = admission
+
         self._commit_number = 0
+        """The broker's counter of commits, as it was when `among` last asked for them."""
         self._asked_ms = 0
-        """When it last asked for commits. The other partitions had been read to their ends then."""
+        """When that was. The partitions that are not in `partitions` had been read to their ends then."""
 
     def among(self, indexes: Collection[int]) -> Collection[int]:
         """The partitions among `indexes` that may have unread messages, in their order. In a cluster, that is all.
@@ -31,7 +33,7 @@ class NewMessages:
         if topic is None or not context.logs.alone:
             return indexes
 
-        arrived_ms = self._admission.arrived_ms
+        arrived_ms = self._admission.arrived_ms  # by partition, a time after which its unread messages have arrived
         for index in context.ends.changed_since(topic, self._commit_number):
             # This partition had no unread messages at the last call, so its new ones have arrived since then.
             if index not in self.partitions and index in arrived_ms:

@@ -5,6 +5,9 @@ a single chunk, and chooses what to read.
 
 A message is *urgent* if it may be among the next `count` jobs to start. So with a `count` of 0, the backlog is only
 searched, and nothing is read. To read *out of turn* is to skip earlier messages, which become a gap.
+
+`Lookahead.position` is the first offset of a partition that has been neither read nor searched. `urgent_range` is what
+to read next for urgent messages, or None if no zone has any.
 """
 
 import asyncio
@@ -37,9 +40,10 @@ class PrioritySearch:
         """Until when workers wait for the search, on the monotonic clock. It is set when a search begins, and is None
         again once the search has finished, or after a pause of all workers."""
         self.in_background = queue.background_work("searching for priorities", self._search_in_background)
-        """Searches for those priorities while no worker waits for them."""
+        """Goes on with the search while no worker waits for it."""
         self._taken_s = float("-inf")
         """When a worker last asked for jobs."""
+
         self._lookahead = Lookahead(queue, damage)
         self._queue = queue
         self._chunks = chunks
@@ -64,13 +68,14 @@ class PrioritySearch:
         A message is urgent if it may be among the `count` next jobs. Returns the end offset of each such partition, by
         its index.
         """
-        if len(self._state.partitions) > 1:
+        if len(self._state.partitions) > 1:  # skip those without new commits, which would not pay for a single one
             indexes = self._chunks.new_messages.among(indexes)
 
         lookahead = self._lookahead
         ends = {}
         for index in indexes:
-            if bounds := self._backlog.bounds(index):
+            bounds = self._backlog.bounds(index)  # None if its leader has not been asked yet
+            if bounds:
                 end = self._backlog.end_of(bounds)
                 is_searched = lookahead.position(index) >= end
                 has_zones = bool(self._state.partitions[index].zones)
@@ -112,13 +117,13 @@ class PrioritySearch:
         """
         failure = None
         turns = deque(ends)
-        async with (
-            self._chunks.lock_urgently()
-        ):  # throughout, since reading ahead would take most of the time otherwise
+        # The lock is held throughout, since reading ahead would take most of the time otherwise.
+        async with self._chunks.lock_urgently():
             while turns:
                 index = turns.popleft()
                 try:
-                    if await self._catch_up_chunk(index, ends[index], count):
+                    has_advanced = await self._catch_up_chunk(index, ends[index], count)
+                    if has_advanced:  # otherwise this partition is done
                         turns.append(index)
                         await asyncio.sleep(0)
                         if self._clock.monotonic() >= end_s:
@@ -135,7 +140,7 @@ class PrioritySearch:
     async def _catch_up_chunk(self, index: int, end: int, count: int) -> bool:
         """Search the next chunk before the offset `end` for priorities, or else read the most urgent chunk.
 
-        Returns whether that has made any progress.
+        Returns whether anything was searched or read.
         """
         lookahead = self._lookahead
         start = lookahead.position(index)
@@ -151,7 +156,8 @@ class PrioritySearch:
             return not lookahead.urgent_range(index, end, count)
 
         await self._chunks.read_chunk(self._queue.topic(), index, unread, may_stop=has_enough_urgent_jobs)
-        return self._damage.unread(index, unread.start).start != unread.start  # whether the range's start has been read
+        still_unread = self._damage.unread(index, unread.start)
+        return still_unread.start != unread.start
 
     # -- for the tools -------------------------------------------------------------------------------------------------
 
@@ -161,9 +167,10 @@ class PrioritySearch:
         Unread messages count as ready jobs, which these are not. The backlog is first searched for a moment.
         """
         indexes = range(topic.partition_count)
-        if ends := self.unsearched_ends(indexes, 0):
+        ends = self.unsearched_ends(indexes, 0)
+        if ends:
             await self._catch_up(ends, 0, self._clock.monotonic() + _CATCH_UP_TURN_S)
-        ready_max = 2 * self._chunks.ready_max(topic)
+        ready_max = 2 * self._chunks.ready_max(topic)  # these reads may go beyond the usual limit on reading ahead
         for index in indexes:
             choose = partial(self._lookahead.doubtful_range, index, self._chunks.end(index), ready_max)
             await self._read_out_of_turn(index, choose)
@@ -180,19 +187,20 @@ class PrioritySearch:
         while self._lookahead.position(index) < end:
             if await self._catch_up({index: end}, 0, self._clock.monotonic() + _CATCH_UP_TURN_S):
                 break
-        await self._read_out_of_turn(
-            index, partial(self._lookahead.range_with, index, self._chunks.end(index), offsets)
-        )
+        choose = partial(self._lookahead.range_with, index, self._chunks.end(index), offsets)
+        await self._read_out_of_turn(index, choose)
 
     async def _read_out_of_turn(self, index: int, choose: Callable[[], Range | None]) -> None:
-        """Read the ranges of a partition that `choose` returns, until it returns None or a read makes no progress."""
+        """Read the ranges of a partition that `choose` returns, until it returns None or a read gets nothing."""
         while choose():
             async with self._chunks.lock:
-                if (unread := choose()) is None:  # it was read during the wait for the lock
+                unread = choose()
+                if unread is None:  # it was read during the wait for the lock
                     return
                 await self._chunks.read_chunk(self._queue.topic(), index, unread, self._chunks.should_give_way)
             self._queue.wake()
-            if self._damage.unread(index, unread.start).start == unread.start:  # the range's start is still unread
+            still_unread = self._damage.unread(index, unread.start)
+            if still_unread.start == unread.start:  # another read would get nothing either
                 return
             await asyncio.sleep(0)
 

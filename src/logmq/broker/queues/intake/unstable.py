@@ -27,6 +27,7 @@ class UnstableJobs:
 
     def __init__(self, position: int) -> None:
         self.position = position
+        """The offset at which reading goes on."""
         self.ready = JobList()
         self.delayed = DueList()
         self.undecided: defaultdict[int, UnstableJobs] = defaultdict(lambda: UnstableJobs(0))
@@ -52,7 +53,7 @@ class UnstableJobs:
             run = Columns()
             run.append_run(item.offsets, _arrival_ms(item.time_ms, now_ms))
             self.ready.add(run)
-        elif not isinstance(item, Message):
+        elif not isinstance(item, Message):  # an unreadable batch
             self.ready.put(item.first_offset, now_ms, 0)
         elif item.due_ms is not None and item.due_ms > now_ms:
             self.delayed.put(item.first_offset, item.due_ms, 0)
@@ -88,17 +89,23 @@ class UnstableIntake:
         self._queue = queue
         self._backlog = backlog
         self._partitions: dict[int, UnstableJobs] = {}
+        """Only for the partitions in which an open transaction holds the queue back."""
         self._lock = asyncio.Lock()
+        """Held while a chunk is read, so that no two callers add the same messages."""
+
         state = queue.state
         for index, jobs in state.partitions.items():
+            # While the queue waits for the files of its topic, the log only seems to have lost messages.
             if jobs.cancelled.count and not queue.awaits_topic and self._has_lost_cancelled(index):
                 queue.apply(Sought(state.number, index, jobs.cursor, state.version, keeps_earlier=True))
 
     def _has_lost_cancelled(self, index: int) -> bool:
         """Whether the log has lost messages whose jobs were cancelled, so that new jobs will get their offsets."""
         with suppress(LogMQError):  # without the partition's bounds, no loss is known
-            if bounds := self._backlog.bounds(index):
-                return bool(self._queue.state.partitions[index].cancelled.count_in(bounds.high_watermark, NEVER))
+            bounds = self._backlog.bounds(index)
+            if bounds:
+                cancelled = self._queue.state.partitions[index].cancelled
+                return bool(cancelled.count_in(bounds.high_watermark, NEVER))  # beyond the end of the log
         return False
 
     def forget(self) -> None:
@@ -112,7 +119,8 @@ class UnstableIntake:
 
     def _range(self, index: int) -> Range:
         """The offsets of a partition that an open transaction keeps the queue from reading. The range may be empty."""
-        if (bounds := self._backlog.bounds(index)) is None:
+        bounds = self._backlog.bounds(index)
+        if bounds is None:
             return Range(0, 0)
         cursor = self._queue.state.partitions[index].cursor
         start = max(self._backlog.end_of(bounds), cursor, bounds.log_start_offset)
@@ -129,7 +137,7 @@ class UnstableIntake:
             return None
 
         unstable = self._partitions.get(index)
-        if unstable is None or unstable.position < start:
+        if unstable is None or unstable.position < start:  # nothing was read, or all of that has become stable
             unstable = self._partitions[index] = UnstableJobs(start)
         unstable.ready.remove_range(0, start)
         unstable.delayed.remove_range(0, start)
@@ -139,12 +147,14 @@ class UnstableIntake:
 
     def drop(self, index: int, offsets: list[int]) -> None:
         """Forget jobs that were cancelled."""
-        if (unstable := self._partitions.get(index)) is not None:
+        unstable = self._partitions.get(index)
+        if unstable is not None:
             unstable.drop(offsets)
 
     def unread_count(self, index: int) -> int:
         """At most how many unstable jobs of a partition have not been read yet."""
-        if (unstable := self.jobs(index)) is None:
+        unstable = self.jobs(index)
+        if unstable is None:
             return 0
         return max(0, self._range(index).end - unstable.position)
 
@@ -185,7 +195,8 @@ class UnstableIntake:
                 if header.next_offset > offset:
                     return
                 batches.popleft()
-                if header.attributes & CONTROL and header.record_count:
+                is_marker = header.attributes & CONTROL and header.record_count
+                if is_marker:
                     unstable.decide(header.producer_id, commit=is_commit(window.chunk.data, position))
 
         async for found, next_offset in scan(window, Range(start, NEVER), needs_keys=False):

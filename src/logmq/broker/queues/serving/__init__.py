@@ -3,6 +3,10 @@
 Throughout, `index` is the index of a partition, and `state.occupied` has the partitions that may have jobs.
 `logs.alone` is True on a single broker. `Queue.topic` raises if the queue was closed, or its topic replaced.
 
+A *handout* collects the jobs for one response. A `Selection` has the messages that were read for some jobs: `found` has
+their offsets, and `is_full` says that the size limit has left some out. A worker is *registered* with a queue while it
+has a stream, even if it is busy. `queue.wake` wakes waiting workers for the jobs that can start.
+
 served.py          puts the parts together
 
 From ready jobs to a worker's response:

@@ -1,4 +1,7 @@
-"""Notices that a queue has no worker. That is checked every second, so taking a job costs nothing extra."""
+"""Notices that a queue has no worker. That is checked every second, so taking a job costs nothing extra.
+
+Its times are on the `lock_clock`, which stops while the broker is stalled.
+"""
 
 from logmq.broker.queues.core.queue import Queue
 
@@ -11,9 +14,14 @@ class Attendance:
 
     def __init__(self, queue: Queue) -> None:
         self._queue = queue
+
+        # For reports.
         self._attended_s = queue.context.lock_clock.monotonic()
         """When the queue last had a worker, or had jobs running or taken."""
         self._taken_count = 0
+        """How many jobs the queue had handed out by then."""
+
+        # For the gate.
         self._has_been_asked = False
         """Whether a worker has asked for jobs since the last sample."""
         self._asked_s = self._attended_s
@@ -37,6 +45,7 @@ class Attendance:
         """
         queue = self._queue
         has_running_jobs = any(jobs.running for jobs in queue.state.partitions.values())
+        # A worker with a `problem` is connected, but can run no job at all.
         has_able_worker = any(not demand.request.profile.problem for demand in queue.workers.registered)
         has_worker = has_able_worker or bool(queue.workers.waiting_now())
         now_s = queue.context.lock_clock.monotonic()

@@ -34,12 +34,12 @@ def hand_out(served: ServedQueue, topic: TopicMetadata) -> None:
     partitions = queue.state.partitions
     ready_indexes = [index for index, jobs in queue.state.occupied.items() if jobs.ready.count]
     if len(ready_indexes) > 1:
-        ready_indexes.sort(key=served.place_in_turn)
+        ready_indexes.sort(key=served.turn_order)
 
     for index in ready_indexes:
         while queue.workers.waiting and partitions[index].ready.count:
             first_worker = next(iter(queue.workers.waiting))
-            if not _send_from_memory(served, topic, index, first_worker):
+            if not _send_from_memory(served, topic, index, first_worker):  # the next jobs need a take
                 queue.wake()
                 return
             served.partition_turn = (index + 1) % topic.partition_count
@@ -63,14 +63,14 @@ def _send_from_memory(served: ServedQueue, topic: TopicMetadata, index: int, dem
     if batching is not None and len(offsets) < batching.size and not served.intake.is_at_end:
         return False  # a take reads more jobs for the batch
     if served.intake.may_have_urgent_jobs(topic, wanted_count):
-        return False
+        return False  # a take searches the unread messages for higher priorities
 
     size_max = min(request.size_max, queue.context.logs.transit.answer_size_max)
     messages = _cached_messages(served, topic, index, offsets, demand=demand, size_max=size_max)
     if messages is None:
         return False
 
-    served.intake.note_take()
+    served.intake.note_take()  # the search for priorities has to know that workers are asking
     start_ordinary(queue, index, messages, demand, batching, is_plain=topic.format is Format.PLAIN)
     return True
 
@@ -86,7 +86,7 @@ def _cached_messages(
     if messages is None or served.intake.isolation.is_in_doubt(index, messages):
         return None
     if served.queue.parking.unfit_for(demand.request.profile, index, messages):
-        return None
+        return None  # the worker cannot run some of the jobs, and only a take parks those
     return messages
 
 
@@ -106,15 +106,15 @@ def reserve_jobs(served: ServedQueue, demand: Demand, count: int) -> Reservation
     served.intake.enter_arrivals()  # the new messages in memory become jobs
     topic = queue.topic()
     if served.intake.may_have_urgent_jobs(topic, count):
-        return None
+        return None  # a take searches the unread messages for higher priorities
 
     reservation = Reservation(queue)
     size_left = min(request.size_max, TRANSIT_SMALL_SIZE)  # so small an answer need not wait for memory
     ready_indexes = [index for index, jobs in queue.state.occupied.items() if jobs.ready.count]
-    for index in sorted(ready_indexes, key=served.place_in_turn):
+    for index in sorted(ready_indexes, key=served.turn_order):
         offsets = next_ordinary_jobs(queue, index, request, count - reservation.count, batching=None, will_commit=True)
         if not offsets:
-            break
+            break  # the worker has enough, or the next jobs need a take
         messages = _cached_messages(served, topic, index, offsets, demand=demand, size_max=size_left)
         if messages is None:
             break
@@ -127,6 +127,6 @@ def reserve_jobs(served: ServedQueue, demand: Demand, count: int) -> Reservation
     if not reservation.count:
         return None
 
-    served.intake.note_take()
+    served.intake.note_take()  # the search for priorities has to know that workers are asking
     served.intake.watch_again()  # with fewer ready jobs, the intake may have room for more partitions
     return reservation

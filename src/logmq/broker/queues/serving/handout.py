@@ -40,14 +40,22 @@ class Handout:
 
     def __init__(self, request: TakeRequest, transit: Transit) -> None:
         self.request = request
+
+        # The room that the response has left.
         self.share = Share(transit.answers)
         """The part of the broker's memory for answers that this response uses."""
         self.count_left = request.count_max
         self.size_left = min(request.size_max, transit.answer_size_max)
+
+        # What has been collected.
         self.taken: list[Taken] = []
+        """What the worker will receive."""
         self.locks: list[tuple[Queue, Lock]] = []
+        """All locks that were made for the request, including those whose jobs have gone back since."""
         self.commit: asyncio.Future[LogMQError | None] | None = None
         """The outcome of a commit that began during the last read, if that commit has all the locks as they are now."""
+
+        # What the take has found out on its way.
         self.failure: LogMQError | None = None
         """Why a partition could not be read. The worker gets this error only if there is no job for it elsewhere."""
         self.refreshed: Collection[ServedQueue] = ()
@@ -62,7 +70,8 @@ class Handout:
 
         The number of jobs is reduced by the share of the worker's slots that slow jobs will keep busy.
         """
-        self.count_left = prefetch.count * max(0, prefetch.slots - self.slow_count) // prefetch.slots
+        quick_slots = max(0, prefetch.slots - self.slow_count)
+        self.count_left = prefetch.count * quick_slots // prefetch.slots
         self.size_left = min(self.size_left, prefetch.size_max)
 
     @property

@@ -12,12 +12,16 @@ class History:
 
     def __init__(self, now_ms: int) -> None:
         self._first = now_ms // QUEUE_HISTORY_INTERVAL_MS
+        """The interval in which the queue was loaded. Intervals are numbered from 1970 on."""
+
         self._intervals = array("I")
         """The ascending numbers of the intervals in which attempts have ended. The next two arrays have the counts."""
         self._done = array("I")
         self._failed = array("I")
+
         self._done_total = 0
         self._failed_total = 0
+        """These two are what the queue's counters showed at the last sample."""
 
     def sample(self, counters: QueueCounters, now_ms: int) -> None:
         """Add what has happened since the last sample to the current interval."""

@@ -36,7 +36,7 @@ async def read_batch(
     selection = await read_lock(served, topic, lock, handout, needs_one=needs_one)
     if selection.is_full and not needs_one:  # `is_full`: the size limit has cut the selection short
         served.queue.outcomes.give_back(lock, list(lock.attempts))
-        note_batch_read(served.queue, lock, locked_count, Selection(0))
+        note_batch_read(served.queue, lock, locked_count, Selection(0))  # so that it does not count towards the rate
         served.queue.batches.filling.end_wait(lock.partition)
         return Selection(0, is_full=True)
 
@@ -70,9 +70,10 @@ async def read_lock(
 
     # The selection and the lock differ, as when the handout had no room for all jobs. The jobs left out go back.
     unsent = lock.attempts.keys() - selection.found
-    queue.gate.rates.refund(queue.state.partitions[lock.partition], unsent)
+    queue.gate.rates.refund(queue.state.partitions[lock.partition], unsent)  # they do not count as started
     queue.outcomes.give_back(lock, unsent)  # their followers go with them
-    # Jobs with limits have to keep their turns, although the response had no room for them.
+    # Jobs with limits have to keep their turns, although the response had no room for them. That is not done for a
+    # batch or for prefetched jobs, whose locks have `keeps_attempts`.
     if selection.is_full and not lock.keeps_attempts:
         queue.state.partitions[lock.partition].note_unsent(len(unsent))
     if len(lock.attempts) < len(selection.found):  # the lock has lost jobs whose messages were selected
@@ -121,7 +122,7 @@ async def _replace_missing(served: ServedQueue, lock: Lock, selection: Selection
             unreadable.append(offset)
             unexplained.append(offset)
 
-    if unexplained:
+    if unexplained:  # without evidence that they are deleted, they count as damaged, and are tried again later
         served.damage.note(index, Range(unexplained[0], unexplained[-1] + 1))
 
     # The lock may have lost jobs during the waits above.

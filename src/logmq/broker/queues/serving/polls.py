@@ -3,6 +3,8 @@
 When a poll of several queues ends empty, it keeps waiting at those queues for a moment. If its worker repeats the
 request, the poll goes on without visiting any queue. That loses no wake-up: a queue with a job wakes the poll as usual,
 and the poll then leaves all its queues and passes the wake-up on. The worker's next request starts afresh.
+
+`is_between_polls` is True during that moment. `is_take_due` says that a queue wants the next request to make a take.
 """
 
 import asyncio
@@ -26,6 +28,7 @@ class Poll(Demand):
         super().__init__(request)
         self.queues = queues
         self.taken: list[Taken] = []
+        """The jobs that it has received for its response."""
         self.is_over = False
         """Whether the request can be answered, because it has received jobs or its time is up."""
 
@@ -44,7 +47,8 @@ class Poll(Demand):
         `wait` returns only in the next turn of the event loop, so other partitions of the same commit can add theirs.
         """
         self.taken.append(taken)
-        self.request = replace(self.request, size_max=self.request.size_max - len(taken.data))
+        size_left = self.request.size_max - len(taken.data)
+        self.request = replace(self.request, size_max=size_left)
         self.set_credit(self.credit - credit_used([taken]))
         self.is_over = True
         self._end_wait()
@@ -77,6 +81,7 @@ class Poll(Demand):
 
     def repeat(self, request: TakeRequest) -> bool:
         """Continue as the worker's next request. Returns False if that request differs, or must visit the queues."""
+        # A request that names unanswered ones has to give their jobs back, which a take does.
         needs_take = self.is_take_due or request.names_unanswered or request.wait_ms < _LONG_WAIT_MS
         if needs_take or not self.is_between_polls:
             return False
@@ -113,7 +118,7 @@ class KeptPolls:
         poll = self._pop(key)
         if poll.repeat(request):
             return poll
-        poll.wake()
+        poll.wake()  # so that it leaves its queues
         return None
 
     def _drop(self, key: tuple[str, str]) -> None:

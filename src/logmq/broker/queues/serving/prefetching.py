@@ -30,7 +30,7 @@ async def prefetch_jobs(served: ServedQueue, handout: Handout, prefetch: Prefetc
     queue.advance()
     served.intake.enter_arrivals()
     if queue.capacity.of_queue() <= 0 or topic.name in handout.request.batching:
-        return
+        return  # no job may start, or the worker wants batches, which are never prefetched
 
     # The next jobs are left to the idle slots of other workers, so the read has to cover those too.
     idle_slot_count = served.prefetch_rules.idle_slot_count(prefetch)
@@ -58,8 +58,9 @@ async def prefetch_jobs(served: ServedQueue, handout: Handout, prefetch: Prefetc
 def _partitions_to_prefetch(served: ServedQueue) -> list[int]:
     """The partitions with the most urgent jobs, in the order of their turns."""
     state = served.queue.state
-    in_turn = {index: state.partitions[index] for index in sorted(state.occupied, key=served.place_in_turn)}
+    in_turn = {index: state.partitions[index] for index in sorted(state.occupied, key=served.turn_order)}
     if not any(jobs.priorities.count for jobs in in_turn.values()):
+        # Blocked jobs count too, since they may be prefetched as followers of jobs that the worker has.
         return [index for index, jobs in in_turn.items() if jobs.ready.count or jobs.blocked.count]
 
     priorities: dict[int, int] = {}
@@ -83,6 +84,7 @@ async def _add_prefetched(
     try:
         selection = await read_lock(served, topic, lock, handout)
         unsuited = served.prefetch_rules.slow_jobs(lock.partition, selection, prefetch)
+        # Without refusals, `slow_jobs` covers the unfit jobs: a task that the worker lacks is not a quick one.
         if queue.parking.refusals.is_in_use:
             unfit = queue.parking.unfit_for(handout.request.profile, lock.partition, selection)
             # Only the first unsuited job matters, so the lowest offset of each group is enough.

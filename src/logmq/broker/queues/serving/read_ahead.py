@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 async def read_ahead(served: ServedQueue, topic: TopicMetadata, handout: Handout, count: int) -> None:
     """Read enough of the topic to know the next `count` jobs, including those that wait for their keys."""
     queue = served.queue
-    if queue.parking.is_in_use:
+    if queue.parking.is_in_use:  # parked jobs that this worker can run may be among the next
         unpark_for(queue, handout.request, count)
     if queue.settings.is_ordered:
         await served.key_reader.read(None)  # here and below, None stands for all partitions

@@ -16,6 +16,7 @@ class Reservation:
 
     def __init__(self, queue: Queue) -> None:
         self.count = 0
+        """How many jobs it has."""
         self._queue = queue
         self._locks: list[Lock] = []
         self._taken: list[Taken] = []
@@ -43,4 +44,4 @@ class Reservation:
             for lock in self._locks:
                 queue.locks.withdraw(lock)
             queue.wake()
-        self.deliver()
+        self.deliver()  # nothing is sent, but the queue counts each lock as undelivered until this call

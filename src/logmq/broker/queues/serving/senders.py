@@ -17,6 +17,7 @@ from logmq.model import TopicPartition
 from logmq.wire.jobs import Ack, Outcome
 
 _IN_VAIN_S = 0.8 * QUEUE_SHARING_DELAY_S
+"""A wait that has taken so long has lasted nearly its full time, so no other commit has ended it early."""
 _PAUSE_S = 0.25
 """For how long nothing waits after a wait in vain. A sender of short bursts would otherwise lose time at each."""
 
@@ -27,9 +28,11 @@ class Senders:
     def __init__(self, queue: Queue) -> None:
         self._queue = queue
         self._seen: dict[int, tuple[int, float]] = {}
-        """For each partition, its end, and when that end was last seen to be lower."""
+        """For each partition, its end, and the time of the last check before that end grew."""
         self._checked_s = -inf
+        """When `will_commit_soon` last looked at the end of any partition."""
         self._paused_until_s = -inf
+        """Until then, no acknowledgement waits, because the last wait was in vain."""
 
     def will_commit_soon(self, ack: Ack) -> bool:
         """Whether an acknowledgement that has just been applied should wait for the commit of the next task.

@@ -62,7 +62,7 @@ class ServedQueue:
         self.queue.close(error)
         self.dead_letters.close()
         self.results.close()
-        self._ask_for_takes()
+        self._ask_for_takes()  # a take gets the error
         for demand in list(self.queue.workers.registered):
             demand.drop_registration(self.queue.state.topic)
 
@@ -75,6 +75,7 @@ class ServedQueue:
                 return False
         except LogMQError:  # stay awake, so that a take reports the error
             return False
+        # `due` has the lists of all jobs that are shown as ready, such as the blocked ones.
         return not any(one.count for jobs in queue.state.occupied.values() for one in (*jobs.due, jobs.gated))
 
     @property
@@ -82,6 +83,7 @@ class ServedQueue:
         """Whether the queue has no jobs, and nothing else that its periodic work has to drop or to check."""
         queue = self.queue
         state = queue.state
+        # `endings` has the attempts that failed lately, and `trees.by_root` the queue's parts of trees.
         has_data_to_expire = state.endings or state.dedup_ids or state.unmoved_results or state.trees.by_root
         if has_data_to_expire or queue.problems or self.results.has_size_limit:
             return False
@@ -90,7 +92,7 @@ class ServedQueue:
             if jobs.waiting_count or jobs.running or jobs.failed_count or jobs.gaps or jobs.cancellations.count:
                 return False
         has_unstable_jobs = any(map(self.intake.unstable.jobs, state.partitions))
-        return not has_unstable_jobs and self.letter_erasure.is_settled
+        return not has_unstable_jobs and self.letter_erasure.is_settled  # settled: no dead letter has to be erased
 
     def dismiss_workers(self) -> None:
         """Stop the streams of workers from waiting at the queue, since the queue falls asleep."""
@@ -100,7 +102,8 @@ class ServedQueue:
     def recall_workers(self) -> None:
         """Let the waiting streams wait at the queue again, since the queue has woken up."""
         for demand in sorted(self.queue.workers.registered, key=attrgetter("turn")):
-            if demand.add_queue(self):
+            is_waiting_with_credit = demand.add_queue(self)
+            if is_waiting_with_credit:
                 self.queue.workers.add_waiting(demand)
 
     @property
@@ -147,6 +150,6 @@ class ServedQueue:
         """Remove a worker's demand from those that wait for this queue's jobs, if it is there."""
         self.queue.workers.waiting.pop(demand, None)
 
-    def place_in_turn(self, index: int) -> tuple[bool, int]:
+    def turn_order(self, index: int) -> tuple[bool, int]:
         """A sort key that puts the partitions from `partition_turn` on first, and then the lower ones."""
         return index < self.partition_turn, index

@@ -48,7 +48,7 @@ async def take_jobs(served: ServedQueue, handout: Handout) -> None:
     """
     queue = served.queue
     topic = queue.topic()
-    partitions = handout.request.topics[topic.name]
+    partitions = handout.request.topics[topic.name]  # None for all
     for index in partitions or ():
         if not 0 <= index < topic.partition_count:  # the lookup raises, unless the topic has just grown
             await queue.context.logs.topics.find_partition(TopicPartition(topic.name, index))
@@ -159,7 +159,8 @@ async def _take_by_priority(
         if handout.has_parked:  # the caller starts again, since other jobs may be the most urgent now
             return
         if len(handout.taken) == count_before:
-            if count_before and _is_suspect_next(served, index):
+            has_other_jobs = count_before > 0
+            if has_other_jobs and _is_suspect_next(served, index):
                 return  # the next request gets the suspect alone
             in_turn.remove(index)  # it has no job that can start
             continue
@@ -214,7 +215,7 @@ async def _take_from(served: ServedQueue, topic: TopicMetadata, index: int, hand
 
         unfit = queue.parking.unfit_for(handout.request.profile, index, selection)
         if unfit:
-            count_max = await _park(served, topic, lock, unfit, handout)
+            count_max = await _park(served, topic, lock, unfit, handout)  # usually 0, which ends the loop
         elif selection.found:
             _add_to(served, handout, lock, selection, topic=topic, commit=commit, takes_batches=batching is not None)
             return
@@ -294,7 +295,9 @@ def _commit_if_last(queue: Queue, lock: Lock, handout: Handout) -> asyncio.Futur
     The commit then overlaps with reading the messages; in a cluster, each takes a round trip. Returns None if the
     handout may get further locks.
     """
-    if len(lock.attempts) != handout.count_left or lock.keeps_attempts or handout.request.prefetch is not None:
+    # The jobs of a batch, whose lock has `keeps_attempts`, count as one. Prefetched jobs follow in locks of their own.
+    is_last = len(lock.attempts) == handout.count_left and not lock.keeps_attempts and handout.request.prefetch is None
+    if not is_last:
         return None
 
     commit = asyncio.get_running_loop().create_future()

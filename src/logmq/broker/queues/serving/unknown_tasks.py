@@ -33,12 +33,15 @@ class UnknownTasks:
     def __init__(self, queue: Queue) -> None:
         self._queue = queue
         self._clock = queue.context.clock
+
         self._unknown_since_s: dict[str, float] = {}
         """For the tasks of parked jobs, since when the queue has had workers, and all of them have lacked the task."""
         self._failing = queue.background_work("failing the jobs of unknown tasks", self._fail_overdue)
+
         self._busy_since_s = self._clock.monotonic()
         """When a worker was last seen to have a free slot, or to have taken a job."""
         self._taken_count = 0
+        """How many jobs the queue had handed out by then."""
 
     async def park_ahead(self, topic: TopicMetadata, index: int, profile: WorkerProfile, count: int) -> None:
         """Read a partition's next ready jobs in growing steps, and park those that a worker cannot run.
@@ -93,7 +96,7 @@ class UnknownTasks:
         queue = self._queue
         queue.parking.tidy()
         if queue.parking.refusals.is_in_use:
-            queue.parking.offer_again()
+            queue.parking.offer_again()  # unparks some of the jobs that workers have refused
             queue.wake()  # a refusal may have expired
 
         parked_tasks = dict.fromkeys([key.task for _, key, _ in queue.parking.lists()])

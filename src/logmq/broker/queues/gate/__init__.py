@@ -1,6 +1,10 @@
 """Jobs that wait for other jobs.
 
 A *source* is one partition of one queue. A `key` is the hash of an exclusive key, or of a limit with a job's key.
+The fact `cleared` has the exclusive key of each cleared job, and `limit_keys` the key and the places of its limit.
+A job that waits for a place may already hold its exclusive key, which the fact `kept_keys` then says.
+A *message key* is neither of those: it is the key of the job's message, by which key order forms its chains.
+A queue is *served* if it has a worker and is not paused.
 
 gate.py              listens to the queues of a group
 rounds.py            runs the steps in the background

@@ -68,17 +68,23 @@ class GateSteps:
         """
         self._queues = queues
         self._on_step = on_step
+        self._numbers = numbers
         self._clock = clock
+
+        # The steps.
         self.dependencies = Dependencies(queues, trees, self._examine_again, on_due, clock)
         self.uniqueness = Uniqueness(self.read_jobs, self.dependencies, clock)
-        self._numbers = numbers
         self.keys_and_places = KeysAndPlaces(numbers, clock)
         self.deadlocks = Deadlocks(self.dependencies, clock)
+
+        # What `_load` finds in the queues' states. Each item of a deque is the jobs for one step, with their source.
         self._is_loaded = False
         self._unknown_holders = deque[tuple[Source, list[int]]]()
         """Jobs that an earlier release has let through the gate without storing their keys."""
         self._unnamed = deque[tuple[Source, list[int]]]()
         """Jobs that release 0.14 has cleared, and whose limits' names are only in their messages."""
+
+        # The jobs that have yet to be examined, which is to read their conditions and hand them to the steps.
         self._unexamined = deque[tuple[Source, list[int]]]()
         self._described: dict[tuple[Source, int], Job] = {}
         """The unexamined jobs whose conditions the intake has decoded, by source and offset."""
@@ -97,7 +103,7 @@ class GateSteps:
         self._described_keys.clear()
         self.dependencies.close()
         self.uniqueness.close()
-        self.keys_and_places = KeysAndPlaces(self._numbers, self._clock)
+        self.keys_and_places = KeysAndPlaces(self._numbers, self._clock)  # an empty one in place of the old
         self.deadlocks.close()
 
     # -- news ----------------------------------------------------------------------------------------------------------
@@ -108,7 +114,7 @@ class GateSteps:
         Jobs that are already cleared go straight to the last step. `advance` checks the conditions of the others.
         """
         cleared = source.jobs.cleared.get_many(offsets).offsets.tolist()
-        if cleared:
+        if cleared:  # they leave their lines, and ask again as what they are now
             self.keys_and_places.withdraw(source, cleared)
             self.keys_and_places.add(source, cleared)
             offsets = sorted(set(offsets).difference(cleared))
@@ -125,13 +131,13 @@ class GateSteps:
         of runs are kept at most, and as many of single messages.
         """
         if runs and sum(map(len, self._described_keys.values())) < _DESCRIBED_COUNT_MAX:
-            shared_keys_of = cache(keys_of)
+            shared_keys_of = cache(keys_of)  # jobs with the same task and conditions share one `JobKeys`
             for run in runs:
                 keys = map(shared_keys_of, run.tasks, run.conditions, strict=False)
                 self._described_keys[source].update(zip(run.offsets, keys, strict=True))
 
         for message in messages[: _DESCRIBED_COUNT_MAX - len(self._described)]:
-            if message.identity is None:
+            if message.identity is None:  # the intake has not decoded enough, as for a child, so the message is read
                 continue
             offset = message.first_offset
             job = Job.of_parts(source, offset, message.key, message.identity, message.conditions)
@@ -145,7 +151,7 @@ class GateSteps:
         self.deadlocks.note_moved_on(source, offsets)
         self.dependencies.remove(source, offsets)
         self.dependencies.watch.note_ended(source, offsets, outcome)
-        if source.jobs.cleared.count:
+        if source.jobs.cleared.count:  # only cleared jobs have keys
             self.uniqueness.remove(source, offsets, outcome)
             self.keys_and_places.remove(source, offsets)
 
@@ -180,7 +186,7 @@ class GateSteps:
         await self.keys_and_places.start_due()
         self._on_step()
         await self._follow_parents()
-        await self.keys_and_places.start_due()
+        await self.keys_and_places.start_due()  # again, for the children that have just been cleared
 
     async def _load(self) -> None:
         """Collect all jobs with conditions from the states of the group's queues, before the first round.
@@ -230,14 +236,14 @@ class GateSteps:
             source, offsets = self._unnamed[0]
             names = []
             for job in await self.read_jobs(source, offsets):
-                if job.keys.limit and source.jobs.limit_keys.get(job.offset):
-                    names.append((job.offset, hash_of_name(job.keys.limit.name), 0))
+                if job.keys.limit and source.jobs.limit_keys.get(job.offset):  # it may have ended during the read
+                    names.append((job.offset, hash_of_name(job.keys.limit.name), 0))  # this fact has no attempts
             if names:
                 queue, index = source
                 queue.apply(FactsSet(queue.state.number, index, {"limit_names": Columns.of(sorted(names)).pack()}))
 
-            self._unnamed.popleft()
-            if self._numbers.overrides:
+            self._unnamed.popleft()  # only now, so that the next round repeats a read that has failed
+            if self._numbers.overrides:  # one of them may apply to these jobs now
                 self.keys_and_places.review_limits()
             await self._end_step()
 
@@ -259,7 +265,7 @@ class GateSteps:
         keys = {offset: known_keys.pop(offset) for offset in offsets if offset in known_keys}
         others = [offset for offset in offsets if offset not in keys]
         described = {offset: job for offset in others if (job := self._described.pop((source, offset), None))}
-        others = source.still_open(others)
+        others = source.uncleared_among(others)
         without_parents = [described[offset] for offset in others if offset in described]
         unread = [offset for offset in others if offset not in described]
 
@@ -277,22 +283,23 @@ class GateSteps:
                 without_parents.append(job)
             elif source.jobs.gated.get(offset):
                 await self.dependencies.add(job, conditions.parents(), even_if_failed=conditions.even_if_failed)
-            elif source.still_open([offset]):  # it has left the gate, so its parents have ended
+            elif source.uncleared_among([offset]):  # it has left the gate, so its parents have ended
                 without_parents.append(job)
 
         without_parents.sort(key=attrgetter("offset"))  # of two equal calls, the first one stays
         originals = await self.uniqueness.originals_for(without_parents)
         self._clear(without_parents, originals)
 
-        open_keys = {offset: keys[offset] for offset in source.still_open(list(keys))}
-        self._store_cleared(source, open_keys, unique=Columns())
+        # The jobs that are described by their keys have no parents and are not unique, so they are cleared at once.
+        uncleared_keys = {offset: keys[offset] for offset in source.uncleared_among(list(keys))}
+        self._store_cleared(source, uncleared_keys, unique=Columns())
 
     async def _follow_parents(self) -> None:
         """Look up the parents whose lookups are due, and end or clear their children according to the answers."""
         dependencies = self.dependencies
         await dependencies.check_deadlines()
         await self._act_on_verdicts()
-        for _ in range(dependencies.watch.step_count()):
+        for _ in range(dependencies.watch.step_count()):  # each `look_up` handles only some of the parents
             await dependencies.watch.look_up(self._queues())
             await self._act_on_verdicts()
             await self.keys_and_places.start_due()
@@ -302,9 +309,10 @@ class GateSteps:
         """Apply the verdicts on parents that have ended, and clear the children that wait for no more parents."""
         dependencies = self.dependencies
         await dependencies.apply_verdicts()
-        while children := dependencies.passed[:_STEP_COUNT]:
+        while children := dependencies.passed[:_STEP_COUNT]:  # `passed` has the children whose parents have all ended
             originals = await self.uniqueness.originals_for([child.job for child in children])
-            del dependencies.passed[: len(children)]
+            del dependencies.passed[: len(children)]  # only now, so that they are not lost if that read fails
+            # `release` refuses a child if a parent was retried, or a tree has changed, since its verdict.
             jobs = [child.job for child in children if dependencies.release(child)]
             for job in jobs:
                 self.deadlocks.note_moved_on(job.source, [job.offset])
@@ -323,12 +331,13 @@ class GateSteps:
             by_source[job.source][job.offset] = job
 
         for source, by_offset in by_source.items():
-            some = [by_offset[offset] for offset in source.still_open(sorted(by_offset))]
-            unique = [(job.offset, short_hash(job.call), 0) for job in some if job.call and job in mergeable]
-            self._store_cleared(source, {job.offset: job.keys for job in some}, Columns.of(unique))
+            # The duplicates have just ended, and are left out here.
+            staying = [by_offset[offset] for offset in source.uncleared_among(sorted(by_offset))]
+            unique = [(job.offset, short_hash(job.call), 0) for job in staying if job.call and job in mergeable]
+            self._store_cleared(source, {job.offset: job.keys for job in staying}, Columns.of(unique))
 
             # An empty `JobKeys` stands for neither an exclusive key nor a limit.
-            children_with_keys = [job.offset for job in some if job.has_parents and job.keys != JobKeys()]
+            children_with_keys = [job.offset for job in staying if job.has_parents and job.keys != JobKeys()]
             self._count_as_due_now(source, children_with_keys)
 
     def _store_cleared(self, source: Source, keys: dict[int, JobKeys], unique: Columns) -> None:
@@ -405,7 +414,7 @@ def _conditions_of(source: Source, message: BatchRecord) -> Conditions | None:
     try:
         return read_conditions(message.headers, 0)  # the due time matters only for an expiry, which the gate ignores
     except InvalidJobHeader as error:
-        if source.still_open([message.offset]):
+        if source.uncleared_among([message.offset]):  # otherwise it has ended or moved on during the read
             source.queue.outcomes.end_unstarted(JobEnd(source.partition, [message.offset], "failed", error=str(error)))
         return None
 

@@ -7,6 +7,9 @@ A child holds up the later jobs with its message key, but may itself be waiting 
 A merge cannot foresee every such cycle: the child may be retried later, or key order be turned on. So cycles are looked
 for where they are, and the child *steps aside*: it leaves the chain of its key until the job that it needs has ended.
 Like the chains, this is not stored. A child that runs after a tree needs every member of that tree.
+
+A job has *moved on* if it has ended, or waits for no parents any more. `Turns.over` iterates like a plain loop, but
+gives other clients their turns, so the jobs may change during a search.
 """
 
 from collections import Counter, defaultdict
@@ -28,7 +31,7 @@ _FOLLOWERS_MAX = 10_000
 """So many of the jobs behind a child are searched for members of trees."""
 _PAUSE_MIN_S = 0.5
 _PAUSE_FACTOR = 50
-"""The pause after a search is so many times as long as the search, since a group can have a large graph."""
+"""After a search in vain, the pause is so many times as long as the search, since a group can have a large graph."""
 
 
 class Deadlocks:
@@ -37,10 +40,14 @@ class Deadlocks:
     def __init__(self, dependencies: Dependencies, clock: Clock) -> None:
         self._dependencies = dependencies
         self._children = dependencies.children
+        """The jobs that wait for parents, by source and offset."""
         self._watch = dependencies.watch
+        """Knows the unfinished parents for which children wait."""
         self._clock = clock
+
         self._turns = Turns(_STEPS_PER_TURN)
         self._next_search_s = 0.0
+        """When the pause after the last search ends."""
         self._aside: dict[_Job, list[int]] = {}
         """By job, the children that return to their chains when that job ends or has passed its parents, as offsets."""
         self._moved_on: set[_Job] | None = None
@@ -61,7 +68,8 @@ class Deadlocks:
         if not self._aside:
             return
         for offset in offsets:
-            if children := self._aside.pop((source, offset), None):
+            children = self._aside.pop((source, offset), None)
+            if children:
                 source.queue.chains.rejoin(source.partition, sorted(children))
                 source.queue.wake()
 
@@ -110,16 +118,19 @@ class Deadlocks:
     async def _followers(self) -> _Followers:
         """Map each child that is first in the chain of its key to the watched parents and the members behind it."""
         followers: _Followers = defaultdict(list)
+        # The parents for which some child waits, and which are behind a child in key order.
         for source in self._ordered_sources():
             async for offset in self._turns.over(self._watch.offsets_in(source)):
                 first = source.queue.chains.first_before(source.partition, offset)
                 if first is not None and first in self._children[source]:
                     followers[source, first].append((source, offset))
 
+        # The members of trees that are behind a child which waits for a tree.
         async for children in self._turns.over(list(self._dependencies.tree_children.values())):
             for child in children:
                 job = (child.job.source, child.job.offset)
-                if members := _members_behind(*job):
+                members = _members_behind(*job)
+                if members:
                     followers[job] = list(dict.fromkeys([*followers[job], *members]))  # without repeats
         return followers
 
@@ -130,10 +141,11 @@ class Deadlocks:
         The jobs may change while the caller iterates.
         """
         yield from followers.get(job, ())
-        for uuid in list(self._watch.uuids_at(*job)):
+        for uuid in list(self._watch.uuids_at(*job)):  # its own uuid, and those of the duplicates merged into it
             for child in list(self._watch.children_of(uuid)):
                 yield child.job.source, child.job.offset
-        if tree_children := self._dependencies.tree_children:
+        tree_children = self._dependencies.tree_children  # by root, the children that wait for a tree
+        if tree_children:
             source, offset = job
             root = source.queue.state.trees.root_of(source.jobs, offset)  # None unless it is a member of a tree
             yield from [(child.job.source, child.job.offset) for child in tree_children.get(root or "", ())]
@@ -176,12 +188,12 @@ class Deadlocks:
         source, _ = first
         queue, index = source
         # Find the last of the jobs behind `first` for which `first` waits, directly or not.
-        waiting = Counter[_Job]()
+        waiting = Counter[_Job]()  # its keys are `needed`, the jobs tried before it, and all that wait for those
         for needed in sorted(followers.pop(first), reverse=True):
             await self._count_obstacles([needed], followers, waiting)
             if first in waiting:
                 break
-        else:
+        else:  # `first` waits for none of them
             return False
 
         has_resolved = False
@@ -205,7 +217,8 @@ class Deadlocks:
 def _members_behind(source: Source, offset: int) -> list[_Job]:
     """The members of trees that are behind a job in key order, if that job is the first of its key."""
     queue, index = source
-    if index not in (queue.chains.orders or ()) or queue.chains.first_before(index, offset) is not None:
+    has_chains = index in (queue.chains.orders or ())
+    if not has_chains or queue.chains.first_before(index, offset) is not None:
         return []
     behind = list(queue.chains.next_in_chain(index, offset, _FOLLOWERS_MAX))
     return [(source, member) for member in source.jobs.members.get_many(behind).offsets]
@@ -214,7 +227,7 @@ def _members_behind(source: Source, offset: int) -> list[_Job]:
 def _has_never_failed(job: _Job) -> bool:
     """Whether a job was not sent back from the dead letters. This is the sort key for stepping aside.
 
-    A job that was sent back has already lost its place in the order once, so that job steps aside first.
+    A job that was sent back has already lost its position in the order once, so that job steps aside first.
     """
     source, offset = job
     return not any(jobs.get(offset) for jobs in source.jobs.revived.values())

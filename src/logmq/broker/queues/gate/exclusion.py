@@ -31,7 +31,7 @@ class Exclusion:
 
     def add(self, source: Source, holding: list[int]) -> None:
         """Enter jobs that have got their keys before, as the queue's state says."""
-        for offset, key in source.jobs.cleared.exclusive_keys(holding):
+        for offset, key in source.jobs.cleared.exclusive_keys(holding):  # without the jobs that have none
             self.holders.add(key, source.number, offset)
 
     def withdraw(self, source: Source, offsets: list[int]) -> None:
@@ -41,7 +41,7 @@ class Exclusion:
 
     def remove(self, source: Source, offsets: list[int]) -> None:
         """Forget jobs that are about to end, and free their keys. The queue's state must still have the jobs."""
-        self._unlendable.clear()
+        self._unlendable.clear()  # a job in line may have been behind one of these in key order
         self.withdraw(source, offsets)
 
     def _take_out(self, key: int, source: Source, offset: int) -> None:
@@ -49,7 +49,7 @@ class Exclusion:
         was_holder = self.holders.remove(key, source.number, offset)
         if not was_holder:
             self.lines.remove(key, source.number, offset)
-        if key in self.lines.keys:
+        if key in self.lines.keys:  # other jobs may be waiting for it
             self._freed[key] = None
 
     # -- getting a key -------------------------------------------------------------------------------------------------
@@ -80,7 +80,7 @@ class Exclusion:
         while self._freed:
             key, _ = self._freed.popitem()
             while waiter := self.lines.first(key):
-                if self.holders.count(key):
+                if self.holders.count(key):  # the key is not free, or this loop has just given it away
                     break
                 self.lines.remove(key, waiter.source_number, waiter.offset)
                 job = self._sources.job_in_line(waiter)
@@ -117,7 +117,7 @@ class Exclusion:
             self._unlendable.add(key)  # unless a borrower is found below
             for waiter in self.lines.of_key(key):
                 job = self._sources.job_in_line(waiter)
-                if job is None or job.is_follower:
+                if job is None or job.is_follower:  # the entry is outdated, or key order holds up this job too
                     yield None
                     continue
 
@@ -126,7 +126,7 @@ class Exclusion:
                 if lenders:
                     self._lend(waiter, lenders)
                     yield job
-                break
+                break  # a key has only one borrower
 
     def _lenders(self, key: int, is_held_up: Callable[[Source, int], bool]) -> list[tuple[Source, int]]:
         """The holders of a key if key order holds up all of them, and otherwise none.
@@ -146,7 +146,7 @@ class Exclusion:
         for source, offset in lenders:
             queue, index = source
             self.holders.remove(key, source.number, offset)
-            if source.jobs.kept_keys.has_key(offset):
+            if source.jobs.kept_keys.has_key(offset):  # or it would still count as a holder while it is at the gate
                 queue.apply(FactsSet(queue.state.number, index, {"kept_keys": KeptKeys.pack([offset], False)}))
             job = source.send_back(offset, max(0, front_ms - 1))
             self.lines.add([Waiter(key, _rank(job.attempts), job.due_ms, source.number, offset)])

@@ -50,6 +50,7 @@ class Source(NamedTuple):
 
     def was_retried(self, offset: int) -> bool:
         """Whether a job had failed for good, and was retried, with or without a dead letter."""
+        # `early_retries` has the jobs that were retried before their dead letters were stored.
         return any(jobs.get(offset) for jobs in (self.jobs.early_retries, *self.jobs.revived.values()))
 
     def can_start(self, offset: int, now_ms: int) -> bool:
@@ -57,7 +58,7 @@ class Source(NamedTuple):
 
         Unique jobs can be merged while this holds for both.
         """
-        if self.jobs.may_resume(offset):
+        if self.jobs.may_resume(offset):  # it has a bookmark or was stopped, and may skip work that it has done
             return False
         deadline_ms = self.deadline_ms(offset)
         entry = self.jobs.gated.get(offset)
@@ -66,7 +67,7 @@ class Source(NamedTuple):
         _, due_ms, attempts = entry
         return deadline_ms > max(now_ms, due_ms) and not attempts
 
-    def still_open(self, offsets: list[int]) -> list[int]:
+    def uncleared_among(self, offsets: list[int]) -> list[int]:
         """Select the jobs that have conditions, have not ended, and are not cleared yet. `offsets` must ascend."""
         jobs = self.jobs
         cleared = set(jobs.cleared.get_many(offsets).offsets)
@@ -76,6 +77,7 @@ class Source(NamedTuple):
     def is_ready(self, offset: int) -> bool:
         """Whether a job has passed the gate and waits for a worker. It may be blocked, paced, set aside or parked."""
         jobs = self.jobs
+        # `due` has all lists of jobs that are shown as ready. Jobs that are parked at the gate have no places.
         return any(one.get(offset) for one in jobs.due if one not in jobs.parked_at_gate)
 
     def is_stuck(self, offset: int) -> bool:
@@ -149,9 +151,11 @@ class Job(Struct, eq=False):
     call: bytes | None
     """For a unique job, a digest of its task, key, parents and tree. Only jobs with the same one are merged."""
     keys: JobKeys
+    """Its exclusive key and its limit, if it has those."""
     tree: str | None
     """The root of the tree of which it is a member."""
     is_tick: bool = False
+    """Whether a schedule has sent it."""
     latest_due_ms: int | None = None
     """For a debounced job, the latest due time that later calls may give it."""
     retried_content: bytes | None = None
@@ -183,7 +187,7 @@ class Job(Struct, eq=False):
 
         call = None
         if conditions.unique is not None:
-            inputs = conditions.after
+            inputs = conditions.after  # the header that names its parents
             if tree is not None:
                 inputs = b"%b/%b" % (conditions.after, tree.encode())
             call = digest(b"%a %b %b" % (task, inputs, conditions.unique))

@@ -39,11 +39,13 @@ class KeysAndPlaces:
         self.exclusion = Exclusion(self.sources)
         self.limits = Limits(self.sources, numbers)
         self._clock = clock
+
         self._unreviewed: list[int] = []
         """The keys of limits that have to be looked at again, since their numbers or their queues have changed."""
         self._reviewed: dict[Queue, tuple[int, int]] = {}
         """For each unserved queue, the numbers of its changes and of its ready jobs at the last review."""
         self._is_passing = False
+        """Whether a call of `pass_on` is giving out keys and places."""
 
     # -- news ----------------------------------------------------------------------------------------------------------
 
@@ -54,7 +56,7 @@ class KeysAndPlaces:
         gated = jobs.gated.get_many(offsets)
         self.delayed.setdefault(source, DueList()).update(gated)
 
-        # The jobs that are not at the gate already hold their keys and places.
+        # The jobs that are not at the gate already hold their keys and places. Some at the gate hold only their keys.
         passed = []
         if len(gated.offsets) < len(offsets):
             at_gate = {*gated.offsets, *_parked_at_gate(source, offsets)}
@@ -71,12 +73,12 @@ class KeysAndPlaces:
         jobs = source.jobs
         parked = _parked_at_gate(source, offsets)
         if source in self.delayed:
-            self.delayed[source].remove(parked)
+            self.delayed[source].remove(parked)  # a parked job must not get in line
 
         at_gate = sorted([*jobs.gated.get_many(offsets).offsets, *parked])
         self.exclusion.withdraw(source, [offset for offset in at_gate if not jobs.kept_keys.has_key(offset)])
         self.limits.remove(source, at_gate)
-        self.limits.note_not_ready(source, offsets)
+        self.limits.note_not_ready(source, offsets)  # also for the jobs that were parked with their places
 
     def remove(self, source: Source, offsets: list[int]) -> None:
         """Forget jobs that are about to end. Call this while the state still has them, and `pass_on` afterwards."""
@@ -94,14 +96,16 @@ class KeysAndPlaces:
 
         A job becomes ready with its place when its snooze ends. Nothing is done if the queue is as at the last call.
         """
-        fingerprint = (sum(queue.owner.counts.values()), queue.ready_count(None))
+        change_count = sum(queue.owner.counts.values())
+        fingerprint = (change_count, queue.ready_count(None))  # a job becomes ready after its delay without a change
         if self._reviewed.get(queue) == fingerprint:
             return
         self._reviewed[queue] = fingerprint
 
         keys = set[int]()
         for jobs in queue.state.occupied.values():
-            keys.update(jobs.limit_keys.get_many(jobs.ready.offsets_in(0, NEVER)).values)
+            ready = jobs.ready.offsets_in(0, NEVER)
+            keys.update(jobs.limit_keys.get_many(ready).values)
         self._unreviewed += sorted(keys.difference(self._unreviewed))
 
     def note_reordered(self) -> None:
@@ -113,7 +117,7 @@ class KeysAndPlaces:
 
     def due_ms(self) -> int:
         """Return the time at which `start_due` next has work, or NEVER if it has none."""
-        if self._unreviewed or self.limits.changed:
+        if self._unreviewed or self.limits.changed:  # some keys of limits may have places for jobs in line
             return 0
         return self._next_due_ms()
 
@@ -128,7 +132,7 @@ class KeysAndPlaces:
         keys = self._unreviewed
         self._unreviewed = []
         async for key in in_turns(keys, _JOBS_PER_TURN):
-            self.limits.changed[key] = None
+            self.limits.changed[key] = None  # so that `pass_on` looks at the line of this key
             self.pass_on()
 
         now_ms = self._clock.now_ms()
@@ -148,9 +152,9 @@ class KeysAndPlaces:
         while sources and len(due) < _SORTED_COUNT:
             source = min(sources, key=lambda one: self.delayed[one].wake_ms())
             number = source.number
-            popped = self.delayed[source].pop_due(now_ms)
+            popped = self.delayed[source].pop_due(now_ms)  # only one block of its due jobs
             due += [(due_ms, number, offset) for offset, due_ms, _ in popped.entries()]
-            if self.delayed[source].wake_ms() > now_ms:
+            if self.delayed[source].wake_ms() > now_ms:  # that was its last
                 sources.remove(source)
         return sorted(due)
 
@@ -163,8 +167,8 @@ class KeysAndPlaces:
         for due_ms, number, offset in due:
             by_source[number][offset] = due_ms
 
-        asking = []
-        onward = []
+        asking = []  # the jobs that need their exclusive keys, each with its key
+        onward = []  # the others
         for number, times_ms in by_source.items():
             source = self.sources[number]
             for job, key in self._arrivals(source, times_ms):
@@ -185,10 +189,10 @@ class KeysAndPlaces:
         jobs = source.jobs
         offsets = sorted(times_ms)
         keys = jobs.cleared.exclusive_keys_or_none(offsets)
-        for offset in jobs.kept_keys.holding(offsets):
+        for offset in jobs.kept_keys.holding(offsets):  # these have their keys already
             keys[offset] = None
         for lines in (self.exclusion.lines, self.limits.lines[source.queue]):
-            for offset in lines.among(source.number, offsets):
+            for offset in lines.among(source.number, offsets):  # these are in line already, and are left out
                 keys.pop(offset, None)
 
         for offset, due_ms, attempts in jobs.gated.get_many(offsets).entries():
@@ -211,7 +215,7 @@ class KeysAndPlaces:
             for source, jobs in _by_source([*with_keys, *self.exclusion.grant()]).items():
                 limits = source.jobs.limit_keys.get_many(sorted(jobs))
                 keys = dict(zip(limits.offsets, limits.values, strict=True))
-                released += [job for offset, job in jobs.items() if offset not in keys]
+                released += [job for offset, job in jobs.items() if offset not in keys]  # these have no limit
                 if keys:
                     asking[source] = [(jobs[offset], key) for offset, key in keys.items()]
             if asking:
@@ -231,7 +235,7 @@ class KeysAndPlaces:
 
     def _release(self, source: Source, jobs: dict[int, DueJob]) -> None:
         """Make jobs ready, with a time that puts them behind the jobs that are ready already (state/level.py)."""
-        _, last_turn_ms = source.jobs.turn_times_ms()
+        _, last_turn_ms = source.jobs.turn_times_ms()  # since when the newest ready job with a limit has been ready
         now_ms = max(self._clock.now_ms(), last_turn_ms)  # the date may have been set back
         ready = Columns.of([(offset, now_ms, jobs[offset].attempts) for offset in sorted(jobs)])
         queue, index = source

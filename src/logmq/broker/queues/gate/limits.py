@@ -2,7 +2,8 @@
 
 Among the jobs that wait for a place, a higher priority goes first, then a retry, and then the job that was due first.
 The rate is checked later, when a job is handed out (core/key_rates.py). If a limit has only a rate, it counts only the
-jobs that have yet to start, and admits a few of those, so that its keys still take turns.
+jobs that have yet to start, and admits a few of those, so that its keys still take turns. The number of places of such
+a limit is `NO_MAXIMUM`, which is 0.
 
 A queue is *served* if it has a worker and is not paused. A holder is *stuck* if it is ready, but cannot start.
 
@@ -40,17 +41,21 @@ class Limits:
 
     def __init__(self, sources: Sources, numbers: LimitNumbers) -> None:
         self.lines = defaultdict[Queue, Lines](Lines)
-        self.holders = CountedHolders()
-        self.changed: dict[int, None] = {}
-        """The keys that may have a place for a job in line. `grant` looks at them."""
         self._lines_in_use: dict[Queue, Lines] = {}
         """The `lines` of the queues in which jobs may be waiting."""
-        self._sources = sources
-        self._numbers = numbers
+
+        self.holders = CountedHolders()
         self._unstarted = CountedHolders()
         """The holders that wait for a worker and whose limits have only a rate. Such a limit counts only these."""
+
+        self.changed: dict[int, None] = {}
+        """The keys that may have a place for a job in line. `grant` looks at them."""
         self._unlendable = set[int]()
         """The keys whose places no job in line can borrow, until a job joins the line or any job ends."""
+
+        self._sources = sources
+        self._numbers = numbers
+        """Gives the places and the rate of a job, with the overrides of operators."""
 
     # -- jobs come and go ----------------------------------------------------------------------------------------------
 
@@ -64,7 +69,7 @@ class Limits:
 
     def remove(self, source: Source, offsets: list[int]) -> None:
         """Take jobs out of their lines, and free their places. The queue's state must still have the jobs."""
-        self._unlendable.clear()
+        self._unlendable.clear()  # a job in line may have been behind one of these in key order
         number = source.number
         for offset, key, places in filter(None, map(source.jobs.limit_keys.get, offsets)):
             was_holder = self.holders.remove(key, number, offset)
@@ -120,7 +125,7 @@ class Limits:
                     granted.append(job)
                 else:
                     joining[job.source.queue].append(waiter)
-            if not is_free:
+            if not is_free:  # some have got in line; `grant` may still find places for them, as in unserved queues
                 self.changed[key] = None
                 self._unlendable.discard(key)
 
@@ -156,7 +161,7 @@ class Limits:
             firsts = []
             for queue, lines in list(self._lines_in_use.items()):
                 if key in lines.keys and (first := lines.first(key)):
-                    firsts.append((not queue.is_served, first))
+                    firsts.append((not queue.is_served, first))  # False sorts first
                 elif not lines.keys:
                     del self._lines_in_use[queue]
             if not firsts:
@@ -166,6 +171,7 @@ class Limits:
             if job is not None:
                 return job
 
+            # The entry is outdated, so drop it and look again.
             source = self._sources[first.source_number]
             self.lines[source.queue].remove(key, first.source_number, first.offset)
 
@@ -175,11 +181,13 @@ class Limits:
         The number of places is that of the job which asks, and may differ between the jobs of a key.
         """
         jobs = job.source.jobs
-        if places := self._numbers.places_of(jobs, job.offset):
+        places = self._numbers.places_of(jobs, job.offset)
+        if places:
             return self.holders.count(key) + 1 - places
 
         # The limit has only a rate. It admits a few jobs that wait for a worker, and more if the rate is high.
-        burst_count = ceil(BURST_S / self._numbers.interval_s(jobs, job.offset))
+        interval_s = self._numbers.interval_s(jobs, job.offset)  # between two starts
+        burst_count = ceil(BURST_S / interval_s)  # so many jobs may start at once
         ready_max = min(_READY_MAX, _READY_MIN + burst_count - 1)
         return self._unstarted.count(key) + 1 - ready_max
 
@@ -217,7 +225,7 @@ class Limits:
         if len(idle) < count:
             return False
 
-        for holder in reversed(idle[-count:]):
+        for holder in reversed(idle[-count:]):  # each goes to the front of its line, so this keeps their order
             self._send_back(holder)
         return True
 
@@ -244,17 +252,17 @@ class Limits:
         """
         for waiter in lines.of_key(key):
             job = self._sources.job_in_line(waiter)
-            if job is None or job.is_follower:
+            if job is None or job.is_follower:  # the entry is outdated, or key order holds up this job too
                 yield None
                 continue
 
             self._unlendable.discard(key)
             stuck = list(filter(self._is_stuck, self._rivals(job).of_key(key)))
-            count = max(1, self._excess(key, job))
+            count = max(1, self._excess(key, job))  # the stuck holders that have to leave for this job
             if len(stuck) < count:
                 return
             self._admit(key, job)
-            for holder in reversed(stuck[-count:]):
+            for holder in reversed(stuck[-count:]):  # each goes to the front of its line, so this keeps their order
                 self._send_back(holder)
             yield job
 
@@ -267,6 +275,7 @@ class Limits:
         source = self._sources[holder.source_number]
         lines = self.lines[source.queue]
         rank = _rank(source.jobs.priorities, holder.offset, source.jobs.failed_attempts(holder.offset))
+        # A line is ordered by due times, so the job gets a time just before that of the first, but not in the future.
         due_ms = min(lines.front_ms(holder.key, rank) - 1, source.queue.context.clock.now_ms())
 
         self.holders.remove(*holder)

@@ -37,7 +37,7 @@ class Lines:
         """The keys for which jobs wait. A key stays until `first` finds its line empty."""
         self._rows = KeyLines(len(Waiter._fields))
         self._jobs = defaultdict[int, JobList](JobList)
-        """By the number of their source, the due time and the rank of each job, which lead to its row."""
+        """By the number of their source, entries of (offset, due time, rank), which lead to each job's row."""
 
     def add(self, waiters: Sequence[Row]) -> None:
         """Put jobs in line. Each is a `Waiter` or a plain tuple of its fields, and those of a key must be sorted."""
@@ -53,7 +53,8 @@ class Lines:
 
     def remove(self, key: int, source_number: int, offset: int) -> bool:
         """Take a job out of the line of a key. Returns whether the job was there."""
-        if (entry := self._jobs[source_number].pop_one(offset)) is None:
+        entry = self._jobs[source_number].pop_one(offset)
+        if entry is None:
             return False
         _, due_ms, rank = entry
         return self._rows.discard((key, rank, due_ms, source_number, offset))
@@ -66,7 +67,8 @@ class Lines:
         """The job that is next for a key. If the line is empty, this removes the key from `keys` and returns None."""
         if key not in self.keys:
             return None
-        if (row := self._rows.first_from((key,))) is None:
+        row = self._rows.first_from((key,))
+        if row is None:
             del self.keys[key]
             return None
         return Waiter._make(row)
@@ -134,6 +136,7 @@ class CountedHolders(Holders):
     def __init__(self) -> None:
         super().__init__()
         self._counts: dict[int, int] = {}
+        """By key, how many jobs hold it. A key without holders is left out."""
 
     def add(self, key: int, source_number: int, offset: int) -> None:
         """Let a job hold a key, unless it does."""

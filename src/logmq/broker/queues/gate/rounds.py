@@ -43,12 +43,20 @@ class Rounds:
         self._trees = trees
         self._clock = context.clock
         self._on_round = on_round
+
         problems = context.logs.store.metrics.problems
         self._work = BackgroundWork(f"checking the conditions of jobs in group {group}", self._run, problems)
         self._timer: asyncio.TimerHandle | None = None
+        """Starts the work again when something becomes due."""
+
+        # For the callers of `settle`.
         self._round_count = 0
+        """The rounds that have succeeded."""
         self._has_stepped = asyncio.Event()
+        """Set and cleared at once after each step, which wakes those who wait at that moment."""
         self._is_pausing = False
+        """Whether the work pauses after an error, so that waiting for it is of no use."""
+
         self._troubled = set[Queue]()
         """The queues on which `_pause` has reported a problem."""
 
@@ -111,6 +119,7 @@ class Rounds:
         """Report a problem on each queue with gated jobs, and wait before the conditions are checked again."""
         for served in self._queues():
             queue = served.queue
+            # A queue whose topic is missing takes no part in the gate.
             if not queue.awaits_topic and any(jobs.gated.count for jobs in queue.state.partitions.values()):
                 queue.report_problem(_PROBLEM, f"jobs wait, since their conditions cannot be checked: {error}")
                 self._troubled.add(queue)
@@ -129,7 +138,7 @@ class Rounds:
         """
         if self._steps().due_ms() <= self._clock.now_ms():
             self.start()
-        if not (self._work.is_running or self._unchecked_trees()):
+        if not (self._work.is_running or self._unchecked_trees()):  # there is nothing to wait for
             return
 
         with suppress(TimeoutError, LogMQError):  # the caller then goes on with the jobs as they are

@@ -32,12 +32,14 @@ class Unblocking:
         """`steps` returns the gate's present steps, and `partitions` those of all the group's queues."""
         self._steps = steps
         self._partitions = partitions
+
         problems = context.logs.store.metrics.problems
         self._resolving = BackgroundWork(f"looking for deadlocks in group {group}", self._resolve, problems)
         self._lending = BackgroundWork(f"lending the places of blocked jobs in group {group}", self._lend, problems)
         self._may_have_lenders = False
         """Whether jobs that key order blocks may hold places."""
         self._is_lending_due = False
+        """Whether `_lend` has to search once more, because jobs have ended or got in line since it last began to."""
 
     def stop(self) -> None:
         """Stop the searches. They can be started again."""

@@ -13,6 +13,9 @@ merged into it, since it has started after they were stored. Such a job is their
 a restart, one more call runs.
 
 A merge ends one job as a *duplicate*. The job that stays and does the work is the *original*.
+
+Two jobs are *equal calls* if they have the same `Job.call`, which is None unless a job is unique. Only a debounced job
+has a `latest_due_ms`, and only one that was retried after it had failed for good has a `retried_content`.
 """
 
 import heapq
@@ -34,6 +37,7 @@ from logmq.runtime.clock import Clock
 _ROW = struct.Struct("<qqq")
 """The hash of a call, the number of its source, and its offset."""
 _HASH_SIZE = 8
+"""The bytes of the hash, with which a row begins."""
 _BUCKET_COUNT = 1 << 13
 _FORERUNNERS_MAX = 10_000
 
@@ -77,7 +81,9 @@ class Uniqueness:
         self._read = read
         self._dependencies = dependencies
         self._clock = clock
+
         self._sources: dict[int, Source] = {}
+        """By their numbers, which the rows have."""
         self._buckets = defaultdict[int, bytearray](bytearray)
         """The *index* of unique jobs, as packed `_ROW`s. A dictionary would take five times the memory and the time."""
         self._forerunners = OrderedDict[int, _Forerunner]()
@@ -130,7 +136,7 @@ class Uniqueness:
         wanted = defaultdict[Source, list[int]](list)
         for key in dict.fromkeys([short_hash(job.call) for job in jobs if job.call is not None]):
             for source, offset in self._with_key(key):
-                if source.can_start(offset, now_ms):
+                if source.can_start(offset, now_ms):  # it has not started, and will not expire before it is due
                     wanted[source].append(offset)
 
         originals = {}
@@ -147,22 +153,24 @@ class Uniqueness:
         later calls can be merged.
         """
         now_ms = self._clock.now_ms()
+        # The first children of a source take long to find, so each is looked for only once in this call.
         may_deadlock = partial(_may_deadlock, cache(self._dependencies.first_child), cache(_first_failed_child))
         for job in jobs:
             if job.call is None or not job.source.can_start(job.offset, now_ms):
-                continue
+                continue  # it is not unique, has started before, or will expire before it is due
             # The gate sees a job with computed keys late, so an equal call may have started since it was stored.
             is_late = job.has_computed_keys and job.retried_content is None
             if is_late and self._join_forerunner(job):
-                continue
+                continue  # the job has ended as a duplicate
 
+            # An equal call that waits: one that serves only this queue, or else one that serves all.
             other = originals.get((job.call, job.source.queue)) or originals.get((job.call, None))
             if other is not None and other.source.can_start(other.offset, now_ms):
                 takes_over = _takes_over(job, other, now_ms)
                 if not takes_over and _merge(job, other, may_deadlock):
                     if is_late:
                         self._note_forerunner(other, job.source.queue)
-                    continue
+                    continue  # the job has ended as a duplicate
                 if _is_retry_beside(job, other):  # both jobs run, and later calls still go to the waiting call
                     continue
                 if takes_over:
@@ -239,7 +247,8 @@ def _first_failed_child(source: Source) -> int:
     jobs = source.jobs
     # Only a job with parents has a time of arrival other than NEVER. `dead_conditional` has the buried jobs.
     failed = jobs.conditional.get_many(sorted(jobs.failed)).entries()
-    if jobs.dead_conditional.first_arrival_ms() != NEVER:
+    has_buried_children = jobs.dead_conditional.first_arrival_ms() != NEVER
+    if has_buried_children:
         failed = heapq.merge(failed, jobs.dead_conditional.entries())
     return next((offset for offset, arrived_ms, _ in failed if arrived_ms != NEVER), NEVER)
 
@@ -269,7 +278,7 @@ def _merge(duplicate: Job, original: Job, may_deadlock: Callable[[Job, Job], boo
 
 def _end_as_duplicate(duplicate: Job, original: Job) -> None:
     """End a job with a record that names the job which does its work."""
-    by_id = original.id if original.uuid is None else None
+    by_id = original.id if original.uuid is None else None  # an original without a uuid is in the same queue
     index, offset = duplicate.id
     duplicate.source.queue.outcomes.end_unstarted(
         JobEnd(index, [offset], "duplicate", original=by_id, original_uuid=original.uuid, is_merged=True)

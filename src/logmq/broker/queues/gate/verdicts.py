@@ -22,17 +22,17 @@ class Verdict(NamedTuple):
     """Whether the parent's record says that the parent was the root of a tree."""
 
 
-def verdict_on(uuid: str, task: str | None, outcome: str | None, place: tuple[Source, int] | None) -> Verdict | None:
+def verdict_on(uuid: str, task: str | None, outcome: str | None, where: tuple[Source, int] | None) -> Verdict | None:
     """Return the verdict on a parent that has ended with this outcome.
 
-    `place` is the source and the offset of the parent's job, or None if its queue no longer has that job. Returns None
+    `where` is the source and the offset of the parent's job, or None if its queue no longer has that job. Returns None
     if the outcome does not say what has become of the parent's work, as for a duplicate.
     """
     match outcome:
         case "done" | "acknowledged":
             return Verdict("done")
         case "failed":
-            return Verdict("failed", f"{_name(uuid, task)} has failed", place)
+            return Verdict("failed", f"{_name(uuid, task)} has failed", where)
         case "cancelled":
             return Verdict("cancelled", f"{_name(uuid, task)} was cancelled")
         case "expired":
@@ -46,18 +46,20 @@ def verdict_on_found(uuid: str, parent: Parent) -> Verdict:
     If nothing says how the parent has ended, it counts as failed.
     """
     job = parent.job
-    outcome = None if job.ended is None else job.ended.outcome
-    place = None
+    record = job.ended  # None unless a record of the job is kept
+    outcome = None if record is None else record.outcome
+    where = None
     if job.state is JobState.FAILED:
         outcome = "failed"
-        place = Source(parent.served.queue, job.id.partition), job.id.offset
+        where = Source(parent.served.queue, job.id.partition), job.id.offset
     elif job.is_cancelled:
         outcome = "cancelled"
 
     causes = "its record has expired, its queue was purged, or that keeps no records (queue.job.records)"
     unknown = Verdict("failed", f"{_name(uuid, parent.task)} has ended, but no record says how: {causes}")
-    verdict = verdict_on(uuid, parent.task, outcome, place) or unknown
-    return verdict._replace(is_of_root=job.ended is not None and job.ended.tree == uuid)
+    verdict = verdict_on(uuid, parent.task, outcome, where) or unknown
+    is_root = record is not None and record.tree == uuid  # a tree is named by the uuid of its root
+    return verdict._replace(is_of_root=is_root)
 
 
 def verdict_on_tree(root: str, outcome: TreeOutcome | None, *, may_lack_members: bool = False) -> Verdict:

@@ -20,6 +20,11 @@ preconditions.py   what an operation checks first
 ack_checks.py      checks the arguments of acknowledgements
 
 A method with `@routed` runs on the coordinator of the group in its first argument, whichever broker it is called on.
+With `once=True`, the call is not repeated if its outcome is unknown. Other brokers can call a method with `@served`.
 `logs.alone` is True on a single broker, which has no router.
 A bare call of `Queue.topic` is a check: it raises if the queue was closed, or its topic replaced.
+
+`coordinators.of(group)` is the coordinator here that has the group's queues. The coordinators are *open* once the state
+log's topic exists and this broker has begun to load its partitions. The *registry* lists the queues of all brokers;
+in a cluster, this broker's copy of it may be a moment behind.
 """

@@ -56,11 +56,11 @@ class FailureReports:
         the failed jobs.
         """
         queues = existing_queues(self.coordinators.of(group), group, topics)
-        if attempts:
+        if attempts:  # failed attempts are counted from their records, so wait for those that were just made
             await count_latest(queues)
         for served in queues:
             await bring_up_to_date(served, reads_ahead=False)
-            await served.results.update_failures()
+            await served.results.update_failures()  # the jobs that are retrying or failed now
             await served.results.summaries.count_oldest()  # this finds the oldest release, even if it has no failures
         query = FailuresQuery(group, task=task, release=release, since_ms=since_ms, attempts=attempts)
         found = await list_failures(queues, query, self._clock.now_ms())
@@ -86,7 +86,7 @@ class FailureReports:
         is_complete = True
         for served in queues:
             with suppress(UnknownTopic):  # the topic has no message yet, or was deleted a moment ago
-                is_complete &= await served.task_names.read_until(deadline_s)
+                is_complete &= await served.task_names.read_until(deadline_s)  # only their messages name the tasks
                 by_topic[served.queue.state.topic] = await served.task_names.queued_jobs()
         is_cut_short = any(served.task_names.is_cut_short for served in queues)
         return TasksWithJobs(by_topic, is_complete, is_cut_short)

@@ -69,6 +69,7 @@ class JobLookups:
         """
         check_range("the number of jobs", count_max, 1, JOBS_LISTED_MAX)
         await self._preconditions.check_exists(group)
+        # Between brokers, both delayed and waiting jobs have the state DELAYED, and a flag says which are meant.
         (wire_state,), are_waiting = states_to_wire([state])
         return await self._jobs(group, topic, wire_state, after, count_max, are_waiting)
 
@@ -84,7 +85,7 @@ class JobLookups:
     ) -> list[JobReport]:
         """On the group's coordinator, list up to `count_max` jobs in a state that follow the id `after`."""
         served = self.coordinators.of(group).find(group, topic)
-        listed_state, *others = states_from_wire([state], are_waiting)
+        listed_state, *others = states_from_wire([state], are_waiting)  # DELAYED without the flag gives two states
         if others:  # a broker of 0.15 asks for both delayed and waiting jobs only for a client of 0.14
             raise InvalidJobRequest(CLIENT_TOO_OLD)
         return await list_jobs(served, listed_state, after, count_max)
@@ -101,7 +102,7 @@ class JobLookups:
         await self._preconditions.check_exists(group)
         clock = self._context.clock
         deadline_s = clock.monotonic() + wait_ms / 1000
-        while True:
+        while True:  # a long wait is made in slices, each within the time that a broker has to answer another
             job = await self._job(group, topic, id, min(wait_ms, WAIT_SLICE_MS), with_history)
             wait_ms = round((deadline_s - clock.monotonic()) * 1000)
             if wait_ms <= 0 or job.has_ended:
@@ -115,12 +116,13 @@ class JobLookups:
         """
         coordinator = self.coordinators.of(group)
         served = coordinator.find(group, topic)
-        with Share(self._context.logs.transit.answers) as share:
+        with Share(self._context.logs.transit.answers) as share:  # the memory for the job's message and result
             job = await wait_for_job(served, id, wait_ms, share, with_history=with_history)
+            # The job has left its queue, and nothing says how it has ended.
             has_no_record = job.state is None and job.ended is None and job.outcome is None
             # The record of a tree's root, or of a duplicate, may have been kept beyond its retention.
             if has_no_record:
-                queues = coordinator.gate_of(group).queues()
+                queues = coordinator.gate_of(group).queues()  # all open queues of the group
                 job = await with_kept_record(queues, served, job, with_history=with_history)
             if job.has_ended:
                 await coordinator.log.flush_end(served.queue.state.number, id)
@@ -160,7 +162,8 @@ class JobLookups:
         await bring_up_to_date(served)
         uuids = await parents_of(served, id)
         page_uuids = uuids[start : start + JOBS_LISTED_MAX]
-        reports = await report_parents(coordinator.gate_of(group).queues(), page_uuids, with_results=with_results)
+        queues = coordinator.gate_of(group).queues()  # a parent may be in any open queue of the group
+        reports = await report_parents(queues, page_uuids, with_results=with_results)
         await coordinator.log.flush()
         return ParentReports(reports, len(uuids))
 
@@ -226,13 +229,14 @@ class JobLookups:
                 served.queue.topic()  # raises if the topic is missing
                 queues.append(served)
 
+        # `with_outdated` would also find the jobs that their ids no longer lead to.
         lookup = UuidLookup(queues, with_results=False, with_outdated=False)
         traces = await lookup.locate(uuids)
         found = []
         for uuid in uuids:
             # If the lookup has not found the job, its record may have been kept beyond its retention.
             trace = traces.get(uuid) or await locate_kept(coordinator.gate_of(group).queues(), queues, uuid)
-            if trace is None and lookup.damage:
+            if trace is None and lookup.damage:  # the errors of the reads that have failed
                 raise lookup.damage[0]
             if trace is None:
                 reasons = "it may be in another group or still in an outbox, or its record may have expired"

@@ -67,23 +67,34 @@ class JobWatcher:
         `drop` is called with the id of each watch that ends without a report. `has_news` is set when `take` has
         reports.
         """
-        self._transit = transit
-        self._share = Share(transit.answers)
         self._queues = queues
         self._tell_dropped = drop
         self._has_news = has_news
+        self._transit = transit
+        """The broker's limits on the memory for answers."""
+        self._tasks = Tasks()
+
         self._watches: dict[int, _Watch] = {}
+        """All open watches, by their ids."""
         self._to_look_up: OrderedDict[int, _Watch] = OrderedDict()
         """The watches whose jobs have yet to be looked up."""
         self._unpolled: dict[_QueueName, list[_Watch]] = {}
+        """The watches that wait for a poll. A queue is listed for as long as a task is about to poll them."""
         self._deferred: dict[_QueueName, dict[int, _Watch]] = {}
-        self._tasks = Tasks()
+        """By queue and id, the watches whose queues do not answer. `_await_queue` runs for each of these queues."""
+
         self._lookup_count = 0
+        """The tasks that are looking up jobs."""
         self._lookups_max = _LOOKUPS_MAX
         """Fewer after a large report, so that they fit into one answer together."""
         self._poll_count = 0
+        """The polls that are under way."""
+
         self._news: list[tuple[_QueueName, JobNews]] = []
         self._news_size = 0
+        """The bytes of that news."""
+        self._share = Share(transit.answers)
+        """Counts those bytes towards the broker's memory for answers."""
 
     def open(self, new: NewJobWatch) -> None:
         """Begin to watch a job, so that `take` returns the job's report once it has ended.
@@ -130,7 +141,7 @@ class JobWatcher:
         self._news = []
         self._news_size = 0
         self._share.release()
-        self._start_lookups()
+        self._start_lookups()  # they may have stopped for lack of room for their reports
         return allowed
 
     def _is_open(self, watch: _Watch) -> bool:
@@ -181,7 +192,7 @@ class JobWatcher:
 
         The lookup for a connection's only watch is a long poll itself.
         """
-        if watch.queue in self._deferred:
+        if watch.queue in self._deferred:  # the queue is known not to answer
             self._defer(watch)
             return
         is_alone = len(self._watches) == 1 and self._lookup_count == 1
@@ -203,7 +214,7 @@ class JobWatcher:
         # Allow only as many concurrent lookups as reports of this size fit into one answer.
         fitting_count = self._transit.answer_size_max // size
         self._lookups_max = min(_LOOKUPS_MAX, max(2, fitting_count))  # at least two, since one may be a long poll
-        if size > TRANSIT_SMALL_SIZE and not self._has_room():
+        if size > TRANSIT_SMALL_SIZE and not self._has_room():  # a small report is always kept
             self._to_look_up[watch.id] = watch  # it is looked up again once the client has taken the others
             return
 

@@ -60,8 +60,9 @@ class OutcomeTopics:
         topic = self._topics.by_name.get(f"{namespace}.{kind}")
         if topic is None:
             return False
-        if topic.settings.topic_purpose != "auto":
+        if topic.settings.topic_purpose != "auto":  # its purpose has been set, so it need not be guessed
             return topic.settings.topic_purpose == OUTCOMES
+        # `OUTCOME_KINDS` has the settings with which workers create each kind, and `overrides` the topic's own.
         return any(set_up.matches(topic.overrides) for set_up in OUTCOME_KINDS[kind])
 
 
@@ -75,6 +76,7 @@ class PendingWorkEstimate:
         self._cached_job_size_of = cache(self._job_size_of)
         self._cached_job_size_in = cache(self._job_size_in)
         self._outcome_topics = OutcomeTopics(context.logs.topics)
+        """Empty until `of` is first called."""
 
     def of(self, coordinators: Collection[QueueCoordinator]) -> PendingWork:
         """What the queues of these coordinators need."""
@@ -87,7 +89,7 @@ class PendingWorkEstimate:
             self._outcome_topics = self._find_outcome_topics()
 
         size = 0
-        queues = [served for coordinator in coordinators for served in coordinator.active()]
+        queues = [served for coordinator in coordinators for served in coordinator.active()]  # the others have no jobs
         for served in queues:
             job_size = self._cached_job_size_of(served.queue.state.group, served.queue.state.topic)
             if job_size:
@@ -107,7 +109,7 @@ class PendingWorkEstimate:
 
     def _job_size_of(self, group: str, topic: str) -> int:
         """What one job of a queue needs. Jobs without records need nothing, as snapshots replace their rows."""
-        if self._context.registry.is_limited(group, topic):
+        if self._context.registry.is_limited(group, topic):  # only readers of the topic have used the queue
             return 0  # the right to read a topic must not be enough to keep others from writing
 
         job_size = _RECORD_SIZE if self._context.settings_of(group, topic).keeps_records else 0
@@ -121,6 +123,7 @@ class PendingWorkEstimate:
         if topic is None or topic.format is not Format.BATCH:  # in other formats, offsets count bytes, not jobs
             return 0
         entries = self._context.registry.of_topic(name)
+        # An entry with another id belongs to an earlier topic with the same name.
         groups = [group for group, entry in entries.items() if entry.topic_id == topic.id]
         return sum([self._cached_job_size_of(group, name) for group in groups])
 

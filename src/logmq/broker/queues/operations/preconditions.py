@@ -36,5 +36,5 @@ class Preconditions:
                 check_group_name(group)
                 if topic in INTERNAL_TOPICS:
                     raise InternalTopic(topic)
-                await self._logs.topics.find(topic)
+                await self._logs.topics.find(topic)  # raises if there is no such topic
         await self._coordinators.open()

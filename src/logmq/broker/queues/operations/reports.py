@@ -62,12 +62,12 @@ class QueueReports:
         # The queues are listed anew after each wait, since some may have been created or deleted meanwhile.
         if counts_latest:
             await count_latest(self.coordinators.of(group).of_group(group, topic))
-        await sync_topics(self.coordinators.of(group).of_group(group, topic))
+        await sync_topics(self.coordinators.of(group).of_group(group, topic))  # so they see all acknowledged messages
 
         reports = []
         async for one in in_turns(self.coordinators.of(group).of_group(group, topic), _REPORTS_PER_TURN):
-            with suppress(UnknownTopic):
-                await bring_up_to_date(one, syncs=False)
+            with suppress(UnknownTopic):  # a queue whose topic is gone is left out
+                await bring_up_to_date(one, syncs=False)  # all were synced above
                 report = queue_report(one, lists_tasks=lists_tasks)
                 if counts_latest:
                     report = replace(report, tasks=await one.results.summaries.activity.totals())
@@ -97,6 +97,7 @@ class QueueReports:
         reports = []
         async for one in in_turns(local_queues(self.coordinators)):
             with suppress(LogMQError):  # it was deleted or handed over a moment ago
+                # In a cluster, a read may wait for another broker. A topic that is missing cannot be read at all.
                 if self._logs.alone and not one.queue.awaits_topic:
                     await one.intake.read_latest()
                 one.queue.advance()

@@ -13,17 +13,20 @@ class SettingsCache:
         self._group_settings = services.group_settings
         self._registry = services.registry
         self._config = services.config
+
         self._by_queue: dict[tuple[str, str], QueueSettings] = {}
         """By group and topic."""
         self._shared: dict[tuple[str, bool], QueueSettings] = {}
         """For the queues without limits of their own, by group and by whether they are task queues."""
         self._version = -1
+        """The sum of the versions of the group settings and the registry, for which the remembered settings hold."""
 
     def settings_of(self, group: str, topic: str = "") -> QueueSettings:
         """Return the settings in force for a group, or with `topic` for one of its queues.
 
         For a group that has queues, the same object is returned until a setting or the entry of a queue changes.
         """
+        # Both numbers only grow, so their sum changes whenever either does.
         version = self._group_settings.version + self._registry.altered_version
         if version != self._version:
             self._version = version
@@ -33,10 +36,10 @@ class SettingsCache:
 
     def _find_settings(self, group: str, topic: str) -> QueueSettings:
         """Work out the settings of a queue, and remember them if its group has queues."""
-        of_group = self._group_settings.own(group)
+        of_group = self._group_settings.own(group)  # what has been set for the group, without defaults
         values = for_queue(of_group, topic)
         has_tasks = is_task_queue(group, topic)
-        kafka_only = self._registry.is_kafka_only(group)
+        kafka_only = self._registry.is_kafka_only(group)  # the group then has Kafka's defaults
         settings = queue_settings(values, self._config, kafka_only=kafka_only)
         # By default, a task queue keeps records, but only of the messages that call tasks.
         if settings.records == "auto" and has_tasks and not kafka_only:

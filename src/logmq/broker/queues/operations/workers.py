@@ -86,7 +86,7 @@ class WorkerOperations:
         """
         topics = check_take(request).topics
         has_all_queues = self._registry.of_group(group).keys() >= topics.keys()
-        if not (self.coordinators.is_open and has_all_queues):
+        if not (self.coordinators.is_open and has_all_queues):  # otherwise `prepare` has nothing to do
             await self._preconditions.prepare(group, topics)
 
         take = self._take if self.coordinators.router is None else self._take_in_cluster
@@ -131,7 +131,8 @@ class WorkerOperations:
 
     async def wait_to_take(self) -> None:
         """Wait for as long as the locks of a take would have to wait for their commit anyway."""
-        spare_s = self._store.linger_left_s() - _TAKE_TIME_S
+        until_commit_s = self._store.linger_left_s()  # an append that is made now waits so long for others
+        spare_s = until_commit_s - _TAKE_TIME_S
         if spare_s > 0:
             await asyncio.sleep(spare_s)
 
@@ -154,6 +155,7 @@ class WorkerOperations:
                 returning = self.return_in_background(self._return_if_possible(group, list(request.topics), take_id))
                 if isinstance(error, asyncio.CancelledError) or clock.monotonic() >= deadline_s:
                     raise
+            # `asyncio.wait` keeps a cancellation of this call from cancelling the return of the jobs.
             await asyncio.gather(asyncio.wait([returning]), router.leaders_changed())
             unanswered = request.unanswered if request.id else [*request.unanswered, take_id]
             request = replace(request, id=0, unanswered=unanswered)  # with 0, the next try gets a random id
@@ -188,19 +190,22 @@ class WorkerOperations:
         A receipt from before a loss of data gets LockLost, even if the group or the topic was lost too.
         Durability: when it returns, as for an append. Raises: InvalidJobRequest, UnknownGroup.
         """
-        checked, invalid = check_acks(acks)
-        if invalid:
+        checked, invalid = check_acks(acks)  # the valid ones, and the errors of the others by their indexes
+        if invalid:  # apply only the valid ones, and put the other errors in between
             errors = await self.acknowledge(group, worker, checked) if checked else []
             return with_invalid(errors, invalid)
 
+        # From here on, `checked` has the same acknowledgements as `acks`, only with long reasons shortened.
         try:
-            if not (self.coordinators.is_open and self._registry.of_group(group)):
+            is_known_here = self.coordinators.is_open and self._registry.of_group(group)
+            if not is_known_here:  # otherwise `check_exists` has nothing to do
                 await self._preconditions.check_exists(group)
         except UnknownGroup as error:
             # Receipts show that the group has existed, and was lost or deleted. The worker then gets LockLost.
             if not acks or not all(map(_has_receipt, acks)):
                 raise
             return [_error_for_worker(ack, error) for ack in acks]
+
         try:
             failures = await self._acknowledge(group, worker, checked)
         except Unavailable:
@@ -226,7 +231,7 @@ class WorkerOperations:
 
         `then` gets the error of each acknowledgement, or the failure to store them. Unlike `acknowledge`, this needs no
         asyncio task. `reserve` may be called in between, to lock the worker's next jobs in the same commit. It returns
-        whether it has locked any.
+        whether it has locked any, so its default, `bool`, locks none.
 
         If no job waits for the worker, the acknowledgements wait a moment for a commit to share, unless `is_urgent`.
         Raises: InvalidJobRequest; NotCoordinator, unless this broker has the group's queues.
@@ -234,13 +239,13 @@ class WorkerOperations:
         coordinator = self.coordinators.of(group)
         # The queues in which these acknowledgements make dead letters. `apply` adds them.
         failing: list[ServedQueue] = []
-        checked, invalid = check_acks(acks)
+        checked, invalid = check_acks(acks)  # the valid ones, and the errors of the others by their indexes
         errors = coordinator.acks.apply(group, "", checked, failing)  # with tokens, no worker's name is needed
         if invalid or any(errors):
             errors = with_invalid(errors, invalid)
             errors = [error and _error_for_worker(ack, error) for ack, error in zip(acks, errors, strict=True)]
 
-        if failing:
+        if failing:  # storing dead letters takes a task after all
             self.returning.start(_store_dead_letters(coordinator, failing, errors, then))
         else:
             # On a single broker, the worker gets its next jobs only after this commit, so the commit must not wait if
@@ -287,6 +292,7 @@ class WorkerOperations:
 
         errors: list[LogMQError | None] = [None] * len(acks)
         for ack_index, ack, error in zip(ack_indexes, singles, _errors_for_worker(singles, failures), strict=True):
+            # Only exactly JobFinished says that the first try has finished the job, and not another worker.
             was_applied_before = type(error) is JobFinished and ack.outcome is Outcome.DONE
             if error is not None and not was_applied_before:
                 errors[ack_index] = error
@@ -369,7 +375,7 @@ async def _store_dead_letters(
 
 def _has_receipt(ack: Ack) -> bool:
     """Whether an acknowledgement names the lock under which its jobs were handed out."""
-    return ack.token >= TOKEN_MIN and bool(ack.offsets)
+    return ack.token >= TOKEN_MIN and bool(ack.offsets)  # no lock has a lower token
 
 
 def _errors_for_worker(acks: Sequence[Ack], failures: Sequence[EncodedError | None]) -> list[LogMQError | None]:

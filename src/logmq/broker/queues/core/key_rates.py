@@ -78,6 +78,7 @@ class KeyRates:
         self._serial_numbers = count()
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s = inf
+        """When the timer runs; infinite while it is not set."""
 
     def hold_back(self, jobs: PartitionState, offsets: list[int], wake: Callable[[], None]) -> bool:
         """Pace those of a partition's next ready jobs that may not start now. Returns whether there were any.

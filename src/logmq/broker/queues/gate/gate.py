@@ -35,7 +35,9 @@ class Gate(QueueGate):
     ) -> None:
         """`queues` returns the group's queues, or an empty list until all of them have been loaded."""
         self.numbers = LimitNumbers()
+        """The places and the rate that apply to each job with a limit."""
         self.rates = KeyRates(self.numbers, context.clock)
+        """When each key of a limit may start its next job."""
         self._all_queues = queues
         self._trees = trees
         self._clock = context.clock
@@ -46,6 +48,7 @@ class Gate(QueueGate):
         self._read_count = 0
         """How far the queues had read when missing parents were last looked up for a tool."""
 
+        # Both get the steps through a function, since a restart replaces the steps.
         self._unblocking = Unblocking(group, lambda: self._steps, self._partitions, context)
         self._rounds = Rounds(
             group, lambda: self._steps, queues, trees=trees, context=context, on_round=self._unblocking.start_lending
@@ -79,9 +82,12 @@ class Gate(QueueGate):
             self._rounds.start()
 
     def stop(self) -> None:
-        """Forget the conditions of all jobs, and stop the background work. The jobs stay gated in their queues."""
+        """End the gate for good, because the group is deleted or has moved to another broker.
+
+        The jobs stay gated in their queues' stored states, from which the next gate of the group starts.
+        """
         self._forget_steps()
-        self.rates.close()
+        self.rates.close()  # stops its timer. A mere restart keeps the rates, or keys could start jobs too early
 
     def _forget_steps(self) -> None:
         """Drop all that the steps of the gate have in memory, and stop their work."""
@@ -154,7 +160,7 @@ class Gate(QueueGate):
             return
         source = Source(queue, change.partition)
         offsets = packed_offsets(change.jobs)
-        early_retries = source.jobs.early_retries
+        early_retries = source.jobs.early_retries  # failed jobs that were retried before their letters were stored
         if early_retries.count and any(map(early_retries.get, offsets)):
             self._examine_or_gather(source, offsets)
         else:
@@ -215,7 +221,7 @@ class Gate(QueueGate):
         """Release the jobs that wait for these trees."""
         dependencies = self._steps.dependencies
         dependencies.note_trees_ended(roots)
-        if dependencies.watch.verdicts:
+        if dependencies.watch.verdicts:  # the decisions about children that the next round carries out
             self._rounds.start()
 
     def _start_if_due(self) -> None:
@@ -229,7 +235,7 @@ class Gate(QueueGate):
         """Let limits that have only a rate admit the next jobs, since these jobs are being handed out."""
         limits = self._steps.keys_and_places.limits
         limits.note_not_ready(Source(queue, index), offsets)
-        if limits.changed:
+        if limits.changed:  # some keys may now have a place for a job in line
             self._rounds.start()
 
     def note_blocked(self) -> None:
@@ -290,8 +296,8 @@ class Gate(QueueGate):
         if not self._is_in_use:
             return
         watch = self._steps.dependencies.watch
-        if watch.missing:
-            read_count = sum([jobs.cursor for jobs in self._partitions()])
+        if watch.missing:  # the parents that no queue has had so far
+            read_count = sum([jobs.cursor for jobs in self._partitions()])  # grows whenever any queue reads
             if read_count != self._read_count:  # a missing parent may be among the new messages
                 self._read_count = read_count
                 watch.refresh_missing()

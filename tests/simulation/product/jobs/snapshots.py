@@ -17,6 +17,7 @@ from logmq.broker.queues.state.facts import FACTS
 from logmq.broker.queues.state.job_list import JobList
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.state.tree_ids import TreeIds
 from logmq.broker.queues.storing import state_log
 
 _STORED_AS_READY = ("ready", "blocked", "paced", "unreadable", "parked")
@@ -59,12 +60,17 @@ def _contents(state: QueueState) -> dict[str, object]:
     fields["blocks"] = {log: list(blocks) for log, blocks in state.blocks.items() if blocks}
     fields["dedup_ids"] = _dedup_ids(state.dedup_ids)
     fields["trees"] = list(map(copy, state.trees.by_number.values()))
-    fields["ids of trees"] = {root: _dedup_ids(ids) for root, ids in state.trees.dedup_ids.items()}
+    fields["ids of trees"] = _ids_of_trees(state.trees.dedup_ids)
     return {name: copy(value) for name, value in fields.items() if value}
 
 
 def _dedup_ids(ids: DedupIds) -> dict[bytes, int]:
     return {id: entry for shard in ids.shards.values() for id, entry in shard.times_ms.items()}
+
+
+def _ids_of_trees(ids: TreeIds) -> dict[tuple[str, bytes], int]:
+    pages = zip(*ids._pages(), strict=True)
+    return {(root, id): job for root, page in pages for id, job in page.items()}
 
 
 def _fields_of(jobs: PartitionState) -> dict[str, object]:

@@ -87,6 +87,7 @@ _CHOSEN = {
     "broker.queues.state.job_list._PACKED_BLOCKS": [2],
     "broker.queues.state.state.JOB_ERRORS_KEPT_MAX": [1],
     "broker.queues.state.state._TOKEN_RANGES_MAX": [2],
+    "broker.queues.state.tree_ids._IDS_PER_PAGE": [1, 2],
     "broker.queues.state.zones._COUNT_MAX": [5],
     "broker.topic_logs.TRANSIT_SIZE_MAX": [2],
     "broker.queues.storing.state_log.QUEUE_LOG_SIZE_MIN": [500, 3000],

@@ -6,18 +6,18 @@ earlier window than that job. The jobs of earlier windows are therefore kept too
 The id of a tree's member has no window. It is compared with the ids that the tree's members in the queue have had.
 """
 
-from collections.abc import Mapping
 from hashlib import blake2b
 
 from logmq.broker.queues.state.dedup_ids import DedupIds
+from logmq.broker.queues.state.tree_ids import IdsByRoot, TreeIds
 from logmq.wire.jobs import JobId
 
 
 class Deduplication:
     """The decisions of one step of reading, until they are stored."""
 
-    def __init__(self, partition: int, stored: DedupIds, window_ms: int, of_trees: Mapping[str, DedupIds]) -> None:
-        """`stored` has the queue's ids, and `of_trees` those of each tree by root. A window of 0 turns `stored` off."""
+    def __init__(self, partition: int, stored: DedupIds, window_ms: int, of_trees: TreeIds) -> None:
+        """`stored` has the queue's ids, and `of_trees` those of its trees. A window of 0 turns `stored` off."""
         self.last_ms = 0
         """When the last message with an id has arrived."""
         self.times_ms: dict[bytes, int] = {}
@@ -26,7 +26,7 @@ class Deduplication:
         """For the same ids in the same order, their jobs, if known."""
         self.originals: dict[int, JobId | None] = {}
         """For the offset of each duplicate, the job that it repeats, if known."""
-        self.tree_ids: dict[str, dict[bytes, JobId | None]] = {}
+        self.tree_ids: IdsByRoot = {}
         """By root, the ids of members to store, each with its job."""
         self._of_trees = of_trees
         self._partition = partition
@@ -72,8 +72,8 @@ class Deduplication:
         If so, the job that it repeats is noted in `originals`. Otherwise the id is noted in `tree_ids`.
         """
         original = self.tree_ids.get(root, {}).get(dedup_id)
-        if original is None and root in self._of_trees:
-            original = self._of_trees[root].job_of(dedup_id)
+        if original is None:
+            original = self._of_trees.job_of(root, dedup_id)
 
         if original is None:
             self.tree_ids.setdefault(root, {})[dedup_id] = JobId(self._partition, offset)

@@ -12,6 +12,7 @@ ranked_list.py       ready jobs by priority
 level.py             the order in which the ready jobs of one priority start
 zones.py             the priorities of the messages that were searched
 trees.py             the counts of the trees that have members in the queue
+tree_ids.py          the deduplication ids of their members
 stored_limits.py     reads the limits that release 0.14 has stored
 stored_spellings.py  reads the second spellings of keys that earlier releases have stored
 dedup_ids.py         the deduplication ids that were seen lately

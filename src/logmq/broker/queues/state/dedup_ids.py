@@ -23,25 +23,32 @@ _TIME_MASK = (1 << _TIME_BITS) - 1
 _PARTITION_COUNT = 1 << 20
 
 
-def _packed(time_ms: int, job: JobId | None) -> int:
-    """Pack a time and a job into one number, with the job in the bits above the time, where 0 means none.
+def number_of_job(job: JobId | None) -> int:
+    """One number for a job's offset and partition, or 0 for no job.
 
     A tuple would take three times the memory, and be seen by the garbage collector.
     """
     if job is None:
-        return time_ms
-    # One number stands for both the offset and the partition. Adding 1 keeps it from being 0.
-    number = job.offset * _PARTITION_COUNT + job.partition + 1
-    return number << _TIME_BITS | time_ms
+        return 0
+    return job.offset * _PARTITION_COUNT + job.partition + 1
 
 
-def _job_in(entry: int) -> JobId | None:
-    """The job in a number from `_packed`, if it has one."""
-    number = entry >> _TIME_BITS
+def job_of_number(number: int) -> JobId | None:
+    """The job for which a result of `number_of_job` stands, if any."""
     if not number:
         return None
     offset, partition = divmod(number - 1, _PARTITION_COUNT)
     return JobId(partition, offset)
+
+
+def _packed(time_ms: int, job: JobId | None) -> int:
+    """Pack a time and a job into one number, with the job in the bits above the time."""
+    return number_of_job(job) << _TIME_BITS | time_ms
+
+
+def _job_in(entry: int) -> JobId | None:
+    """The job in a number from `_packed`, if it has one."""
+    return job_of_number(entry >> _TIME_BITS)
 
 
 def unpacked(entries: dict[bytes, int]) -> tuple[dict[bytes, int], list[JobId | None]]:

@@ -12,16 +12,16 @@ root. A tree is *open* until it is found to have ended.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from copy import copy
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from logmq.broker.queues.state.changes import MessagesRead, TreesExpired, TreesSet
-from logmq.broker.queues.state.dedup_ids import DedupIds
 from logmq.broker.queues.state.job_list import NEVER, Columns
 from logmq.broker.queues.state.partition_state import PartitionState
+from logmq.broker.queues.state.tree_ids import IdsByRoot, TreeIds
 from logmq.broker.queues.state.values import TreePart
 from logmq.wire.jobs import JobId
 
@@ -75,8 +75,7 @@ class QueueTrees:
         self.by_root: dict[str, TreePart] = {}
         self.by_number: dict[int, TreePart] = {}
         """In ascending order."""
-        self.dedup_ids: dict[str, DedupIds] = {}
-        """By root."""
+        self.dedup_ids = TreeIds()
         self.news: dict[str, bool] = {}
         """The roots of the trees whose members have changed, until trees/trees.py has seen them. The value says
         whether failed members were retried. This is not stored."""
@@ -111,15 +110,14 @@ class QueueTrees:
     def _expire(self, change: TreesExpired) -> None:
         """Forget the deduplication ids of some trees, and the parts of some."""
         for root in (*change.ids_of, *change.parts_of):
-            self.dedup_ids.pop(root, None)
+            self.dedup_ids.forget(root)
         for root in change.parts_of:
             del self.by_number[self.by_root.pop(root).number]
 
-    def add_ids(self, ids: Mapping[str, Mapping[bytes, JobId | None]]) -> None:
+    def add_ids(self, ids: IdsByRoot) -> None:
         """Remember deduplication ids with their first jobs, by root."""
         for root, jobs in ids.items():
-            times_ms = dict.fromkeys(jobs, 0)  # they expire with their tree, and not by their age
-            self.dedup_ids.setdefault(root, DedupIds()).update(times_ms, list(jobs.values()))
+            self.dedup_ids.add(root, jobs)
 
     def add_members(self, jobs: PartitionState, change: MessagesRead) -> None:
         """Add the members that a queue has just read to their trees' counts, and note the part of each in `members`."""

@@ -78,23 +78,9 @@ def _rows_of_trees(state: QueueState) -> Iterator[Scanned]:
     cursor = state.cursor_of(0)  # rows about the whole queue repeat the cursor of partition 0 (rows.py)
     parts = state.trees.parts_now()
     part_changes = (TreesSet(number, parts[at : at + _TREES_PER_ROW]) for at in range(0, len(parts), _TREES_PER_ROW))
-
-    shards_by_root = [(root, ids.copies()) for root, ids in state.trees.dedup_ids.items()]
-    ids = (
-        # The ids are stored as reads of partition 0 that have no jobs.
-        MessagesRead(number, 0, cursor, tree_ids={root: piece})
-        for root, shards in shards_by_root
-        for piece in _ids_in(shards)
-    )
+    # The ids are stored as reads of partition 0 that have no jobs.
+    ids = (MessagesRead(number, 0, cursor, tree_ids=piece) for piece in state.trees.dedup_ids.pieces_now())
     return _rows(cursor, part_changes, ids)
-
-
-def _ids_in(shards: Iterable[dict[bytes, int]]) -> Iterator[dict[bytes, JobId | None]]:
-    """The deduplication ids of one tree with their jobs, one row's worth at a time."""
-    for shard in shards:
-        for piece in in_pieces(shard):
-            ids, jobs = unpacked(piece)
-            yield dict(zip(ids, jobs, strict=True))
 
 
 def _rows_of_summary(state: QueueState) -> Iterator[Scanned]:

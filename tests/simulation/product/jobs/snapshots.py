@@ -59,7 +59,8 @@ def _contents(state: QueueState) -> dict[str, object]:
     fields["errors"] = {id: state.errors[id] for id in unfinished}
     fields["blocks"] = {log: list(blocks) for log, blocks in state.blocks.items() if blocks}
     fields["dedup_ids"] = _dedup_ids(state.dedup_ids)
-    fields["trees"] = list(map(copy, state.trees.by_number.values()))
+    fields["trees"] = list(map(copy, state.trees.parts_now()))
+    fields["highest number of a tree"] = state.trees._highest_number
     fields["ids of trees"] = _ids_of_trees(state.trees.dedup_ids)
     return {name: copy(value) for name, value in fields.items() if value}
 

@@ -85,6 +85,8 @@ _CHOSEN = {
     "broker.queues.state.job_list._BLOCK_COUNT": [2],
     "broker.queues.state.level._BLOCK_COUNT": [1, 2],
     "broker.queues.state.job_list._PACKED_BLOCKS": [2],
+    "broker.queues.state.lone_roots._NUMBERS_PER_BUCKET": [1, 2],
+    "broker.queues.state.packed_table._BUCKET_COUNT": [1],
     "broker.queues.state.state.JOB_ERRORS_KEPT_MAX": [1],
     "broker.queues.state.state._TOKEN_RANGES_MAX": [2],
     "broker.queues.state.tree_ids._IDS_PER_PAGE": [1, 2],

@@ -13,6 +13,9 @@ level.py             the order in which the ready jobs of one priority start
 zones.py             the priorities of the messages that were searched
 trees.py             the counts of the trees that have members in the queue
 tree_ids.py          the deduplication ids of their members
+lone_roots.py        the trees that have only an unfinished root, in little memory
+packed_roots.py      the uuid of a root as bytes
+packed_table.py      a hash table for millions of such uuids
 stored_limits.py     reads the limits that release 0.14 has stored
 stored_spellings.py  reads the second spellings of keys that earlier releases have stored
 dedup_ids.py         the deduplication ids that were seen lately

@@ -12,18 +12,25 @@ root. A tree is *open* until it is found to have ended.
 """
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from copy import copy
+from heapq import merge
+from operator import attrgetter
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from logmq.broker.queues.state.changes import MessagesRead, TreesExpired, TreesSet
 from logmq.broker.queues.state.job_list import NEVER, Columns
+from logmq.broker.queues.state.lone_roots import LoneRoots
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.tree_ids import IdsByRoot, TreeIds
 from logmq.broker.queues.state.values import TreePart
 from logmq.wire.jobs import JobId
+
+_NO_OUTBOXES = frozenset[str]()
+"""Shared by the parts, since even an empty set takes more memory than the rest of a part."""
+_number = attrgetter("number")
 
 
 class Tally(NamedTuple):
@@ -66,53 +73,97 @@ class Tally(NamedTuple):
         return Tally(self.unfinished - other.unfinished, self.failed - other.failed)
 
 
+class _PartsByNumber(dict[int, TreePart]):
+    """The parts that are kept as objects. Indexing it with the number of a lone root makes that root's part."""
+
+    __slots__ = ("_lone_roots",)
+
+    def __init__(self, lone_roots: LoneRoots) -> None:
+        self._lone_roots = lone_roots
+
+    def __missing__(self, number: int) -> TreePart:
+        part = self._lone_roots.part_with(number)
+        if part is None:
+            raise KeyError(number)
+        return part
+
+
 class QueueTrees:
     """A queue's part of each tree, and the deduplication ids of its members."""
 
-    __slots__ = ("by_number", "by_root", "dedup_ids", "news")
+    __slots__ = ("_highest_number", "by_number", "by_root", "dedup_ids", "lone_roots", "news")
 
     def __init__(self) -> None:
+        self.lone_roots = LoneRoots()
+        """The parts that have only an unfinished root. Any change turns such a part into an object."""
         self.by_root: dict[str, TreePart] = {}
-        self.by_number: dict[int, TreePart] = {}
-        """In ascending order."""
+        """All other parts. `part_of` finds both kinds."""
+        self.by_number = _PartsByNumber(self.lone_roots)
         self.dedup_ids = TreeIds()
         self.news: dict[str, bool] = {}
         """The roots of the trees whose members have changed, until trees/trees.py has seen them. The value says
         whether failed members were retried. This is not stored."""
+        self._highest_number = 0
+        """Among the parts that exist. Rows do not say which number a new part has got, so every release must give it
+        the number after this one."""
+
+    @property
+    def has_parts(self) -> bool:
+        """Whether the queue has a part of any tree."""
+        return self._highest_number > 0
+
+    def part_of(self, root: str) -> TreePart | None:
+        """The queue's part of a tree, if it has one. The caller must not change it."""
+        return self.by_root.get(root) or self.lone_roots.part_of(root)
 
     def root_of(self, jobs: PartitionState, offset: int) -> str | None:
         """The root of the tree of which an unfinished job is a member, if any."""
         number = jobs.members.number_of(offset)
         return None if number is None else self.by_number[number].root
 
-    def parts_now(self) -> list[TreePart]:
-        """All parts as they are now, for a snapshot.
+    def parts_now(self) -> Iterator[TreePart]:
+        """Capture all parts for a snapshot, and return an iterator over them.
 
         Only the parts of open trees are copied. `_part_to_change` never changes the part of an ended tree in place.
+        Ordering: by number, since release 0.15 takes the last part that it has loaded for the highest.
         """
-        return [copy(part) if part.ended_ms is None else part for part in self.by_number.values()]
+        parts = [copy(part) if part.ended_ms is None else part for part in self.by_number.values()]
+        parts.sort(key=_number)
+        return merge(parts, self.lone_roots.parts_now(), key=_number)
 
     def apply(self, change: TreesSet | TreesExpired) -> None:
         """Apply a change that concerns only trees."""
         if isinstance(change, TreesSet):
-            self._set_parts(change.parts)
+            for part in change.parts:
+                self._set_part(part)
         else:
             self._expire(change)
 
-    def _set_parts(self, parts: list[TreePart]) -> None:
-        """Add or replace parts with copies of these. A new part has the number 0, and gets the next free number."""
-        for part in map(copy, parts):
-            if not part.number:
-                highest = next(reversed(self.by_number), 0)
-                part.number = highest + 1
-            self.by_root[part.root] = self.by_number[part.number] = part
+    def _set_part(self, part: TreePart) -> None:
+        """Add or replace a part with a copy of this one. A new part has the number 0, and gets the next number."""
+        number = part.number or self._highest_number + 1
+        self._highest_number = max(self._highest_number, number)
+        part = replace(part, number=number, outboxes=part.outboxes or _NO_OUTBOXES)
+        if number in self.by_number or not self.lone_roots.add_if_lone(part):
+            self._keep_as_object(part)
+
+    def _keep_as_object(self, part: TreePart) -> None:
+        """Put a part into `by_root` and `by_number`, in place of the part with its number, even if that is lone."""
+        if part.number not in self.by_number:
+            self.lone_roots.remove(part.number)
+        self.by_root[part.root] = part
+        self.by_number[part.number] = part
 
     def _expire(self, change: TreesExpired) -> None:
         """Forget the deduplication ids of some trees, and the parts of some."""
         for root in (*change.ids_of, *change.parts_of):
             self.dedup_ids.forget(root)
-        for root in change.parts_of:
-            del self.by_number[self.by_root.pop(root).number]
+
+        numbers = [self.by_root.pop(root).number for root in change.parts_of]  # an ended tree has no lone root
+        for number in numbers:
+            del self.by_number[number]
+        if self._highest_number in numbers:
+            self._highest_number = max(max(self.by_number, default=0), self.lone_roots.highest_number())
 
     def add_ids(self, ids: IdsByRoot) -> None:
         """Remember deduplication ids with their first jobs, by root."""
@@ -121,21 +172,32 @@ class QueueTrees:
 
     def add_members(self, jobs: PartitionState, change: MessagesRead) -> None:
         """Add the members that a queue has just read to their trees' counts, and note the part of each in `members`."""
+        roots = set(change.roots)  # the trees whose root jobs are among the new members
         entries = []
         for root, offsets in change.new_members.items():
             self.news.setdefault(root, False)  # marks the tree as changed; True would mean that members were retried
             if not offsets:  # its new messages were all duplicates
                 continue
-            if root not in self.by_root:
-                self._set_parts([TreePart(root)])
-            part = self._part_to_change(self.by_root[root].number)
-            part.unfinished += len(offsets)
-            part.first_member = part.first_member or JobId(change.partition, offsets[0])
-            entries += [(offset, part.number, 0) for offset in offsets]  # the attempts are unused
+            first = JobId(change.partition, offsets[0])
+            number = self._count_read(root, first, count=len(offsets), has_root=root in roots)
+            entries += [(offset, number, 0) for offset in offsets]  # the attempts are unused
         jobs.members.add(Columns.of(sorted(entries)))
-        # The root jobs of these trees are among the new members.
-        for root in change.roots:
-            self.by_root[root].has_root = True
+
+    def _count_read(self, root: str, first: JobId, *, count: int, has_root: bool) -> int:
+        """Count so many new members of a tree as unfinished, and return the number of the queue's part of that tree.
+
+        `first` is the first of those members, and `has_root` says whether the tree's root is among them.
+        """
+        known = self.part_of(root)
+        if known is None:
+            self._set_part(TreePart(root, unfinished=count, has_root=has_root, first_member=first))
+            return self._highest_number
+
+        part = self._part_to_change(known.number)
+        part.unfinished += count
+        part.has_root |= has_root
+        part.first_member = part.first_member or first
+        return part.number
 
     def count_finished(self, tally: Tally, outcome: str) -> None:
         """Count members that leave their queue with this outcome.
@@ -189,7 +251,10 @@ class QueueTrees:
         If the tree had ended, it is open again.
         """
         part = self.by_number[number]
-        if part.ended_ms is not None:  # a snapshot may still have this object, so it is replaced by a copy
-            part = self.by_root[part.root] = self.by_number[number] = replace(part, ended_ms=None)
+        if number not in self.by_number:  # its root has been lone
+            self._keep_as_object(part)
+        elif part.ended_ms is not None:  # a snapshot may still have this object, so it is replaced by a copy
+            part = replace(part, ended_ms=None)
+            self._keep_as_object(part)
         self.news.setdefault(part.root, False)
         return part

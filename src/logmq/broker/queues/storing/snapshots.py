@@ -72,15 +72,15 @@ def snapshot_of(state: QueueState) -> Iterator[Created | Tagged | Scanned]:
 
 def _rows_of_trees(state: QueueState) -> Iterator[Scanned]:
     """The part of a snapshot for the counts of trees, and for the deduplication ids of their members."""
-    if not state.trees.by_root:
+    if not state.trees.has_parts:
         return iter(())
     number = state.number
     cursor = state.cursor_of(0)  # rows about the whole queue repeat the cursor of partition 0 (rows.py)
-    parts = state.trees.parts_now()
-    part_changes = (TreesSet(number, parts[at : at + _TREES_PER_ROW]) for at in range(0, len(parts), _TREES_PER_ROW))
+    parts_by_row = batched(state.trees.parts_now(), _TREES_PER_ROW, strict=False)
+    parts = (TreesSet(number, list(some_parts)) for some_parts in parts_by_row)
     # The ids are stored as reads of partition 0 that have no jobs.
     ids = (MessagesRead(number, 0, cursor, tree_ids=piece) for piece in state.trees.dedup_ids.pieces_now())
-    return _rows(cursor, part_changes, ids)
+    return _rows(cursor, parts, ids)
 
 
 def _rows_of_summary(state: QueueState) -> Iterator[Scanned]:

@@ -34,7 +34,7 @@ async def retry_tree(queues: Sequence[ServedQueue], root: str) -> int:
 def _failed_jobs(served: ServedQueue, root: str) -> Iterator[tuple[int, list[int]]]:
     """Yield a queue's failed jobs of a tree in steps, each as a partition and offsets. A step may have no offsets."""
     state = served.queue.state
-    part = state.trees.by_root.get(root)
+    part = state.trees.part_of(root)
     if part is None:
         return
     for index, jobs in list(state.partitions.items()):

@@ -55,18 +55,31 @@ class Cancelling:
     async def _sweep_queue(self, queue: Queue, roots: set[str]) -> None:
         """Cancel the unfinished members of these trees in one queue, in steps.
 
-        The running members come first, so that they stop adding others, and then the rest in the order of offsets.
+        The running members come first, so that they stop adding others. Each part's first member is next, since a tree
+        that has not begun then needs no search. The rest follow in the order of offsets.
         """
-        parts = queue.state.trees.by_root
-        numbers = {parts[root].number for root in roots if root in parts}
+        trees = queue.state.trees
+        parts = list(filter(None, map(trees.part_of, sorted(roots))))
+        numbers = {part.number for part in parts}
         for index, jobs in list(queue.state.partitions.items()):
             running = jobs.members.get_many(sorted(jobs.running)).entries()
             self.cancel(queue, index, [offset for offset, number, _ in running if number in numbers])
+        for part in parts:
+            self._cancel_first_member(queue, part)
 
         for index, jobs in list(queue.state.partitions.items()):
             for offsets in jobs.members.steps_with(numbers, JOBS_PER_STEP):
-                has_unfinished = any(root in parts and parts[root].unfinished for root in roots)
+                has_unfinished = any(part.unfinished for part in filter(None, map(trees.part_of, roots)))
                 if queue.closed is not None or not has_unfinished:
                     return
                 self.cancel(queue, index, offsets)
                 await asyncio.sleep(0)
+
+    def _cancel_first_member(self, queue: Queue, part: TreePart) -> None:
+        """Cancel the first member that a queue has read of a tree, if it is unfinished."""
+        if part.first_member is None:
+            return
+        index, offset = part.first_member
+        jobs = queue.state.partitions.get(index)
+        if jobs is not None and jobs.members.number_of(offset) == part.number:  # a lost message's id may be reused
+            self.cancel(queue, index, [offset])

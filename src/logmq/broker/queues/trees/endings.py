@@ -2,7 +2,7 @@
 
     a run  ---->  an outbox  ---->  an unread message  ---->  a job in a queue
 
-    1. no member is unfinished, so no run can add another: the tree is *quiet*
+    1. no member is unfinished, so no run can add another: the tree is *quiet*, and no longer *active*
     2. a check that began afterwards shows no member in the outboxes that the runs have used
     3. a search that began after that shows no member among the unread messages
 
@@ -63,8 +63,6 @@ class Endings:
         on_ended: Callable[[list[str]], None],
     ) -> None:
         """`queues` returns none until all are loaded. `on_ended` gets the roots of trees that have passed a check."""
-        self._active: set[str] = set()
-        """The trees with unfinished members."""
         self._unsure: set[str] = set()
         """The trees that may have had runs of which a crash has left no trace, so that any outbox may have members."""
         self._outbox_checks = outbox_checks
@@ -95,19 +93,14 @@ class Endings:
     def note(self, root: str) -> None:
         """Start the checks of a tree again, because its members have changed.
 
-        A tree with unfinished members is only noted as active. A quiet tree goes on to step 2, or straight to step 3 if
-        it has used no outbox.
+        A quiet tree goes on to step 2, or straight to step 3 if it has used no outbox.
         """
         quiet = self._quiet.pop(root, None)
         if quiet is not None and quiet.outbox_check is not None:
             quiet.outbox_check.is_withdrawn = True
 
         parts = self._ledger.parts_of(root).values()
-        if any(part.unfinished for part in parts):
-            self._active.add(root)
-            return
-        self._active.discard(root)
-        if not parts:  # no queue knows the tree
+        if not parts or any(part.unfinished for part in parts):  # the tree is unknown or active
             return
 
         quiet = _Quiet()
@@ -128,15 +121,18 @@ class Endings:
         The result includes `ALL_OUTBOXES` if the root has not been read, or if a crash or a loss of data may have
         erased the traces of some runs.
         """
-        named = frozenset[str]().union(*[part.outboxes for part in self._ledger.parts_of(root).values()])
-        is_sure = root not in self._unsure and self._ledger.has_root(root) and not self._ledger.is_older_than_loss(root)
-        return named if is_sure else named | {ALL_OUTBOXES}
+        ledger = self._ledger
+        named = frozenset[str]().union(*[part.outboxes for part in ledger.parts_of(root).values()])
+        may_have_lost_runs = root in self._unsure or ledger.is_older_than_load(root) or ledger.is_older_than_loss(root)
+        if may_have_lost_runs or not ledger.has_root(root):
+            return named | {ALL_OUTBOXES}
+        return named
 
     def tidy(self) -> None:
         """Check the held trees again, and search new backlogs while there are open trees. Call it every second."""
         self._due |= self._held
         self._held = {}
-        if self._due or self._active:
+        if self._due or self._ledger.has_members:
             self._checking.start()
 
     # -- what the gate and the tools ask -------------------------------------------------------------------------------
@@ -159,7 +155,7 @@ class Endings:
 
     def obstacle(self, root: str) -> str | None:
         """In words, what keeps a tree without unfinished members from ending, if anything."""
-        if root in self._active:
+        if self._ledger.is_active(root):
             return None
         if root in self._unread.counts:
             return "members that their queue has not read yet"
@@ -208,11 +204,11 @@ class Endings:
         for root in roots:
             quiet = self._quiet.get(root)  # None for a tree that has ended before
             may_be_in_outbox = quiet is not None and quiet.obstacle is not None
-            if root not in self._active and not may_be_in_outbox:
+            if not may_be_in_outbox and not self._ledger.is_active(root):
                 periods[root] = quiet
 
-        await self._unqueued.search(queues)
-        self._mark_lost_members()
+        newly_lost = await self._unqueued.search(queues)
+        self._mark_lost_members([*newly_lost, *roots])
         await self._unread.search(queues)
 
         unchanged = [root for root, quiet in periods.items() if self._is_unchanged(root, quiet)]
@@ -221,20 +217,21 @@ class Endings:
         self._held |= held
         self._end([root for root in unchanged if root not in held])
 
-    def _mark_lost_members(self) -> None:
-        """Mark the open trees as incomplete that have members in a topic for which no queue has come.
+    def _mark_lost_members(self, roots: list[str]) -> None:
+        """Mark those of these trees as incomplete that are open, and have members for which no queue has come.
 
         The mark is stored, since those messages may be deleted at any time.
         """
-        found = self._unqueued.lost
-        for root in sorted((found & self._active) | (found & self._quiet.keys())):
-            if self._ledger.parts_of(root):
+        lost = self._unqueued.lost
+        for root in filter(lost.__contains__, roots):
+            if self._ledger.parts_of(root) and self._ledger.ended_ms(root) is None:
                 self._ledger.mark_incomplete(root)
-                found.remove(root)
+                lost.remove(root)
 
     def _is_unchanged(self, root: str, quiet: _Quiet | None) -> bool:
         """Whether a tree is known, and is still in the period `quiet`. None stands for a tree that had ended before."""
-        return self._quiet.get(root) is quiet and root not in self._active and bool(self._ledger.parts_of(root))
+        parts = self._ledger.parts_of(root).values()
+        return self._quiet.get(root) is quiet and bool(parts) and not any(part.unfinished for part in parts)
 
     def _is_held(self, root: str) -> bool:
         """Whether a tree has unread members, or has not ended and may have more that no queue can read.

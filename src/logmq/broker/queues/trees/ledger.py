@@ -21,12 +21,28 @@ class Ledger:
     """The parts of a group's trees. Not thread-safe."""
 
     def __init__(self) -> None:
-        self.queues: dict[Queue, None] = {}
-        """The queues that may have parts."""
+        self.queues: dict[Queue, dict[int, int]] = {}
+        """The queues that may have parts. Each has, by partition, the offset before which roots predate its load."""
+
+    def add(self, queue: Queue) -> None:
+        """Enter a queue that was loaded with parts, or is about to get its first."""
+        load_ends = {}
+        if queue.state.trees.has_parts:
+            load_ends = {index: jobs.cursor for index, jobs in queue.state.partitions.items()}
+        self.queues[queue] = {**load_ends, **queue.unread_ends}
 
     def parts_of(self, root: str) -> dict[Queue, TreePart]:
         """The parts of a tree by their queues; empty if the tree is unknown."""
-        return {queue: part for queue in self.queues if (part := queue.state.trees.by_root.get(root)) is not None}
+        return {queue: part for queue in self.queues if (part := queue.state.trees.part_of(root)) is not None}
+
+    def is_active(self, root: str) -> bool:
+        """Whether a queue has an unfinished member of a tree."""
+        return any(part.unfinished for part in self.parts_of(root).values())
+
+    @property
+    def has_members(self) -> bool:
+        """Whether a queue has a member of any tree among its waiting, running or just failed jobs."""
+        return any(jobs.members.count for queue in self.queues for jobs in queue.state.occupied.values())
 
     def has_root(self, root: str) -> bool:
         """Whether a queue has read the job with this uuid as the root of a tree."""
@@ -43,6 +59,14 @@ class Ledger:
     def is_older_than_loss(self, root: str) -> bool:
         """Whether a member of a tree was stored before the broker may have last lost data."""
         return any(_is_older_than_loss(queue, part) for queue, part in self.parts_of(root).items())
+
+    def is_older_than_load(self, root: str) -> bool:
+        """Whether a tree's root was stored before its queue was loaded, so that a crash may have undone its runs."""
+        for queue, part in self.parts_of(root).items():
+            first = part.first_member
+            if part.has_root and first is not None and first.offset < self.queues[queue].get(first.partition, 0):
+                return True
+        return False
 
     def ended_ms(self, root: str) -> int | None:
         """When a tree was last found to have ended; None if its members have changed since, or it is unknown."""
@@ -106,7 +130,8 @@ class Ledger:
         The deleted queue's unfinished, failed and unread members count as cancelled. `unread` has the numbers of the
         unread ones by root, and `ends` says up to where its partitions have been counted.
         """
-        roots = list(dict.fromkeys([*deleted.state.trees.by_root, *unread]))
+        read_roots = [part.root for part in deleted.state.trees.parts_now()]
+        roots = list(dict.fromkeys([*read_roots, *unread]))
         parts = [_joined(_part_in(queue, root), _part_in(deleted, root), unread[root], ends) for root in roots]
         _store(queue, parts)
         return roots
@@ -114,7 +139,7 @@ class Ledger:
 
 def _part_in(queue: Queue, root: str) -> TreePart:
     """A queue's part of a tree, or an empty part that the queue does not have yet."""
-    return queue.state.trees.by_root.get(root) or TreePart(root)
+    return queue.state.trees.part_of(root) or TreePart(root)
 
 
 def _is_older_than_loss(queue: Queue, part: TreePart) -> bool:

@@ -85,9 +85,9 @@ class Trees:
         """Take up the trees that the group's queues have, once all of those queues have been loaded.
 
         Trees that have ended are scheduled to expire. The others are checked again, in all outboxes, since a crash may
-        have erased the traces of their last runs.
+        have erased the traces of their last runs. A lone root needs nothing until its part changes.
         """
-        queues = [queue for queue in self._queues() if queue.state.trees.by_root]
+        queues = [queue for queue in self._queues() if queue.state.trees.has_parts]
         if not queues:
             return
         for queue in queues:
@@ -108,7 +108,7 @@ class Trees:
         self.since_ms = min(self.since_ms, self._context.clock.now_ms())
         if queue in self.ledger.queues:
             return
-        self.ledger.queues[queue] = None
+        self.ledger.add(queue)
         queue.state.trees.news.clear()
         for kind in (MessagesRead, Finished, Failed, Requeued, Buried, Purged, Sought):
             queue.owner.after(kind, partial(self._note_news, queue))
@@ -123,9 +123,10 @@ class Trees:
         trees.news = {}
 
         if isinstance(change, MessagesRead) and (end := queue.unread_ends.get(change.partition)):
-            # Members that were unread when the queue was loaded may have run before, without a trace.
+            # Members that were unread when the queue was loaded may have run before, without a trace. For a lone root,
+            # `Ledger.is_older_than_load` tells that without any memory.
             older = [root for root, offsets in change.new_members.items() if offsets and offsets[0] < end]
-            self.endings.doubt_outboxes(older)
+            self.endings.doubt_outboxes([root for root in older if root in trees.by_root])
 
         for root, were_retried in news.items():
             self._note_changed(root, may_have_grown=were_retried)
@@ -160,7 +161,7 @@ class Trees:
         if id.offset not in queue.state.partitions[id.partition].failed:  # its queue keeps no failed jobs
             return
         self.follow(queue)
-        if root not in queue.state.trees.by_root:
+        if root not in queue.state.trees.by_root:  # the tree has ended, so its root is not lone
             self.ledger.change(queue, root, ended_ms=ended_ms)
         packed = pack_run([id.offset], queue.state.trees.by_root[root].number)
         queue.apply(FactsSet(queue.state.number, id.partition, {"last_steps": packed}))
@@ -183,7 +184,7 @@ class Trees:
     @property
     def is_in_use(self) -> bool:
         """Whether any queue has a part of a tree."""
-        return any(queue.state.trees.by_root for queue in self.ledger.queues)
+        return any(queue.state.trees.has_parts for queue in self.ledger.queues)
 
     # -- members that will never be read -------------------------------------------------------------------------------
 
@@ -227,7 +228,7 @@ class Trees:
         unread = self._unread.forget(queue)
         self.ledger.queues.pop(queue, None)
         other = next((one for one in self._queues() if one is not queue), None)
-        if other is None or not (unread or queue.state.trees.by_root):
+        if other is None or not (unread or queue.state.trees.has_parts):
             return
         self.follow(other)
         for root in self.ledger.take_over(other, deleted=queue, unread=unread, ends=ends):

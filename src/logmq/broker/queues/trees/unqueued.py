@@ -54,10 +54,10 @@ class UnqueuedMembers:
         """Whether a tree has members that a queue may still come for."""
         return any(root in waiting.roots for waiting in self._waiting.values())
 
-    async def search(self, queues: Sequence[Queue]) -> None:
+    async def search(self, queues: Sequence[Queue]) -> list[str]:
         """Search the new messages in those topics of the group's tasks that none of its `queues` reads.
 
-        Trees whose members have waited too long for a queue are added to `lost`. Raises: LogMQError.
+        Trees whose members have waited too long for a queue are added to `lost`, and returned. Raises: LogMQError.
         """
         topics = self._context.logs.topics
         if topics.version != self._topics_version:
@@ -70,19 +70,21 @@ class UnqueuedMembers:
         for topic in list(map(topics.get, sorted(names))):
             if topic.format is not Format.PLAIN:  # a plain topic has no headers, and so no members
                 await self._search_topic(topic)
-        if self._waiting:
-            self._end_waits({queue.state.topic_id for queue in queues})
 
-    def _end_waits(self, served_ids: set[int]) -> None:
-        """Stop waiting for topics that have got a queue, and add the trees that have waited too long to `lost`.
+        newly_lost = self._end_waits(queues)
+        self.lost.update(newly_lost)
+        return newly_lost
 
-        `served_ids` has the ids of the topics that have a queue now.
-        """
+    def _end_waits(self, queues: Sequence[Queue]) -> list[str]:
+        """Stop waiting for the topics of these queues, and for those whose time is up. Returns the latter's trees."""
+        lost = []
         for topic_id, waiting in list(self._waiting.items()):
-            if topic_id in served_ids:
+            if any(queue.state.topic_id == topic_id for queue in queues):
                 del self._waiting[topic_id]
             elif waiting.until_s <= self._context.clock.monotonic():
-                self.lost |= self._waiting.pop(topic_id).roots
+                del self._waiting[topic_id]
+                lost += sorted(waiting.roots)
+        return lost
 
     async def _search_topic(self, topic: TopicMetadata) -> None:
         """Search the messages that a topic has got since its last search, and note the trees with members there."""

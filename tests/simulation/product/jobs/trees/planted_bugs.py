@@ -115,6 +115,7 @@ def runs_that_a_restore_has_undone_have_used_no_outbox(patch: Patch) -> None:
         return outboxes_of(endings, root)
 
     patch.setattr(Endings, "_outboxes_of", named_outboxes)
+    patch.setattr(Ledger, "is_older_than_load", lambda *_: False)
     patch.setattr(Ledger, "is_older_than_loss", lambda *_: False)
 
 

@@ -367,5 +367,5 @@ def test_the_parts_for_a_snapshot_stay_as_they_were(ended_ms: int | None) -> Non
     trees.apply(TreesSet(1, [TreePart("root", failed=1, ended_ms=ended_ms)]))
     parts = trees.parts_now()
     trees.count_retried(Tally(Counter(), Counter([1])))
-    assert parts == [TreePart("root", 1, failed=1, ended_ms=ended_ms)]
-    assert trees.parts_now() == [trees.by_root["root"]] == [TreePart("root", 1, unfinished=1)]
+    assert list(parts) == [TreePart("root", 1, failed=1, ended_ms=ended_ms)]
+    assert list(trees.parts_now()) == [trees.by_root["root"]] == [TreePart("root", 1, unfinished=1)]

@@ -90,6 +90,8 @@ class Dependencies:
         """By root, the children that wait for the end of a tree."""
         self.member_count = 0
         """How many of the children are members of trees."""
+        self.may_have_new_cycles = False
+        """Whether a child has begun to wait for a job or a tree since tree_cycles.py last began a search."""
         self.children: dict[Source, dict[int, Child]] = {}
         """The jobs that wait for parents, by source and offset."""
         self.passed: list[Child] = []
@@ -156,6 +158,7 @@ class Dependencies:
                 self._watch_tree(child, root)
             single_jobs = filterfalse(set(roots).__contains__, some)
             deadline_ms = self.watch.add(child, single_jobs, child.since_ms)
+            self.may_have_new_cycles = True
 
         deadlines = self._deadlines.setdefault(child.job.source, DueList())
         deadlines.update(Columns([child.job.offset], [deadline_ms], [0]))
@@ -170,6 +173,7 @@ class Dependencies:
         Even a tree that seems to have ended is checked again, since a late member may have opened it since.
         """
         self.tree_children.setdefault(root, {})[child] = None
+        self.may_have_new_cycles = True
         self._trees.endings.confirm(root)
 
     def note_trees_ended(self, roots: list[str]) -> None:
@@ -282,6 +286,7 @@ class Dependencies:
         If that job is itself a child, has another uuid, and is past its deadline, it gets a new deadline.
         `check_deadlines` then looks for cycles again.
         """
+        self.may_have_new_cycles = True
         child = self.children.get(source, {}).get(offset)
         deadlines = self._deadlines.get(source)
         if child is None or deadlines is None:

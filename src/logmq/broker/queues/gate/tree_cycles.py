@@ -18,7 +18,14 @@ type _Graph = dict[_Node, list[_Node]]
 
 
 async def break_tree_cycles(dependencies: Dependencies, turns: Turns) -> None:
-    """For each tree that jobs wait for, fail the members that wait for those jobs, directly or not."""
+    """For each tree that jobs wait for, fail the members that wait for those jobs, directly or not.
+
+    This does nothing unless a job has begun to wait since the last call.
+    """
+    if not dependencies.may_have_new_cycles:
+        return
+    dependencies.may_have_new_cycles = False
+
     in_cycles = await _nodes_in_cycles(dependencies, turns)
     async for root in turns.over([root for root in dependencies.tree_children if root in in_cycles]):
         reached = list(dependencies.tree_children.get(root, ()))  # grows during the loop

@@ -261,6 +261,10 @@ async def test_the_search_for_cycles_visits_each_tree_of_a_chain_once(
     children_of = ParentWatch.children_of
     monkeypatch.setattr(ParentWatch, "children_of", lambda *call: visited.append(call) or children_of(*call))
     gate = rig.broker.queues.coordinators.of(GROUP).gate_of(GROUP)
+    await asyncio.sleep(5)
+    assert visited == []  # nothing has changed since the last search
+
+    gate._steps.dependencies.may_have_new_cycles = True
     await break_tree_cycles(gate._steps.dependencies, Turns(count * count))
     assert count - 1 <= len(visited) <= 2 * count
 

@@ -257,8 +257,10 @@ def _roots_within(header: BatchHeader, body: bytes, offsets: Range) -> Counter[b
         split = Split(header, body)
     except MalformedRecord:
         return Counter()
-    # Turn both ends of the range into byte positions in `body`.
-    start, end = [split.positions[bisect_left(split.offsets, offset)] for offset in offsets]
+
+    whole_count = len(split.positions) - 1  # a batch that is cut off has fewer whole records than offsets
+    numbers = [min(bisect_left(split.offsets, offset), whole_count) for offset in offsets]
+    start, end = [split.positions[number] for number in numbers]
     return Counter(roots_in(body[start:end]))
 
 

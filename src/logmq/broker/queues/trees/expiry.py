@@ -16,7 +16,7 @@ from logmq.runtime.turns import Turns
 
 _TREES_PER_STEP = 500
 _PAUSE_SHARE = 1 / 16
-"""A tree that is still needed is looked at again after this share of the time since its end."""
+"""A tree that is still needed is looked at again after this share of the time since its end, at the latest."""
 
 
 class _End(NamedTuple):
@@ -31,8 +31,10 @@ class _End(NamedTuple):
 class Expiry:
     """The trees of a group that have ended. Not thread-safe."""
 
-    def __init__(self, ledger: Ledger) -> None:
+    def __init__(self, ledger: Ledger, loaded_ms: int) -> None:
+        """`loaded_ms` is the time at which this broker has taken up the group."""
         self._ledger = ledger
+        self._loaded_ms = loaded_ms
         self._ends: list[_End] = []
         """A heap, with the end that expires next first."""
 
@@ -56,6 +58,15 @@ class Expiry:
         """The longest retention of results among the queues that have trees."""
         return max([queue.settings.result_retention_ms for queue in self._ledger.queues])
 
+    def _pause_ms(self, ended_ms: int, now_ms: int) -> int:
+        """How long to wait before a tree that is still needed is looked at again.
+
+        Just after a load, every tree counts as needed, since the jobs that may need one have yet to be found. So no
+        pause is longer than the time since the load. Otherwise a broker that runs only briefly would never look again.
+        """
+        by_age_ms = round((now_ms - ended_ms) * _PAUSE_SHARE)
+        return max(1, min(by_age_ms, now_ms - self._loaded_ms))
+
     def _expire_some(self, now_ms: int, is_needed: Callable[[str, int], bool]) -> None:
         """Forget up to `_TREES_PER_STEP` expired trees. A tree that has to be kept loses only its deduplication ids."""
         before_ms = now_ms - self._retention_ms()
@@ -73,8 +84,7 @@ class Expiry:
             has_failed = any(part.failed for part in parts.values())  # when the last of them goes, the tree ends anew
             is_kept = has_failed or is_needed(root, ended_ms)
             if is_kept and not has_failed:  # date its retention so that it expires again after a pause
-                pause_ms = 1 + round((now_ms - ended_ms) * _PAUSE_SHARE)
-                heappush(self._ends, _End(before_ms + pause_ms, ended_ms, root))
+                heappush(self._ends, _End(before_ms + self._pause_ms(ended_ms, now_ms), ended_ms, root))
             for queue in parts:
                 if not is_kept:
                     parts_of[queue].append(root)

@@ -48,7 +48,7 @@ class Trees:
         `tell_workers` is called when running jobs may have been cancelled.
         """
         self.ledger = Ledger()
-        self._expiry = Expiry(self.ledger)
+        self._expiry = Expiry(self.ledger, loaded_ms=context.clock.now_ms())
         self.outbox_checks = OutboxChecks(group, context)
         self._unread = UnreadMembers()
         self._unqueued = UnqueuedMembers(group, context)

@@ -5,7 +5,7 @@ from collections import Counter
 from typing import Any
 
 import pytest
-from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_both_engines_slowly, on_one_broker
+from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines_slowly, on_one_broker
 from tests.unit.broker.queues.trees.forest import LAST, OTHER, ROOT, SECOND_ROOT, STEP, Forest, call, numbers, uuid
 
 from logmq.broker.queues.intake import chunks
@@ -343,6 +343,21 @@ async def test_a_tree_is_kept_for_a_last_step_that_has_not_run(rig: Rig) -> None
     with pytest.raises(UnknownJob):
         await forest.report(SECOND_ROOT)
     assert numbers(await forest.take(topic=LAST)) == [STEP]
+
+
+@on_one_broker
+async def test_a_tree_expires_although_its_broker_runs_only_briefly_each_day(rig: SingleRig) -> None:
+    """Just after a start, the broker cannot tell yet whether a job needs the tree."""
+    forest = await Forest.on(rig)
+    await forest.add(ROOT)
+    await forest.run()
+    await rig.stop()
+    await asyncio.sleep(40 * 86_400)
+    await rig.start()
+
+    await asyncio.sleep(180)
+    with pytest.raises(UnknownJob):
+        await forest.report()
 
 
 @on_one_broker

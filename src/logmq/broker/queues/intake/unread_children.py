@@ -4,14 +4,13 @@ Until a backlog has been searched, any of its messages may have parents whose re
 by bytes, and decodes only the chunks that name parents. Nothing is stored, so it starts again when the queue is loaded.
 """
 
-import asyncio
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import NamedTuple
 
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.messages.scanning import Message, header_names_in, scan
-from logmq.broker.queues.messages.stretches import Stretch, read_stretch
+from logmq.broker.queues.messages.stretches import Stretch, read_stretches
 from logmq.broker.queues.messages.window import Window
 from logmq.broker.queues.state.values import Range
 from logmq.errors import LogMQError
@@ -89,12 +88,9 @@ class UnreadChildren:
         queue = self._queue
         jobs = self._partitions[index]
         for gap in [*jobs.gaps, Range(jobs.cursor, end)]:
-            start = max(gap.start, self._childless_ends.get(index, 0))
-            while start < gap.end:
-                await asyncio.sleep(0)
-                stretch = await read_stretch(queue.context.reader, queue.topic(), index, Range(start, gap.end))
+            span = Range(max(gap.start, self._childless_ends.get(index, 0)), gap.end)
+            async for stretch in read_stretches(queue.context.reader, queue.topic, index, span):
                 yield stretch
-                start = stretch.span.end
 
     def _ends(self) -> dict[int, int]:
         """The ends of the partitions, unless the topic is plain and so has no headers. Raises: LogMQError."""

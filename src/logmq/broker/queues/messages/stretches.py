@@ -4,7 +4,8 @@ A search looks only at the bytes of messages, for a priority, a parent or a tree
 deleted, and learns which offsets are damaged.
 """
 
-from collections.abc import Collection
+import asyncio
+from collections.abc import AsyncIterator, Callable, Collection
 from typing import NamedTuple
 
 from logmq.broker.queues.messages.reading import JobReader, damaged_range
@@ -43,6 +44,27 @@ async def read_stretch(
 
     end = max(start + 1, window.chunk.next_offset)
     return Stretch(Range(start, min(span.end, end)), window)
+
+
+async def read_stretches(
+    reader: JobReader,
+    topic: Callable[[], TopicMetadata],
+    index: int,
+    span: Range,
+    *,
+    first_wanted: Callable[[Range], Range | None] = lambda rest: rest,
+) -> AsyncIterator[Stretch]:
+    """Read all of `span` stretch by stretch, also in open transactions, and let other tasks run between the stretches.
+
+    Before each read, `topic` returns the topic, or raises to end the search. `first_wanted` gets the rest of the span,
+    and returns the first part of that to read, if any. Raises: Unavailable, UnknownTopic.
+    """
+    rest = span
+    while rest.start < rest.end and (wanted := first_wanted(rest)) is not None:
+        stretch = await read_stretch(reader, topic(), index, wanted)
+        yield stretch
+        rest = Range(stretch.span.end, span.end)
+        await asyncio.sleep(0)
 
 
 async def reveal_acknowledged(logs: TopicLogs, partitions: Collection[TopicPartition]) -> None:

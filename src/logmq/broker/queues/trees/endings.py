@@ -9,8 +9,8 @@
 Any change of the tree's members starts this again. Members in a topic without a queue may never run, so they hold
 their tree open only for some seconds, and then make it fail.
 
-A quiet tree is *due* when step 3 is next, and *held* if that step has found a reason to wait. An *obstacle* says in
-words what a tree waits for.
+A quiet tree is *due* when step 3 is next. It is *held* if that step has found unread members, and *in doubt* if it may
+have members that no queue can read. An *obstacle* says in words what a tree waits for.
 """
 
 import asyncio
@@ -77,8 +77,10 @@ class Endings:
         self._due: dict[str, None] = {}
         """The quiet trees for which step 3 is next."""
         self._in_check: list[str] = []
-        self._held: dict[str, None] = {}
-        """The quiet trees that have failed step 3."""
+        self._held: set[str] = set()
+        """The trees that are due again when their unread members are gone."""
+        self._in_doubt: dict[str, None] = {}
+        """The trees that are due again at the next `tidy` that knows of no damage."""
         problems = context.logs.store.metrics.problems
         self._checking = BackgroundWork(f"checking whether trees of group {group} have ended", self._run, problems)
 
@@ -95,6 +97,8 @@ class Endings:
 
         A quiet tree goes on to step 2, or straight to step 3 if it has used no outbox.
         """
+        self._held.discard(root)
+        self._in_doubt.pop(root, None)
         quiet = self._quiet.pop(root, None)
         if quiet is not None and quiet.outbox_check is not None:
             quiet.outbox_check.is_withdrawn = True
@@ -115,6 +119,12 @@ class Endings:
         self._due[root] = None
         self._checking.start()
 
+    def note_unread_gone(self, roots: list[str]) -> None:
+        """Have the held trees among these checked again, since their unread members may be gone."""
+        for root in filter(self._held.__contains__, roots):
+            self._held.remove(root)
+            self.confirm(root)
+
     def _outboxes_of(self, root: str) -> Collection[str]:
         """The outboxes to which runs of a tree's members may have written, or which may still have its root.
 
@@ -129,10 +139,11 @@ class Endings:
         return named
 
     def tidy(self) -> None:
-        """Check the held trees again, and search new backlogs while there are open trees. Call it every second."""
-        self._due |= self._held
-        self._held = {}
-        if self._due or self._ledger.has_members:
+        """Search the backlogs while there are open trees, and check the trees in doubt again. Call it every second."""
+        if not self._unread.damage:
+            self._due |= self._in_doubt
+            self._in_doubt = {}
+        if self._due or self._held or self._in_doubt or self._ledger.has_members:
             self._checking.start()
 
     # -- what the gate and the tools ask -------------------------------------------------------------------------------
@@ -143,11 +154,11 @@ class Endings:
 
     def ended_ms(self, root: str) -> int | None:
         """When a tree has ended; None if it is open as far as the last check knows, or is unknown."""
-        return None if root in self._unread.counts else self._ledger.ended_ms(root)
+        return None if self._unread.count_of(root) else self._ledger.ended_ms(root)
 
     def may_have_more(self, root: str) -> bool:
         """Whether a tree may have members that no queue has read."""
-        if root in self._unread.counts or self._unread.damage or self._unqueued.is_waiting(root):
+        if self._unread.count_of(root) or self._unread.damage or self._unqueued.is_waiting(root):
             return True
         if root in self._quiet:
             return self.obstacle(root) is not None
@@ -157,7 +168,7 @@ class Endings:
         """In words, what keeps a tree without unfinished members from ending, if anything."""
         if self._ledger.is_active(root):
             return None
-        if root in self._unread.counts:
+        if self._unread.count_of(root):
             return "members that their queue has not read yet"
         if root not in self._quiet:
             return None
@@ -192,12 +203,12 @@ class Endings:
     async def check(self, roots: list[str]) -> None:
         """Do step 3: search the unread messages, and end those of these trees that nothing holds open.
 
-        A tree that is held open is checked again after the next `tidy`. Trees that have not passed steps 1 and 2, or
-        whose members change during the search, are passed over. Raises: LogMQError.
+        Trees that have not passed steps 1 and 2, or whose members change during the search, are passed over.
+        Raises: LogMQError.
         """
         queues = self._queues()
         if not queues:  # the group's queues are not all loaded yet
-            self._held |= dict.fromkeys(roots)
+            self._in_doubt |= dict.fromkeys(roots)
             return
 
         periods = {}  # the quiet periods of the trees that have passed steps 1 and 2
@@ -212,10 +223,20 @@ class Endings:
         await self._unread.search(queues)
 
         unchanged = [root for root, quiet in periods.items() if self._is_unchanged(root, quiet)]
-        has_other_queues = self._queues() != queues  # a new queue may have members that neither search has counted
-        held = {root: None for root in unchanged if has_other_queues or self._is_held(root)}
-        self._held |= held
-        self._end([root for root in unchanged if root not in held])
+        if self._queues() != queues:  # a new queue may have members that neither search has counted
+            for root in unchanged:
+                self.confirm(root)
+            return
+
+        passed = []
+        for root in unchanged:
+            if self._unread.count_of(root):
+                self._held.add(root)
+            elif self._is_in_doubt(root):
+                self._in_doubt[root] = None
+            else:
+                passed.append(root)
+        self._end(passed)
 
     def _mark_lost_members(self, roots: list[str]) -> None:
         """Mark those of these trees as incomplete that are open, and have members for which no queue has come.
@@ -233,13 +254,10 @@ class Endings:
         parts = self._ledger.parts_of(root).values()
         return self._quiet.get(root) is quiet and bool(parts) and not any(part.unfinished for part in parts)
 
-    def _is_held(self, root: str) -> bool:
-        """Whether a tree has unread members, or has not ended and may have more that no queue can read.
-
-        Those may be among damaged messages, or in a topic that has no queue yet.
-        """
-        is_in_doubt = bool(self._unread.damage) or self._unqueued.is_waiting(root)
-        return root in self._unread.counts or (is_in_doubt and self._ledger.ended_ms(root) is None)
+    def _is_in_doubt(self, root: str) -> bool:
+        """Whether a tree has not ended, and may have members among damaged messages or in a topic without a queue."""
+        may_have_more = bool(self._unread.damage) or self._unqueued.is_waiting(root)
+        return may_have_more and self._ledger.ended_ms(root) is None
 
     def _may_have_lost_rows(self, root: str) -> bool:
         """Whether a tree that has used an outbox is older than a loss of the broker's data, and so may lack members.

@@ -50,7 +50,7 @@ class Trees:
         self.ledger = Ledger()
         self._expiry = Expiry(self.ledger, loaded_ms=context.clock.now_ms())
         self.outbox_checks = OutboxChecks(group, context)
-        self._unread = UnreadMembers()
+        self._unread = UnreadMembers(on_gone=self._note_unread_gone)
         self._unqueued = UnqueuedMembers(group, context)
         self.endings = Endings(
             group,
@@ -147,6 +147,10 @@ class Trees:
             if self.ledger.is_cancelled(root):
                 self._cancelling.cancel(queue, change.partition, offsets)
 
+    def _note_unread_gone(self, roots: list[str]) -> None:
+        """Tell `endings`, which does not exist yet when the search is created with this callback."""
+        self.endings.note_unread_gone(roots)
+
     def _note_ended(self, roots: list[str]) -> None:
         """Wake the requests that wait for these trees, and call `on_ended`."""
         self._waiters.wake(roots)
@@ -174,7 +178,7 @@ class Trees:
         """
 
         def is_needed(root: str, ended_ms: int) -> bool:
-            return root in self._unread.counts or (has_child is not None and has_child(root, ended_ms))
+            return self._unread.count_of(root) > 0 or (has_child is not None and has_child(root, ended_ms))
 
         self.endings.tidy()
         await self._expiry.tidy(self._context.clock.now_ms(), is_needed)
@@ -264,7 +268,7 @@ class Trees:
         may_have_more = not has_ended and endings.may_have_more(root)  # members that no queue has read
         return TreeReport(
             root,
-            self.ledger.counts_of(root, self._unread.counts[root]),
+            self.ledger.counts_of(root, self._unread.count_of(root)),
             is_exact=not (self.ledger.may_lack_members(root) or may_have_more),
             outcome=self.ledger.outcome_of(root) if has_ended else None,
             is_cancelled=self.ledger.is_cancelled(root),
@@ -280,7 +284,7 @@ class Trees:
         for queue in queues:
             if queue.closed is not None:  # it has forgotten its jobs
                 raise queue.closed.with_traceback(None)
-        return bool(self.ledger.parts_of(root)) or root in self._unread.counts
+        return bool(self.ledger.parts_of(root)) or self._unread.count_of(root) > 0
 
     async def _wait_for_arrival(self, root: str) -> str | None:
         """Wait a moment for an unknown tree, which may be in an outbox. Raises: UnknownJob, if it is in none.

@@ -7,14 +7,13 @@ A send also creates a deleted topic again, and its client creates the queue only
 only if no queue has come for them within some seconds.
 """
 
-import asyncio
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.messages.scanning import members_in
-from logmq.broker.queues.messages.stretches import read_stretch, reveal_acknowledged
+from logmq.broker.queues.messages.stretches import read_stretches, reveal_acknowledged
 from logmq.broker.queues.state.values import PartitionEnd, Range
 from logmq.config.groups import is_task_queue
 from logmq.model import Format, TopicMetadata
@@ -93,13 +92,12 @@ class UnqueuedMembers:
         await reveal_acknowledged(logs, partitions)  # so that the ends below include every confirmed send
 
         for partition in partitions:
-            end = logs.records.bounds(partition).high_watermark
-            while (start := self._ends.get((topic.id, partition.index), 0)) < end:
-                stretch = await read_stretch(self._context.reader, topic, partition.index, Range(start, end))
+            start = self._ends.get((topic.id, partition.index), 0)
+            span = Range(start, logs.records.bounds(partition).high_watermark)
+            async for stretch in read_stretches(self._context.reader, lambda: topic, partition.index, span):
                 if stretch.window is not None:
                     self._note_members(topic, await members_in(stretch.window, stretch.span))
                 self.skip([PartitionEnd(topic.id, partition.index, stretch.span.end)])
-                await asyncio.sleep(0)
 
     def _note_members(self, topic: TopicMetadata, roots: Collection[str]) -> None:
         """Note that these trees have members in a topic without a queue.

@@ -45,7 +45,7 @@ class _Search:
 
     def __init__(self) -> None:
         self.progress: _Progress | None = None
-        """That of the queue when `chunks` was last compared with it."""
+        """How far the queue had read when outdated chunks were last dropped."""
         self.end = 0
         """The messages from here on are neither searched nor pending."""
         self.pending = deque[Range]()

@@ -48,9 +48,9 @@ class Trees:
         `tell_workers` is called when running jobs may have been cancelled.
         """
         self.ledger = Ledger()
-        self._expiry = Expiry(self.ledger)
+        self._expiry = Expiry(self.ledger, loaded_ms=context.clock.now_ms())
         self.outbox_checks = OutboxChecks(group, context)
-        self._unread = UnreadMembers()
+        self._unread = UnreadMembers(on_gone=self._note_unread_gone)
         self._unqueued = UnqueuedMembers(group, context)
         self.endings = Endings(
             group,
@@ -85,9 +85,9 @@ class Trees:
         """Take up the trees that the group's queues have, once all of those queues have been loaded.
 
         Trees that have ended are scheduled to expire. The others are checked again, in all outboxes, since a crash may
-        have erased the traces of their last runs.
+        have erased the traces of their last runs. A lone root needs nothing until its part changes.
         """
-        queues = [queue for queue in self._queues() if queue.state.trees.by_root]
+        queues = [queue for queue in self._queues() if queue.state.trees.has_parts]
         if not queues:
             return
         for queue in queues:
@@ -108,7 +108,7 @@ class Trees:
         self.since_ms = min(self.since_ms, self._context.clock.now_ms())
         if queue in self.ledger.queues:
             return
-        self.ledger.queues[queue] = None
+        self.ledger.add(queue)
         queue.state.trees.news.clear()
         for kind in (MessagesRead, Finished, Failed, Requeued, Buried, Purged, Sought):
             queue.owner.after(kind, partial(self._note_news, queue))
@@ -123,9 +123,10 @@ class Trees:
         trees.news = {}
 
         if isinstance(change, MessagesRead) and (end := queue.unread_ends.get(change.partition)):
-            # Members that were unread when the queue was loaded may have run before, without a trace.
+            # Members that were unread when the queue was loaded may have run before, without a trace. For a lone root,
+            # `Ledger.is_older_than_load` tells that without any memory.
             older = [root for root, offsets in change.new_members.items() if offsets and offsets[0] < end]
-            self.endings.doubt_outboxes(older)
+            self.endings.doubt_outboxes([root for root in older if root in trees.by_root])
 
         for root, were_retried in news.items():
             self._note_changed(root, may_have_grown=were_retried)
@@ -146,6 +147,10 @@ class Trees:
             if self.ledger.is_cancelled(root):
                 self._cancelling.cancel(queue, change.partition, offsets)
 
+    def _note_unread_gone(self, roots: list[str]) -> None:
+        """Tell `endings`, which does not exist yet when the search is created with this callback."""
+        self.endings.note_unread_gone(roots)
+
     def _note_ended(self, roots: list[str]) -> None:
         """Wake the requests that wait for these trees, and call `on_ended`."""
         self._waiters.wake(roots)
@@ -160,7 +165,7 @@ class Trees:
         if id.offset not in queue.state.partitions[id.partition].failed:  # its queue keeps no failed jobs
             return
         self.follow(queue)
-        if root not in queue.state.trees.by_root:
+        if root not in queue.state.trees.by_root:  # the tree has ended, so its root is not lone
             self.ledger.change(queue, root, ended_ms=ended_ms)
         packed = pack_run([id.offset], queue.state.trees.by_root[root].number)
         queue.apply(FactsSet(queue.state.number, id.partition, {"last_steps": packed}))
@@ -173,7 +178,7 @@ class Trees:
         """
 
         def is_needed(root: str, ended_ms: int) -> bool:
-            return root in self._unread.counts or (has_child is not None and has_child(root, ended_ms))
+            return self._unread.count_of(root) > 0 or (has_child is not None and has_child(root, ended_ms))
 
         self.endings.tidy()
         await self._expiry.tidy(self._context.clock.now_ms(), is_needed)
@@ -183,7 +188,7 @@ class Trees:
     @property
     def is_in_use(self) -> bool:
         """Whether any queue has a part of a tree."""
-        return any(queue.state.trees.by_root for queue in self.ledger.queues)
+        return any(queue.state.trees.has_parts for queue in self.ledger.queues)
 
     # -- members that will never be read -------------------------------------------------------------------------------
 
@@ -227,7 +232,7 @@ class Trees:
         unread = self._unread.forget(queue)
         self.ledger.queues.pop(queue, None)
         other = next((one for one in self._queues() if one is not queue), None)
-        if other is None or not (unread or queue.state.trees.by_root):
+        if other is None or not (unread or queue.state.trees.has_parts):
             return
         self.follow(other)
         for root in self.ledger.take_over(other, deleted=queue, unread=unread, ends=ends):
@@ -263,7 +268,7 @@ class Trees:
         may_have_more = not has_ended and endings.may_have_more(root)  # members that no queue has read
         return TreeReport(
             root,
-            self.ledger.counts_of(root, self._unread.counts[root]),
+            self.ledger.counts_of(root, self._unread.count_of(root)),
             is_exact=not (self.ledger.may_lack_members(root) or may_have_more),
             outcome=self.ledger.outcome_of(root) if has_ended else None,
             is_cancelled=self.ledger.is_cancelled(root),
@@ -279,7 +284,7 @@ class Trees:
         for queue in queues:
             if queue.closed is not None:  # it has forgotten its jobs
                 raise queue.closed.with_traceback(None)
-        return bool(self.ledger.parts_of(root)) or root in self._unread.counts
+        return bool(self.ledger.parts_of(root)) or self._unread.count_of(root) > 0
 
     async def _wait_for_arrival(self, root: str) -> str | None:
         """Wait a moment for an unknown tree, which may be in an outbox. Raises: UnknownJob, if it is in none.

@@ -7,14 +7,13 @@ A send also creates a deleted topic again, and its client creates the queue only
 only if no queue has come for them within some seconds.
 """
 
-import asyncio
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.messages.scanning import members_in
-from logmq.broker.queues.messages.stretches import read_stretch, reveal_acknowledged
+from logmq.broker.queues.messages.stretches import read_stretches, reveal_acknowledged
 from logmq.broker.queues.state.values import PartitionEnd, Range
 from logmq.config.groups import is_task_queue
 from logmq.model import Format, TopicMetadata
@@ -54,10 +53,10 @@ class UnqueuedMembers:
         """Whether a tree has members that a queue may still come for."""
         return any(root in waiting.roots for waiting in self._waiting.values())
 
-    async def search(self, queues: Sequence[Queue]) -> None:
+    async def search(self, queues: Sequence[Queue]) -> list[str]:
         """Search the new messages in those topics of the group's tasks that none of its `queues` reads.
 
-        Trees whose members have waited too long for a queue are added to `lost`. Raises: LogMQError.
+        Trees whose members have waited too long for a queue are added to `lost`, and returned. Raises: LogMQError.
         """
         topics = self._context.logs.topics
         if topics.version != self._topics_version:
@@ -70,19 +69,21 @@ class UnqueuedMembers:
         for topic in list(map(topics.get, sorted(names))):
             if topic.format is not Format.PLAIN:  # a plain topic has no headers, and so no members
                 await self._search_topic(topic)
-        if self._waiting:
-            self._end_waits({queue.state.topic_id for queue in queues})
 
-    def _end_waits(self, served_ids: set[int]) -> None:
-        """Stop waiting for topics that have got a queue, and add the trees that have waited too long to `lost`.
+        newly_lost = self._end_waits(queues)
+        self.lost.update(newly_lost)
+        return newly_lost
 
-        `served_ids` has the ids of the topics that have a queue now.
-        """
+    def _end_waits(self, queues: Sequence[Queue]) -> list[str]:
+        """Stop waiting for the topics of these queues, and for those whose time is up. Returns the latter's trees."""
+        lost = []
         for topic_id, waiting in list(self._waiting.items()):
-            if topic_id in served_ids:
+            if any(queue.state.topic_id == topic_id for queue in queues):
                 del self._waiting[topic_id]
             elif waiting.until_s <= self._context.clock.monotonic():
-                self.lost |= self._waiting.pop(topic_id).roots
+                del self._waiting[topic_id]
+                lost += sorted(waiting.roots)
+        return lost
 
     async def _search_topic(self, topic: TopicMetadata) -> None:
         """Search the messages that a topic has got since its last search, and note the trees with members there."""
@@ -91,13 +92,12 @@ class UnqueuedMembers:
         await reveal_acknowledged(logs, partitions)  # so that the ends below include every confirmed send
 
         for partition in partitions:
-            end = logs.records.bounds(partition).high_watermark
-            while (start := self._ends.get((topic.id, partition.index), 0)) < end:
-                stretch = await read_stretch(self._context.reader, topic, partition.index, Range(start, end))
+            start = self._ends.get((topic.id, partition.index), 0)
+            span = Range(start, logs.records.bounds(partition).high_watermark)
+            async for stretch in read_stretches(self._context.reader, lambda: topic, partition.index, span):
                 if stretch.window is not None:
                     self._note_members(topic, await members_in(stretch.window, stretch.span))
                 self.skip([PartitionEnd(topic.id, partition.index, stretch.span.end)])
-                await asyncio.sleep(0)
 
     def _note_members(self, topic: TopicMetadata, roots: Collection[str]) -> None:
         """Note that these trees have members in a topic without a queue.

@@ -5,7 +5,7 @@ from collections import Counter
 from typing import Any
 
 import pytest
-from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, on_both_engines_slowly, on_one_broker
+from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines_slowly, on_one_broker
 from tests.unit.broker.queues.trees.forest import LAST, OTHER, ROOT, SECOND_ROOT, STEP, Forest, call, numbers, uuid
 
 from logmq.broker.queues.intake import chunks
@@ -346,6 +346,21 @@ async def test_a_tree_is_kept_for_a_last_step_that_has_not_run(rig: Rig) -> None
 
 
 @on_one_broker
+async def test_a_tree_expires_although_its_broker_runs_only_briefly_each_day(rig: SingleRig) -> None:
+    """Just after a start, the broker cannot tell yet whether a job needs the tree."""
+    forest = await Forest.on(rig)
+    await forest.add(ROOT)
+    await forest.run()
+    await rig.stop()
+    await asyncio.sleep(40 * 86_400)
+    await rig.start()
+
+    await asyncio.sleep(180)
+    with pytest.raises(UnknownJob):
+        await forest.report()
+
+
+@on_one_broker
 async def test_a_last_step_does_not_take_the_root_of_an_expired_tree_for_the_tree(rig: Rig) -> None:
     forest = await Forest.on(rig, queue_result_retention_ms=f"{RETENTION_S}s")
     await forest.add(ROOT)
@@ -367,5 +382,5 @@ def test_the_parts_for_a_snapshot_stay_as_they_were(ended_ms: int | None) -> Non
     trees.apply(TreesSet(1, [TreePart("root", failed=1, ended_ms=ended_ms)]))
     parts = trees.parts_now()
     trees.count_retried(Tally(Counter(), Counter([1])))
-    assert parts == [TreePart("root", 1, failed=1, ended_ms=ended_ms)]
-    assert trees.parts_now() == [trees.by_root["root"]] == [TreePart("root", 1, unfinished=1)]
+    assert list(parts) == [TreePart("root", 1, failed=1, ended_ms=ended_ms)]
+    assert list(trees.parts_now()) == [trees.by_root["root"]] == [TreePart("root", 1, unfinished=1)]

@@ -102,7 +102,7 @@ class JobChanges:
         async def change() -> int:
             if trees.ledger.is_cancelled(root):
                 raise InvalidJobRequest(f"the tree {root} was cancelled, so it cannot be retried")
-            queues = [served for served in self._queues_of(group) if root in served.queue.state.trees.by_root]
+            queues = [served for served in self._queues_of(group) if served.queue.state.trees.part_of(root)]
             async with self._holding_letters(queues):
                 for served in queues:
                     await served.dead_letters.forget_deleted()

@@ -20,7 +20,7 @@ from logmq.broker.queues.state.values import TreePart
 from logmq.broker.queues.storing import state_log
 from logmq.broker.queues.trees import cancelling
 from logmq.errors import UnknownJob
-from logmq.wire.jobs import JobId
+from logmq.wire.jobs import JobId, Outcome
 from logmq.wire.trees import TreeCounts
 
 
@@ -173,3 +173,21 @@ async def test_the_waiting_roots_of_a_deleted_queue_count_as_cancelled(rig: Rig)
     await asyncio.sleep(1)
     await rig.broker.queues.delete(GROUP, TOPIC)
     assert await forest.state(1) == ("failed", TreeCounts(cancelled=1))
+
+
+@on_one_broker
+async def test_a_last_step_is_retried_with_a_tree_whose_root_was_retried_alone(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After a load from a snapshot, the root is lone again."""
+    monkeypatch.setattr(state_log, "QUEUE_LOG_SIZE_MIN", 0)
+    monkeypatch.setattr(state_log, "_SNAPSHOT_FACTOR", 1 << 30)
+    forest = await Forest.on(rig)
+    await forest.add(1, root=1)
+    await forest.add_last_step(1, topic=TOPIC)
+    await forest.run(outcome=Outcome.REJECT)
+    await rig.broker.queues.retry(GROUP, TOPIC, [JobId(0, 0)])
+    await rig.restart()
+
+    assert await forest.retry(1) == 1
+    assert await forest.run() == [1, STEP]

@@ -74,6 +74,7 @@ SCENARIOS = {
     "trees": Scenario("trees", 3, "a tree of 100,000 jobs, against the same jobs without a tree and Celery's chord"),
     "tenants": Scenario("tenants", 3, "tasks with exclusive keys, and one tenant's wait behind another's backlog"),
     "many-tenants": Scenario("tenants", 1, "a million exclusive keys"),
+    "neighbours": Scenario("neighbours", 1, "a healthy job's wait beside crashes, backlogs and pauses of others"),
     "schedules": Scenario("schedules", 1, "the ticks of 10,000 schedules"),
     "celery": Scenario("celery", 3, "Celery on LogMQ and on Redis"),
     "first-send": Scenario("celery", 7, "the processor time of a process's first send, against Redis"),

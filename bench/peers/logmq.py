@@ -30,9 +30,15 @@ def add_users(directory: Path, name: str) -> None:
 class LogMQServer(ServerProcess):
     """A LogMQ broker that runs."""
 
-    def __init__(self, directory: Path, flags: Sequence[str] = (), program: Sequence[str] = ("logmq",)) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        flags: Sequence[str] = (),
+        program: Sequence[str] = ("logmq",),
+        port: int | None = None,
+    ) -> None:
         """Start it on `directory`. `program` is the module to run, with its arguments. Raises: RuntimeError."""
-        address = Address("127.0.0.1", free_port())
+        address = Address("127.0.0.1", port or free_port())
         self.directory = directory / "logmq"
         command = [sys.executable, "-m", *program, "serve", "--port", str(address.port)]
         command += ["--data-dir", str(self.directory), "--sync", "always", *flags]

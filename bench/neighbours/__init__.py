@@ -1,0 +1,1 @@
+"""A healthy job beside the troubles of other jobs."""

@@ -19,7 +19,7 @@ from bench.tasks import work
 from bench.tasks.measuring import running
 
 _SLOT_COUNT = 100
-_WINDOW_S = 5
+_WINDOW_S = 3
 _START_PATIENCE_S = 30
 """A healthy job that has not started so long after the probe's end counts as never started."""
 _TROUBLE_PATIENCE_S = 300

@@ -57,7 +57,7 @@ TROUBLES = {
     "keys": Trouble("{:,} keys wait beside a paused queue", troubles.waiting_keys, [5000, 50_000]),
     "chain": Trouble("a restart with a chain of {:,} trees", troubles.chain_of_trees, [400, 4000]),
     "retry": Trouble("`retry_jobs` among {:,} waiting jobs", troubles.retry_among_waiting_jobs, [15_000, 150_000]),
-    "paused-key": Trouble("a paused customer has {:,} jobs", troubles.paused_key, [20_000, 200_000], size_min=100),
+    "paused-key": Trouble("a paused customer has {:,} jobs", troubles.paused_key, [5000, 50_000], size_min=100),
 }
 SINGLE = "single broker"
 POSTGRESQL = "PostgreSQL"

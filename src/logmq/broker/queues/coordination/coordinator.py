@@ -15,6 +15,7 @@ from logmq.broker.queues.coordination.tidying import Tidying
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.gate.gate import Gate
 from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.storing.log_format import INTERLEAVING_PROTOCOL
 from logmq.broker.queues.storing.state_log import StateLog
 from logmq.errors import (
     LogMQError,
@@ -28,6 +29,9 @@ class QueueCoordinator:
         """The log must be loaded."""
         self.log = log
         self._context = context
+        membership = context.logs.cluster.membership
+        log.may_interleave = lambda: membership.protocol >= INTERLEAVING_PROTOCOL
+
         directory = self._directory = Directory(log, context)
         self.find = directory.find
         self.of_group = directory.of_group

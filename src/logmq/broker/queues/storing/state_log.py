@@ -4,12 +4,10 @@ Unlike a `Table`, queues change their memory first and are stored afterwards, si
 job while a write is in progress. The log is therefore always a prefix of what has happened, and any prefix is a correct
 state: it lacks only acknowledgements that were not confirmed, and jobs that will be read from their topic again.
 
-    SnapshotStart | Created, changes ... | SnapshotEnd | change | change | Created | change ...
-
-A snapshot is written while the queues keep changing. Each queue is in it as it was when its turn came, and the changes
-since then come before the end, so that all queues are of one moment. After a failed write, the log continues with a
-snapshot. After damage, the rows up to the next snapshot are ignored. Rows have results, errors and deduplication ids,
-so even a short log gets a snapshot after some minutes.
+A snapshot replaces the rows before it (log_format.py). It is *interleaved* with the changes, so that nobody waits for
+it. If the log lacks a change, as after a failed write, later changes cannot be added to it. The log then continues with
+an *exclusive* snapshot, for which they wait. Rows have results, errors and deduplication ids, so even a short log gets
+a snapshot after some minutes.
 
 Unreadable rows may come back. Until they do, or the operator gives them up, snapshots are provisional: the rows before
 them are kept, and a later load merges the two states (merging.py).
@@ -19,8 +17,7 @@ A row is *pending* until a write takes it. The *weight* of rows estimates how lo
 
 import asyncio
 from bisect import bisect_right
-from collections.abc import Callable, Iterator
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
 from itertools import accumulate
 
@@ -28,7 +25,18 @@ import msgspec
 
 from logmq.broker.queues.state.changes import Change, Created, Deleted, Finished, Locked, Tagged, Untagged
 from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.storing.log_format import (
+    ROW_WEIGHT,
+    InterleavedStart,
+    QueueRow,
+    Row,
+    SnapshotEnd,
+    SnapshotStart,
+    decode_row,
+    negated,
+)
 from logmq.broker.queues.storing.merging import merge_states
+from logmq.broker.queues.storing.replay import Replay
 from logmq.broker.queues.storing.rows import Scanned, changes_in, row_of
 from logmq.broker.queues.storing.snapshots import snapshot_of
 from logmq.broker.queues.storing.unstored_ends import UnstoredEnds
@@ -41,27 +49,15 @@ from logmq.limits import KIB, MIB, QUEUE_LOG_SIZE_MIN, QUEUE_RETRY_S, QUEUE_WRIT
 from logmq.model import TopicPartition
 from logmq.records import frames
 from logmq.storage.calls import all_stored, wait_for_capacity
-from logmq.storage.engine import Append, Appending, LogStore
+from logmq.storage.engine import Append, Appended, Appending, LogStore
 from logmq.storage.waiters import set_outcome
 from logmq.wire.jobs import JobId
 
+__all__ = ["QUEUE_SHARING_DELAY_S", "SnapshotEnd", "SnapshotStart", "StateLog", "decode_row"]
+
 _log = logger(__name__)
 
-
-class SnapshotStart(msgspec.Struct, array_like=True, tag=20):
-    """The rows up to `SnapshotEnd` replace everything before, unless it is provisional."""
-
-    is_provisional: bool = False
-
-
-class SnapshotEnd(msgspec.Struct, array_like=True, tag=21):
-    """The snapshot is complete."""
-
-
-Row = Created | Deleted | Tagged | Scanned | SnapshotStart | SnapshotEnd
-
 _encode = msgspec.msgpack.Encoder().encode
-decode_row = msgspec.msgpack.Decoder(Row).decode
 
 type Stored = Callable[[LogMQError | None], None]
 """Called when changes are durable, or with the reason why they may not be."""
@@ -70,12 +66,13 @@ QUEUE_SHARING_DELAY_S = 0.005
 """How long an acknowledgement that holds up no backlog may wait for a commit that it can share."""
 _CLOSED = "this broker no longer coordinates the group"
 _APPEND_SIZE = 2 * MIB
-_ROW_WEIGHT = 64
-"""Loading a row takes as long as loading this many bytes of rows."""
 _TURN_WEIGHT = 128 * KIB
 """What is loaded or encoded before other clients get their turn."""
 _SNAPSHOT_FACTOR = 6
 """Changes take much longer to load than a snapshot of the same size, so the next one is due at a fraction of it."""
+_SNAPSHOT_ATTEMPTS = 3
+"""After this many unfinished snapshots in a row, the next one is exclusive. Otherwise a broker that is always stopped
+soon after its start, as in a script, would never finish one, and its log would keep growing."""
 
 
 class StateLog:
@@ -92,6 +89,8 @@ class StateLog:
         """Set if the state that was loaded is older than what had been stored."""
         self.gap: Damaged | None = None
         """The last unreadable range that has not been given up, even if a provisional snapshot follows it."""
+        self.may_interleave: Callable[[], bool] = lambda: False
+        """Whether every broker that may load this log can read interleaved snapshots. The coordinator sets it."""
         self._store = store
         self._partition = partition
         self._write_size_max = write_size_max
@@ -108,20 +107,26 @@ class StateLog:
         self._will_join_commit = False
         """Whether the store will call `_join_commit` before its next commit."""
         self._writer: asyncio.Task[None] | None = None
-        """The task of a slow write: of a snapshot, or of rows that need several commits or wait for capacity."""
+        """The task of a slow write: one that begins a snapshot, needs several commits, or waits for capacity."""
+        self._interleaver: asyncio.Task[None] | None = None
+        """The task that adds an interleaved snapshot to the pending rows, and then trims the log."""
+        self._is_interleaving = False
+        """Set when an interleaved snapshot begins, and cleared to give it up."""
         self._timer: asyncio.TimerHandle | None = None
         self._sharing_timer: asyncio.TimerHandle | None = None
         self._weight_since_snapshot = 0
-        """The size of the rows since the last snapshot, with `_ROW_WEIGHT` for each."""
+        """The size of the changes since the last snapshot began, with `ROW_WEIGHT` for each."""
         self._snapshot_size = 0
         self._needs_snapshot = False
-        """Whether the next write is a snapshot. No rows are kept meanwhile, since it will include their changes."""
+        """Whether the next write is an exclusive snapshot. No rows are kept meanwhile, since it will include them."""
+        self._wants_snapshot = False
+        """Whether a snapshot is due even if the log is not long."""
         self._has_old_rows = False
         """Whether the log may have rows from before its last snapshot."""
         self._snapshot_id_count = 0
         """The deduplication ids that the queues had when the last snapshot began. They expire without a row."""
         self._queues_left_to_snapshot: set[int] = set()
-        """The queues that the snapshot in progress has not reached. It will include their changes."""
+        """The queues that an exclusive snapshot in progress has not reached. It will include their changes."""
         self._last_number = 0
         self._is_failing = False
         self.is_closed = False
@@ -129,56 +134,23 @@ class StateLog:
     async def load(self) -> None:
         """Rebuild the queues from the log, and set `damage` and `gap` if rows are unreadable. Raises: Unavailable.
 
-        A snapshot replaces the queues only once its end has been read. If rows that were unreadable are back, their
-        state is merged with that of the provisional snapshot after them.
-
-
-        `damage` stays set only if no complete snapshot follows the unreadable rows. `gap` also stays set if only
-        provisional snapshots follow them.
+        If rows that were unreadable are back, their state is merged with that of the provisional snapshot after them.
         """
-        # Rows are applied to `target`: the queues, or those of a snapshot until it is complete. None after damage.
-        target: dict[int, QueueState] | None = self.queues
-        restored: dict[int, QueueState] | None = None  # the state from before a provisional snapshot
-        is_provisional = False
-        weight_since_pause = 0
-        async for data in read_rows(self._store, self._partition):
-            if isinstance(data, Damaged):
-                self.damage = self.gap = data
-                target = None
-                continue
+        replay = Replay(_replay, _TURN_WEIGHT)
+        await replay.run(read_rows(self._store, self._partition))
 
-            weight = len(data) + _ROW_WEIGHT
-            self._weight_since_snapshot += weight
-            weight_since_pause += weight
-            if weight_since_pause >= _TURN_WEIGHT:
-                weight_since_pause = 0
-                await asyncio.sleep(0)
+        self.queues = replay.queues
+        self.damage = replay.damage
+        self.gap = replay.gap
+        self._snapshot_size = replay.snapshot_weight
+        self._weight_since_snapshot = replay.change_weight
+        self._needs_snapshot = replay.is_behind or replay.unfinished_count >= _SNAPSHOT_ATTEMPTS
+        self._wants_snapshot = replay.unfinished_count > 0
+        # A crash may have come within a snapshot, or between a snapshot and its trim.
+        self._has_old_rows = replay.unfinished_count > 0 or replay.snapshot_weight > 0
 
-            row = decode_row(data)
-            if isinstance(row, SnapshotStart):
-                target = {}
-                is_provisional = row.is_provisional
-                self._weight_since_snapshot = 0
-            elif target is None:  # after damage, rows are ignored up to the next snapshot
-                continue
-            elif isinstance(row, SnapshotEnd):
-                if not is_provisional:
-                    self.gap = None
-                    restored = None
-                elif self.gap is None and restored is None:  # the rows that it was written without are readable again
-                    restored = self.queues
-                self.queues = target
-                self.damage = None
-                self._snapshot_size = self._weight_since_snapshot
-                self._weight_since_snapshot = 0
-            else:
-                _replay(target, row)
-
-        self._needs_snapshot = target is not self.queues  # the log ends with damage, or within a snapshot
-        self._has_old_rows = self._snapshot_size > 0  # a crash may have come between that snapshot and its trim
-
-        if restored is not None:
-            self.queues = await merge_states(restored, self.queues)
+        if replay.restored is not None:
+            self.queues = await merge_states(replay.restored, self.queues)
             self._needs_snapshot = True
             _log.info("rows of the queues' state are back", extra={"partition": str(self._partition)})
 
@@ -190,7 +162,7 @@ class StateLog:
     def close(self) -> None:
         """Stop storing changes, and fail all callers that are waiting for a write."""
         self.is_closed = True
-        for task_or_timer in (self._writer, self._timer, self._sharing_timer):
+        for task_or_timer in (self._writer, self._interleaver, self._timer, self._sharing_timer):
             if task_or_timer is not None:
                 task_or_timer.cancel()
         callbacks = [*(self._writing or ()), *self._waiting]
@@ -235,8 +207,8 @@ class StateLog:
                     self._pending_ends.note(state, row)
                 state.apply(change)
 
-        self._weight_since_snapshot += sum(map(len, encoded_rows)) + len(encoded_rows) * _ROW_WEIGHT
-        # A snapshot that has yet to capture this queue will include the change, and then its rows are not needed.
+        self._weight_since_snapshot += sum(map(len, encoded_rows)) + len(encoded_rows) * ROW_WEIGHT
+        # An exclusive snapshot that has yet to capture this queue will include the change, so its rows are not needed.
         will_be_in_snapshot = self._needs_snapshot or change.queue in self._queues_left_to_snapshot
         if not will_be_in_snapshot:
             self._pending += encoded_rows
@@ -244,10 +216,18 @@ class StateLog:
             self._write_soon()
 
     def rewrite(self) -> None:
-        """Store a snapshot soon, because the state has been changed in a way for which there is no row."""
+        """Store a snapshot soon, because the state has been changed in a way for which there is no row.
+
+        Later changes may build on that one, so they wait for the snapshot.
+        """
+        self._require_exclusive_snapshot()
+        self._write_soon()
+
+    def _require_exclusive_snapshot(self) -> None:
+        """Make the next write an exclusive snapshot. It replaces the pending rows, and any interleaved snapshot."""
         self._needs_snapshot = True
         self._pending = []
-        self._write_soon()
+        self._is_interleaving = False
 
     def delete_old_rows(self, size_max: float) -> None:
         """Store a snapshot soon, so that the log's older rows, which may have users' data, can be deleted.
@@ -259,7 +239,8 @@ class StateLog:
             return
         # Deduplication ids expire without a row, so the last snapshot may have some that should be gone.
         if self._weight_since_snapshot or self._has_old_rows or self._dedup_id_count() != self._snapshot_id_count:
-            self.rewrite()
+            self._wants_snapshot = True
+            self._write_soon()
 
     def _dedup_id_count(self) -> int:
         """How many deduplication ids all queues of this log remember."""
@@ -283,9 +264,9 @@ class StateLog:
     async def flush_end(self, queue: int, id: JobId) -> None:
         """Wait until the changes that have ended one job are stored. `queue` is the number of the job's queue.
 
-        This is a whole `flush` if a pending row may have ended the job, if a snapshot is due, or if a slow write is in
-        progress. If only the write in progress may have ended the job, this waits for that write alone. Otherwise it
-        returns at once. Raises: as `flush`.
+        This is a whole `flush` if a pending row may have ended the job, if an exclusive snapshot is due, or if a slow
+        write is in progress. If only the write in progress may have ended the job, this waits for that write alone.
+        Otherwise it returns at once. Raises: as `flush`.
         """
         is_writing_slowly = self._writer is not None and not self._writer.done()
         if self.is_closed or self._needs_snapshot or is_writing_slowly or self._pending_ends.includes(queue, id):
@@ -355,7 +336,7 @@ class StateLog:
             self._write(at_once=True)
 
     def _write(self, *, at_once: bool) -> None:
-        """Start to store the pending rows, or a snapshot in their place if one is due.
+        """Start to store the pending rows, and begin a snapshot if one is due.
 
         There is one write at a time, so that a failed write leaves no gap in the log. If another write is in progress,
         this only notes that the next one is due. `at_once` is passed to `LogStore.append`, and is False if the rows
@@ -375,51 +356,41 @@ class StateLog:
         self._is_write_due = False
 
         is_log_long = self._weight_since_snapshot > max(QUEUE_LOG_SIZE_MIN, self._snapshot_size // _SNAPSHOT_FACTOR)
-        # A snapshot shortens a long log, but not while rows are unreadable (`gap`), since the older rows are kept then.
-        if self._needs_snapshot or (is_log_long and self.gap is None and not self._would_copy_results()):
-            self._needs_snapshot = True  # so that no row is kept until the snapshot has begun
-            self._writer = self._loop.create_task(self._write_slowly(rows=None))
+        if self._needs_snapshot or ((is_log_long or self._wants_snapshot) and self._is_good_time_for_snapshot()):
+            self._begin_snapshot(rows)
         elif not rows:
             self._end_write(error=None)
         elif self._store.backpressure() is not None or sum(map(len, rows)) > self._write_size_max:
-            self._writer = self._loop.create_task(self._write_slowly(rows))
+            self._writer = self._loop.create_task(self._write_slowly(partial(self._write_in_pieces, rows)))
         else:
             self._start_append(rows, at_once=at_once).add_done_callback(self._appended)
-
-    def _would_copy_results(self) -> bool:
-        """Whether a snapshot should wait, since it would mostly repeat large results that are about to be moved."""
-        size = sum([state.unmoved_size for state in self.queues.values()])
-        return (
-            size > 2 * MIB and 3 * size > self._weight_since_snapshot
-        )  # over a third of the rows since the last snapshot
 
     def _appended(self, appending: Appending) -> None:
         """End the write in progress with the result of its append."""
         (result,) = appending.result()
         self._end_write(result if isinstance(result, LogMQError) else None)
 
-    async def _write_slowly(self, rows: list[bytes] | None) -> None:
-        """Write rows once the store has capacity, or with None a snapshot. Then tell the callers that wait."""
+    async def _write_slowly(self, write: Callable[[], Awaitable[object]]) -> None:
+        """Carry out a write that may have to wait for more than one commit. Then tell the callers that wait."""
         try:
-            if rows is None:
-                await self._write_snapshot()
-            else:
-                await self._write_in_pieces(rows)
+            await write()
         except LogMQError as error:
             self._end_write(error)
         else:
             self._end_write(None)
 
-    async def _write_in_pieces(self, rows: list[bytes]) -> None:
+    async def _write_in_pieces(self, rows: list[bytes]) -> int:
         """Store rows in commits of about `write_size_max` bytes each, and remove them from the list as they are stored.
 
         That limits the memory in use: a commit is copied several times, and many large results can come at once.
+        There must be at least one row. Returns the offset after the last.
         """
         while rows:
             cumulative_sizes = list(accumulate(map(len, rows)))
             count = max(1, bisect_right(cumulative_sizes, self._write_size_max))  # a row that is too large goes alone
-            await self._append(rows[:count])
+            place = await self._append(rows[:count])
             del rows[:count]
+        return place.next_offset
 
     def _end_write(self, error: LogMQError | None) -> None:
         """End the write in progress. Allow the next write or recover from `error`, then tell the callers that wait."""
@@ -436,10 +407,9 @@ class StateLog:
     def _recover(self, error: LogMQError) -> None:
         """After a failed write, drop the pending rows, plan a snapshot for after a pause, and report the problem.
 
-        The log would lack the rows of the failed write, so it can continue only with a snapshot.
+        The log would lack the rows of the failed write, so it can continue only with an exclusive snapshot.
         """
-        self._needs_snapshot = True
-        self._pending = []
+        self._require_exclusive_snapshot()
         self._writing = []  # not None, so that no write starts until `_allow_write`
         self._is_write_due = True
         self._loop.call_later(QUEUE_RETRY_S, self._allow_write)
@@ -461,45 +431,123 @@ class StateLog:
             if self._is_write_due:
                 self._store.request_commit(self._write_if_due)
 
-    async def _write_snapshot(self) -> None:
-        """Store the state of all queues in pieces, while the queues keep changing, and then trim the older rows.
+    async def _append(self, rows: list[bytes]) -> Appended:
+        """Store rows in one commit once the store has capacity, and return their place."""
+        if self._store.backpressure() is not None:
+            await wait_for_capacity(self._store)
+        (place,) = all_stored(await self._start_append(rows, at_once=True))
+        return place
 
-        The older rows are kept if some of them are unreadable, since those may come back.
-        """
-        self._needs_snapshot = False
+    def _start_append(self, rows: list[bytes], *, at_once: bool) -> Appending:
+        """Encode rows as frames, and start to append them to the state log's partition."""
+        data, starts = frames.encode(rows)
+        # The offsets of a plain log count bytes, so each row's offset is its position in `data`.
+        append = Append(self._partition, data, starts=starts, offsets=starts, offset_count=len(data))
+        return self._store.append([append], at_once=at_once)
+
+    # -- snapshots -----------------------------------------------------------------------------------------------------
+
+    def _is_good_time_for_snapshot(self) -> bool:
+        """Whether to begin a snapshot that is due, but that the log can do without."""
+        if self.gap is not None:  # the older rows are kept then, so the log would only grow
+            return False
+        if self._interleaver is not None and not self._interleaver.done():
+            return False
+        return self._wants_snapshot or not self._would_copy_results()
+
+    def _would_copy_results(self) -> bool:
+        """Whether a snapshot should wait, since it would mostly repeat large results that are about to be moved."""
+        size = sum([state.unmoved_size for state in self.queues.values()])
+        is_over_a_third_of_the_changes = 3 * size > self._weight_since_snapshot
+        return size > 2 * MIB and is_over_a_third_of_the_changes
+
+    def _begin_snapshot(self, rows: list[bytes]) -> None:
+        """Start the write that begins a snapshot, which is interleaved if possible. `rows` were pending until now."""
+        write: Callable[[], Awaitable[None]]
+        if self._needs_snapshot or not self.may_interleave():
+            self._require_exclusive_snapshot()
+            write = self._write_exclusive_snapshot  # it includes the changes of `rows`
+        else:
+            self._is_interleaving = True
+            self._reset_snapshot_counts()
+            write = partial(self._write_interleaved_start, rows)
+        self._writer = self._loop.create_task(self._write_slowly(write))
+
+    def _reset_snapshot_counts(self) -> None:
+        """Note that a snapshot begins now, so that what decides on the next one is counted from here."""
+        self._wants_snapshot = False
         self._weight_since_snapshot = 0
         self._snapshot_size = 0
         self._has_old_rows = True
         self._snapshot_id_count = self._dedup_id_count()
+
+    async def _write_interleaved_start(self, rows: list[bytes]) -> None:
+        """Store rows, and the start of an interleaved snapshot after them. Its other rows follow in the background."""
+        start = _encode(InterleavedStart())
+        rows.append(start)
+        end_offset = await self._write_in_pieces(rows)
+
+        start_frame, _ = frames.encode([start])
+        self._interleaver = self._loop.create_task(self._interleave_snapshot(end_offset - len(start_frame)))
+
+    async def _interleave_snapshot(self, start_offset: int) -> None:
+        """Add the rows of a snapshot to the pending rows, a few in each turn, and trim the log once all are stored.
+
+        A queue's first row becomes pending in the turn in which the queue is captured. So the changes before that row
+        are in the snapshot, and those after it are not. Loading relies on that.
+        """
+        turns = self._encode_in_turns(self._interleaved_rows())
+        unflushed_weight = 0
+        try:
+            while self._is_interleaving and (rows := next(turns, None)):
+                self._pending += rows
+                unflushed_weight += _weight_of(rows)
+                if unflushed_weight >= _APPEND_SIZE:  # limits what a change has to share its commit with
+                    unflushed_weight = 0
+                    await self.flush()
+                else:
+                    await asyncio.sleep(0)
+            await self.flush()
+        except Unavailable:  # `_recover` has reported it, and has planned an exclusive snapshot
+            return
+
+        if self._is_interleaving:  # otherwise the snapshot's end may have been dropped
+            await self._trim(start_offset)
+            self._write_soon()  # the next snapshot may have come due meanwhile
+
+    def _interleaved_rows(self) -> Iterator[Row]:
+        """Yield the rows of an interleaved snapshot after its start. A queue is captured just before its first row."""
+        for number in sorted(self.queues):
+            if number in self.queues:  # it may have been deleted meanwhile
+                yield from map(negated, snapshot_of(self.queues[number]))
+        yield SnapshotEnd()
+
+    async def _write_exclusive_snapshot(self) -> None:
+        """Store the state of all queues in pieces, while their changes stay pending, and then trim the older rows.
+
+        The older rows are kept if some of them are unreadable, since those may come back.
+        """
+        self._needs_snapshot = False
+        self._reset_snapshot_counts()
         self._queues_left_to_snapshot = set(self.queues)
 
-        piece_offsets = []
-        piece = []
-        piece_weight = 0
-        weight_since_pause = 0
-        for row in self._snapshot():
-            data = row if isinstance(row, bytes) else _encode(row)
-            piece.append(data)
-            weight = len(data) + _ROW_WEIGHT
-            piece_weight += weight
-            weight_since_pause += weight
-            self._snapshot_size += weight
-
-            if piece_weight >= _APPEND_SIZE or isinstance(row, SnapshotEnd):
-                piece_offsets.append(await self._append(piece))
+        places = []
+        piece: list[bytes] = []
+        for rows in self._encode_in_turns(self._exclusive_rows()):
+            piece += rows
+            if _weight_of(piece) >= _APPEND_SIZE:
+                places.append(await self._append(piece))
                 piece = []
-                piece_weight = 0
-            elif weight_since_pause >= _TURN_WEIGHT:
-                weight_since_pause = 0
+            else:
                 await asyncio.sleep(0)
+        if piece:
+            places.append(await self._append(piece))
 
         if self.gap is None:
-            with suppress(LogMQError):  # if the trim fails, the next snapshot tries again
-                await self._store.trim(self._partition, piece_offsets[0])  # up to the snapshot's start
-                self._has_old_rows = False
+            await self._trim(places[0].first_offset)
 
-    def _snapshot(self) -> Iterator[Row | bytes]:
-        """Yield the rows of a snapshot. Each queue is captured only when the iteration reaches it.
+    def _exclusive_rows(self) -> Iterator[Row | bytes]:
+        """Yield the rows of an exclusive snapshot. Each queue is captured only when the iteration reaches it.
 
         The changes that queues have made after being captured follow before the end, as encoded rows.
         """
@@ -516,22 +564,37 @@ class StateLog:
         yield from changes
         yield SnapshotEnd()
 
-    async def _append(self, rows: list[bytes]) -> int:
-        """Store rows, and return the offset of the first."""
-        if self._store.backpressure() is not None:
-            await wait_for_capacity(self._store)
-        (place,) = all_stored(await self._start_append(rows, at_once=True))
-        return place.first_offset
+    def _encode_in_turns(self, snapshot: Iterable[Row | bytes]) -> Iterator[list[bytes]]:
+        """Encode the rows of a snapshot, count their weight, and yield as many at a time as one turn allows."""
+        weight_max = min(_TURN_WEIGHT, _APPEND_SIZE)
+        rows = []
+        weight = 0
+        for row in snapshot:
+            data = row if isinstance(row, bytes) else _encode(row)
+            rows.append(data)
+            weight += len(data) + ROW_WEIGHT
+            if weight >= weight_max or isinstance(row, SnapshotEnd):
+                self._snapshot_size += weight
+                yield rows
+                rows = []
+                weight = 0
 
-    def _start_append(self, rows: list[bytes], *, at_once: bool) -> Appending:
-        """Encode rows as frames, and start to append them to the state log's partition."""
-        data, starts = frames.encode(rows)
-        # The offsets of a plain log count bytes, so each row's offset is its position in `data`.
-        append = Append(self._partition, data, starts=starts, offsets=starts, offset_count=len(data))
-        return self._store.append([append], at_once=at_once)
+    async def _trim(self, offset: int) -> None:
+        """Delete the rows before the start of a complete snapshot. If that fails, the next snapshot tries again."""
+        try:
+            await self._store.trim(self._partition, offset)
+        except LogMQError:
+            self._has_old_rows = True
+        else:
+            self._has_old_rows = False
 
 
-def _replay(queues: dict[int, QueueState], row: Created | Deleted | Tagged | Scanned) -> None:
+def _weight_of(rows: list[bytes]) -> int:
+    """The weight of encoded rows."""
+    return sum(map(len, rows)) + len(rows) * ROW_WEIGHT
+
+
+def _replay(queues: dict[int, QueueState], row: QueueRow) -> None:
     """Apply the changes in one stored row to the queues that are being loaded."""
     if isinstance(row, Scanned):
         for change in changes_in(row):

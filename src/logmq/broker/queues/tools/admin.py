@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Collection, Iterable, Sequence
+from typing import NamedTuple
 
 from logmq.broker.queues.intake.unstable import UnstableJobs
 from logmq.broker.queues.serving.served import ServedQueue
@@ -81,6 +82,32 @@ def lists_of(served: ServedQueue, index: int, states: Collection[JobState]) -> l
     if JobState.FAILED in states:
         lists += jobs.buried.values()
     return lists
+
+
+class DelayedAndWaiting(NamedTuple):
+    """The offsets of jobs that a queue holds as `JobState.DELAYED`, by the states that users see."""
+
+    delayed: set[int]
+    waiting: set[int]
+
+
+def delayed_and_waiting(served: ServedQueue, index: int, offsets: list[int]) -> DelayedAndWaiting:
+    """Find the delayed and the waiting jobs among these ascending offsets, without reading any message.
+
+    Jobs behind an open transaction are in neither set.
+    """
+    queue = served.queue
+    jobs = queue.state.partitions[index]
+    delayed = set(jobs.delayed.get_many(offsets).offsets)
+    gated = jobs.gated.get_many(offsets).offsets
+    if not gated:
+        return DelayedAndWaiting(delayed, waiting=set())
+
+    # The gate lists the jobs that wait only for their due times. Its other jobs are the waiting ones.
+    count_max = jobs.gated.count_in(gated[0], gated[-1] + 1)
+    entries = queue.gate.jobs.delayed(queue, JobId(index, gated[0]), count_max)
+    delayed_at_gate = {offset for offset, _, _ in entries}.intersection(gated)
+    return DelayedAndWaiting(delayed | delayed_at_gate, waiting=set(gated) - delayed_at_gate)
 
 
 def unstable_jobs(served: ServedQueue, index: int) -> UnstableJobs:

@@ -15,13 +15,13 @@ from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.values import Range
-from logmq.broker.queues.tools.admin import lists_of, unstable_jobs
+from logmq.broker.queues.tools.admin import delayed_and_waiting, lists_of, unstable_jobs
 from logmq.wire.job_state import (
     CountedState,
     held_as,
     tells_waiting_apart,
 )
-from logmq.wire.jobs import JobId, JobState
+from logmq.wire.jobs import JobState
 
 
 def changeable_states(chosen: Collection[JobState], *, is_retry: bool) -> set[JobState]:
@@ -124,16 +124,12 @@ class ChosenJobs:
         """These jobs, without the delayed ones if only the waiting ones are chosen, and the other way round."""
         if not tells_waiting_apart(self._states):
             return offsets
-        queue = self._served.queue
-        jobs = queue.state.partitions[index]
-        gated = jobs.gated.get_many(offsets).offsets
-        waiting = {offset for offset in gated if queue.gate.jobs.is_waiting(queue, JobId(index, offset))}
+        delayed, waiting = delayed_and_waiting(self._served, index, offsets)
         if "delayed" in self._states:
-            return [offset for offset in offsets if offset not in waiting]
-
-        unstable = unstable_jobs(self._served, index)
-        delayed = {one for one in offsets if (jobs.state_of(one) or unstable.state_of(one)) is JobState.DELAYED}
-        return [offset for offset in offsets if offset in waiting or offset not in delayed]
+            unwanted = waiting
+        else:
+            unwanted = delayed.union(unstable_jobs(self._served, index).delayed.get_many(offsets).offsets)
+        return [offset for offset in offsets if offset not in unwanted]
 
     def _still_changeable(self, index: int, offsets: list[int]) -> list[int]:
         """The given jobs that are still in a state in which they can be changed.

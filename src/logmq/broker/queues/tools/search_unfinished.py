@@ -7,7 +7,8 @@ from heapq import nlargest
 from logmq.broker.queues.letters.dead_letters import reason_in
 from logmq.broker.queues.lookup.states import report_of
 from logmq.broker.queues.state.values import Range
-from logmq.broker.queues.tools.admin import lists_of
+from logmq.broker.queues.state.zones import Zone, zones_within
+from logmq.broker.queues.tools.admin import delayed_and_waiting, lists_of
 from logmq.broker.queues.tools.arguments import arguments_of, shown, unshortened_arguments
 from logmq.broker.queues.tools.prefilter import Prefilter
 from logmq.broker.queues.tools.search_logs import Place, SearchedLog
@@ -46,9 +47,8 @@ class Unfinished(SearchedLog):
         unread = self._last_unread(topic, count)
 
         errors: dict[int, str] = {}
-        if unread is not None and (
-            not newest_first or newest_first[0] < unread.end
-        ):  # the unread messages are the newest
+        # The newer of the two is searched first.
+        if unread is not None and (not newest_first or newest_first[0] < unread.end):
             block_start = unread.start
             offsets = await self._prefiltered(range(unread.start, unread.end))
             messages = self._unread_messages(topic, offsets)
@@ -57,7 +57,8 @@ class Unfinished(SearchedLog):
             if unread is not None:
                 newest_first = [offset for offset in newest_first if offset >= unread.end]
             block_start = newest_first[-1] if newest_first else self._start
-            candidates = await self._prefiltered(newest_first[::-1])
+            in_states = self._in_wanted_states(newest_first[::-1])
+            candidates = await self._prefiltered(in_states)
             to_read = [offset for offset in candidates if self._has_wanted_failure(offset)]
             if self._wanted.words:
                 errors = await self._errors_of_buried(to_read)
@@ -95,6 +96,18 @@ class Unfinished(SearchedLog):
         if JobState.FAILED in states:
             offsets += jobs.failed
         return nlargest(count, [offset for offset in offsets if self._start <= offset < self._end])
+
+    def _in_wanted_states(self, offsets: list[int]) -> list[int]:
+        """These ascending offsets, without the waiting jobs if only delayed ones are wanted, and the other way round.
+
+        A queue has both in the same lists, and either may be far more numerous than the other.
+        """
+        wants_delayed = self._wanted.has_state("delayed")
+        if wants_delayed == self._wanted.has_state("waiting"):
+            return offsets
+        delayed, waiting = delayed_and_waiting(self.served, self.number, offsets)
+        unwanted = waiting if wants_delayed else delayed
+        return [offset for offset in offsets if offset not in unwanted]
 
     async def _prefiltered(self, offsets: Sequence[int]) -> Sequence[int]:
         """The given ascending offsets that may match, and the first, whose time shows the search's progress."""
@@ -163,14 +176,18 @@ class Unfinished(SearchedLog):
         """The newest range of about `count` messages that the queue has not read, and the search has not examined.
 
         Returns None if there is none, or if the search wants no ready or delayed jobs that have yet to be attempted.
+        A search for delayed jobs skips the messages that are known to have no due time.
         """
         if self._wanted.retrying or self._wanted.job_states().isdisjoint({JobState.READY, JobState.DELAYED}):
             return None
         jobs = self.served.queue.state.partitions[self.number]
         bounds = self._logs.records.bounds(TopicPartition(topic.name, self.number))
         length = count * _PLAIN_OFFSETS_PER_JOB if topic.format is Format.PLAIN else count
+        needs_due_time = not self._wanted.has_state("ready") and not self._wanted.has_state("waiting")
         for unread in reversed([*jobs.gaps, Range(jobs.cursor, bounds.last_stable_offset)]):
             end = min(unread.end, self._end)
+            if needs_due_time and unread.start < end:
+                end = _end_of_delays(jobs.zones, Range(unread.start, end))
             start = max(unread.start, self._start, bounds.log_start_offset, end - length)
             if start < end:
                 return Range(start, end)
@@ -227,3 +244,13 @@ class Unfinished(SearchedLog):
             due_ms=job.time_ms if job.state is JobState.DELAYED else None,
             waits_for=job.waits_for or None,
         )
+
+
+def _end_of_delays(zones: list[Zone], unread: Range) -> int:
+    """The offset from which the rest of an unread range is known to have no due time. Only its zones tell that."""
+    end = unread.end
+    for zone in reversed(zones_within(zones, [unread])):
+        if zone.end < end or zone.has_delays:
+            break
+        end = zone.start
+    return end

@@ -5,17 +5,18 @@ import json
 
 import pytest
 from tests.unit.broker.queues.held_moves import lock_of_moves
-from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines, on_one_broker
+from tests.unit.broker.queues.rig import GROUP, TOPIC, Rig, SingleRig, on_both_engines, on_one_broker, record_calls
 
 from logmq.api.jobs.reasons import reason_text
 from logmq.broker.queue_topics import results_topic
 from logmq.broker.queues.records import activity, failed_jobs, result_mover
+from logmq.broker.queues.state.fact_lists import LastFailures
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.errors import InvalidJobRequest, Unavailable
 from logmq.wire.failure_causes import cause_of, summary_of
 from logmq.wire.http.tasks import FailureGroup
 from logmq.wire.job_records import new_uuid
-from logmq.wire.jobs import OTHER_TASKS, Outcome, WorkerProfile
+from logmq.wire.jobs import OTHER_TASKS, JobId, Outcome, WorkerProfile
 
 HOUR_S = 3600
 
@@ -340,6 +341,53 @@ async def test_kinds_and_cells_are_limited_and_unused_kinds_make_room(
     await run(rig, 1)
     await run(rig, 1, KEY_ERROR, "e")
     assert await counts(rig) == [("KeyError", {"e": 1})]
+
+
+async def tidy_after_a_minute(rig: Rig) -> None:
+    """The summary is tidied when records are moved."""
+    await asyncio.sleep(61)
+    await run(rig, 1)
+    await asyncio.sleep(1)
+
+
+@on_one_broker
+async def test_failed_jobs_are_searched_only_for_an_old_kind_that_may_be_unused(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await set_up(rig)
+    await run(rig, 3, KEY_ERROR)
+    kinds = rig.broker.queues.coordinators.of(GROUP).find(GROUP, TOPIC).queue.state.summary.kinds
+    searches = record_calls(monkeypatch, LastFailures, "failures")
+    await tidy_after_a_minute(rig)
+    monkeypatch.setattr(failed_jobs, "FAILURE_KINDS_KEPT_MS", 0)
+    await tidy_after_a_minute(rig)
+    assert searches == []
+
+    await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, 2)], ["failed"])
+    await tidy_after_a_minute(rig)
+    assert searches
+    searches.clear()
+    await tidy_after_a_minute(rig)
+    assert (searches, len(kinds)) == ([], 1)
+
+    await rig.broker.queues.cancel(GROUP, TOPIC, None, ["failed"])
+    await tidy_after_a_minute(rig)
+    assert kinds == {}
+
+
+@on_one_broker
+async def test_finished_jobs_are_looked_at_only_when_they_expire(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(failed_jobs, "JOBS_PER_STEP", 2)
+    await set_up(rig, queue_result_retention_ms="100s", errors_deadletterqueue_topic_name="none")
+    steps = record_calls(monkeypatch, LastFailures, "failures")
+    await run(rig, 4, KEY_ERROR)
+    await tidy_after_a_minute(rig)
+    assert steps == []
+
+    await run(rig, 20, KEY_ERROR)
+    await tidy_after_a_minute(rig)
+    jobs = rig.broker.queues.coordinators.of(GROUP).find(GROUP, TOPIC).queue.state.partitions[0]
+    assert (len(steps), jobs.finished_kinds.count) == (2, 20)
 
 
 @on_one_broker

@@ -73,6 +73,8 @@ class FailedJobs:
         self._dead_letters = dead_letters
         self._partitions = queue.state.partitions
         self._kinds = queue.state.summary.kinds
+        self._examples: dict[int, JobId] = {}
+        """By the number of a kind, a job that had it at the last search. That spares `tidy` further searches."""
         self._index_kinds()
 
     def _index_kinds(self) -> None:
@@ -262,25 +264,63 @@ class FailedJobs:
 
     async def tidy(self, expired_ms: int) -> None:
         """Forget the finished jobs that have failed at or before `expired_ms`, and the old kinds that no job has."""
-        used: set[int] = set()
+        for index in list(self._partitions):
+            await self._forget_finished(index, expired_ms)
+
+        deletable = {number for number, kind in self._kinds.items() if self._may_delete(kind)}
+        self._delete_old_kinds(await self._unused_among(deletable))
+
+    async def _forget_finished(self, index: int, expired_ms: int) -> None:
+        """Forget the finished jobs of a partition that have failed at or before `expired_ms`.
+
+        Those mostly have the lowest offsets, and the jobs after the last of them are not looked at.
+        """
+        jobs = self._partitions[index].finished_kinds
+        start = 0
+        while jobs.lowest_value_from(start) <= expired_ms:
+            failures = list(islice(jobs.failures(start), JOBS_PER_STEP))
+            if expired := [one.offset for one in failures if one.time_ms <= expired_ms]:
+                self._queue.update_summary(SummaryUpdate(expired=[(index, expired)]))
+            start = failures[-1].offset + 1
+            await asyncio.sleep(0)
+
+    def _may_delete(self, kind: Kind) -> bool:
+        """Whether a kind is to be deleted once no job has it: if it is old, or if kinds take up too much of a limit."""
+        is_old = kind.last_ms <= self._queue.context.clock.now_ms() - FAILURE_KINDS_KEPT_MS
+        return is_old or self._used_share(kind.cause.task, kind.release) > _UNUSED_SHARE
+
+    async def _unused_among(self, numbers: set[int]) -> set[int]:
+        """Those of these kinds that no job has. The jobs are searched only for kinds whose example has moved on."""
+        unused = {number for number in numbers if not self._has_example(number)}
         for index, state in list(self._partitions.items()):
-            async for failures in _in_steps(state.finished_kinds):
-                if expired := [one.offset for one in failures if one.time_ms <= expired_ms]:
-                    self._queue.update_summary(SummaryUpdate(expired=[(index, expired)]))
             for jobs in state.failure_kinds.values():
-                async for failures in _in_steps(jobs):
-                    used.update([one.kind_number for one in failures])
-        self._delete_old_kinds(self._kinds.keys() - used)
+                start = 0
+                while unused and (failures := list(islice(jobs.failures(start), JOBS_PER_STEP))):
+                    found = {one.kind_number: one.offset for one in failures if one.kind_number in unused}
+                    self._examples |= {number: JobId(index, offset) for number, offset in found.items()}
+                    unused -= found.keys()
+                    start = failures[-1].offset + 1
+                    await asyncio.sleep(0)
+        return unused
+
+    def _has_example(self, number: int) -> bool:
+        """Whether a kind's example still has that kind. The first example is the last job that has failed so."""
+        index, offset = self._examples.get(number, self._kinds[number].last)
+        state = self._partitions.get(index)
+        if state is None:
+            return False
+        failures = [jobs.of(offset) for jobs in state.failure_kinds.values()]
+        return any(one is not None and one.kind_number == number for one in failures)
 
     def _delete_old_kinds(self, unused: set[int]) -> None:
         """Delete those of these unused kinds that are old or take up too much of a limit, the oldest first."""
-        old_ms = self._queue.context.clock.now_ms() - FAILURE_KINDS_KEPT_MS
         changed: dict[int, Kind | None] = {}
         first_ms: dict[str, int] = {}
         for number in sorted(unused, key=lambda number: self._kinds[number].last_ms):
             kind = self._kinds[number]
-            if kind.last_ms <= old_ms or self._used_share(kind.cause.task, kind.release) > _UNUSED_SHARE:
+            if self._may_delete(kind):  # each deletion makes room, so this may no longer hold
                 changed[number] = None
+                self._examples.pop(number, None)
                 first_ms[kind.chain.id] = min(kind.first_ms, first_ms.get(kind.chain.id, NEVER))
                 del self._numbers[kind.chain.id, kind.release]
                 self._kind_counts[kind.cause.task, kind.release] -= 1

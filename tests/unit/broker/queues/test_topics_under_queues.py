@@ -203,6 +203,7 @@ async def test_a_snapshot_has_the_whole_state(rig: SingleRig) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(state_log, "QUEUE_LOG_SIZE_MIN", 0)
         await rig.ack(retried, outcome=Outcome.RETRY, duration_ms=0)
+    await asyncio.sleep(1)  # the acknowledgement does not wait for the snapshot
     assert rig.store.bounds(TopicPartition(QUEUES_TOPIC, 0)).log_start_offset > 0
     await rig.restart(crash=True)
     await rig.broker.trim(PARTITION, 2)

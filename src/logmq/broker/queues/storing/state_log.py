@@ -511,7 +511,7 @@ class StateLog:
         except Unavailable:  # `_recover` has reported it, and has planned an exclusive snapshot
             return
 
-        if self._is_interleaving:  # otherwise the snapshot's end may have been dropped
+        if self._is_interleaving:  # otherwise an exclusive snapshot has taken over
             await self._trim(start_offset)
             self._write_soon()  # the next snapshot may have come due meanwhile
 

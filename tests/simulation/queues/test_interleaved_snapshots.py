@@ -19,7 +19,7 @@ from logmq.broker.queues.storing.log_format import InterleavedStart, SnapshotEnd
 from logmq.broker.queues.storing.state_log import StateLog
 from logmq.broker.tables.table import read_rows
 from logmq.errors import Damaged, Unavailable
-from logmq.limits import MIB
+from logmq.limits import MIB, QUEUE_RETRY_S
 from logmq.model import QUEUES_TOPIC, Format, TopicPartition
 from logmq.records import frames
 from logmq.storage.engine import Append, Appended, Bounds, Chunk
@@ -27,7 +27,9 @@ from logmq.storage.sole_member import SoleMember
 from logmq.wire.protocol import PREVIOUS_PROTOCOL
 
 PARTITION = TopicPartition(QUEUES_TOPIC, 0)
-COMMIT_S = 0.01
+COMMIT_S = QUEUE_RETRY_S / 4
+"""Commits are so slow that the pause after a failed write spans only a few changes."""
+SETTLE_S = 100 * COMMIT_S
 
 type Contents = dict[int, tuple[int, list[int]]]
 """The cursor and the ready jobs of each queue."""
@@ -201,7 +203,6 @@ def test_a_crash_at_any_row_keeps_all_confirmed_changes(
     seed: int, trouble: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(state_log, "QUEUE_LOG_SIZE_MIN", 1000)
-    monkeypatch.setattr(state_log, "QUEUE_RETRY_S", COMMIT_S)
     random, store = Random(seed), Store()
 
     async def test() -> None:
@@ -215,7 +216,7 @@ def test_a_crash_at_any_row_keeps_all_confirmed_changes(
                 history.change_without_a_row()
             await history.pause()
         store.fails = lambda: False
-        await asyncio.sleep(1)
+        await asyncio.sleep(SETTLE_S)
 
         await history.check()
         assert contents(await load(store)) == history.states[-1]
@@ -247,7 +248,7 @@ def test_a_log_continues_after_a_crash_at_any_row_of_a_snapshot() -> None:
             await log.flush()
             assert after_crash.commit_count == 1
             history.change()
-            await asyncio.sleep(1)
+            await asyncio.sleep(SETTLE_S)
             assert after_crash.first > count
             history.crashes = history.crashes[count % 4 :: 4]
             await history.check()
@@ -283,20 +284,20 @@ def test_the_rows_before_a_snapshot_are_deleted() -> None:
         log.delete_old_rows(inf)
         await log.flush()
         log.change(Deleted(3))
-        await asyncio.sleep(1)
+        await asyncio.sleep(SETTLE_S)
         assert store.kinds()[0] is InterleavedStart
         assert store.kinds().count(Deleted) == 1
 
         log.close()
         log = await load(store)
         log.delete_old_rows(inf)
-        await asyncio.sleep(1)
+        await asyncio.sleep(SETTLE_S)
         assert Deleted not in store.kinds()
         assert not any(b"topic-1" in row or b"topic-3" in row for row in store.rows[store.first :])
 
         commit_count = store.commit_count
         log.delete_old_rows(inf)
-        await asyncio.sleep(1)
+        await asyncio.sleep(SETTLE_S)
         assert store.commit_count == commit_count
 
     run(test())
@@ -311,7 +312,7 @@ def test_a_broker_that_always_stops_after_one_change_finishes_a_snapshot() -> No
             add_job(log, 1)
             await log.flush()
             log.close()
-            await asyncio.sleep(1)
+            await asyncio.sleep(SETTLE_S)
             log = await load(store)
         assert store.kinds()[0] is SnapshotStart
         assert contents(log)[1] == (5, [0, 1, 2, 3, 4])
@@ -347,7 +348,7 @@ def test_the_later_queues_of_a_snapshot_are_loaded_without_its_start() -> None:
         store = Store()
         log = await filled(store, 3)
         log.delete_old_rows(inf)
-        await asyncio.sleep(1)
+        await asyncio.sleep(SETTLE_S)
         store.first += 2
         assert contents(await load(store)) == {2: (1, [0]), 3: (1, [0])}
 

@@ -13,6 +13,7 @@ from logmq.broker.queues.records import activity, failed_jobs, result_mover
 from logmq.broker.queues.state.fact_lists import LastFailures
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.errors import InvalidJobRequest, Unavailable
+from logmq.limits import FAILURE_KINDS_KEPT_MS
 from logmq.wire.failure_causes import cause_of, summary_of
 from logmq.wire.http.tasks import FailureGroup
 from logmq.wire.job_records import new_uuid
@@ -359,7 +360,7 @@ async def test_failed_jobs_are_searched_only_for_an_old_kind_that_may_be_unused(
     kinds = rig.broker.queues.coordinators.of(GROUP).find(GROUP, TOPIC).queue.state.summary.kinds
     searches = record_calls(monkeypatch, LastFailures, "failures")
     await tidy_after_a_minute(rig)
-    monkeypatch.setattr(failed_jobs, "FAILURE_KINDS_KEPT_MS", 0)
+    skip(rig, FAILURE_KINDS_KEPT_MS // 1000)
     await tidy_after_a_minute(rig)
     assert searches == []
 

@@ -290,7 +290,7 @@ class FailedJobs:
         return is_old or self._used_share(kind.cause.task, kind.release) > _UNUSED_SHARE
 
     async def _unused_among(self, numbers: set[int]) -> set[int]:
-        """Those of these kinds that no job has. The jobs are searched only for kinds whose example has moved on."""
+        """Select the kinds that no job has. The jobs are searched only for kinds whose example has moved on."""
         unused = {number for number in numbers if not self._has_example(number)}
         for index, state in list(self._partitions.items()):
             for jobs in state.failure_kinds.values():

@@ -776,6 +776,11 @@ class Membership(Protocol):
         ...
 
     @property
+    def has_previous_protocol(self) -> bool:
+        """Whether brokers of the last release may still be members, and so must be able to read what is stored."""
+        ...
+
+    @property
     def outage(self) -> str | None:
         """Why this broker cannot serve at the moment, such as a service of its cluster being down; else None."""
         ...

@@ -14,6 +14,7 @@ class SoleMember:
     """The only broker, which leads everything."""
 
     protocol = PROTOCOL
+    has_previous_protocol = False
 
     def __init__(self, host: str, port: int, node_id: int = 0) -> None:
         self._node = Node(node_id, host, port)

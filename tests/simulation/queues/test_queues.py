@@ -20,6 +20,7 @@ from logmq.broker.queues.core.key_order import KeyOrder
 from logmq.broker.queues.letters import dead_letters
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.storing import state_log
+from logmq.broker.queues.storing.log_format import decode_row
 from logmq.broker.queues.storing.rows import Scanned
 from logmq.broker.queues.storing.state_log import StateLog
 
@@ -100,7 +101,7 @@ def a_snapshot_without_gaps(patch: Patch) -> None:
 def half_a_snapshot_counts(patch: Patch) -> None:
     async def load(self: StateLog) -> None:
         async for data in state_log.read_rows(self._store, self._partition):
-            if isinstance(row := state_log.decode_row(data), state_log.SnapshotStart):
+            if isinstance(row := decode_row(data), state_log.SnapshotStart):
                 self.queues.clear()
             elif not isinstance(row, state_log.SnapshotEnd):
                 state_log._replay(self.queues, row)

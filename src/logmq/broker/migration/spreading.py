@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from logmq.broker.copying.window import AppendWindow
 from logmq.broker.migration.contents import Lost, RangeChecksum, add_piece, checksums, pieces
 from logmq.broker.queues.state.changes import Created
-from logmq.broker.queues.storing.state_log import SnapshotEnd, SnapshotStart, decode_row
+from logmq.broker.queues.storing.log_format import SnapshotEnd, SnapshotStart, decode_row
 from logmq.broker.tables.coordinators import index_of
 from logmq.errors import MigrationRefused
 from logmq.model import OFFSETS_TOPIC, QUEUES_TOPIC, TRANSACTIONS_TOPIC, Format, TopicPartition

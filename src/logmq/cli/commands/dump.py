@@ -155,7 +155,7 @@ def _frames(path: Path, base_offset: int) -> Iterator[Row]:
 
 def _queue_row(frame: Row) -> Row:
     """A frame of `__share_group_state` as the change that it stores. A `Created` row gives a queue its number."""
-    from logmq.broker.queues.storing.state_log import decode_row  # noqa: PLC0415 - other files do not need the broker
+    from logmq.broker.queues.storing.log_format import decode_row  # noqa: PLC0415 - other files do not need the broker
 
     unreadable = {"offset": frame["offset"], "change": "?", "queue": "", "damaged": True}
     if "damaged" in frame:

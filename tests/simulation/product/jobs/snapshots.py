@@ -19,6 +19,7 @@ from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.tree_ids import TreeIds
 from logmq.broker.queues.storing import state_log
+from logmq.broker.queues.storing.log_format import decode_row
 
 _STORED_AS_READY = ("ready", "blocked", "paced", "unreadable", "parked")
 
@@ -33,7 +34,7 @@ def checking_snapshots(history: History) -> AbstractContextManager[object]:
             history.snapshot_errors.append(f"partitions {missed} have jobs, but do not count as occupied")
         queues: dict[int, QueueState] = {}
         for row in snapshot_of(state):
-            state_log._replay(queues, state_log.decode_row(state_log._encode(row)))
+            state_log._replay(queues, decode_row(state_log._encode(row)))
             yield row
 
         loaded = _contents(queues[state.number])

@@ -9,8 +9,9 @@ from logmq.broker.queues.state.job_list import pack_run
 from logmq.broker.queues.state.runs import Bookmark
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.values import Destination, Failure, TreePart
+from logmq.broker.queues.storing.log_format import decode_row
 from logmq.broker.queues.storing.snapshots import snapshot_of
-from logmq.broker.queues.storing.state_log import _replay, decode_row
+from logmq.broker.queues.storing.state_log import _replay
 from logmq.wire.jobs import JobId
 
 JOB = pack_run([4], 5)

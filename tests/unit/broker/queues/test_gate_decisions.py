@@ -19,6 +19,7 @@ from logmq.broker.queues.gate.lines import Lines
 from logmq.broker.queues.intake import chunks
 from logmq.broker.queues.messages import stretches
 from logmq.broker.queues.storing import state_log
+from logmq.broker.queues.storing.log_format import decode_row
 from logmq.broker.queues.tools import changing
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.limits import JOB_PARENT_WAIT_MS
@@ -531,7 +532,7 @@ async def test_a_crash_after_a_snapshot_cannot_undo_an_end_that_has_released_a_j
         return snapshot_of(state)
 
     def load_and_append(rows: list[bytes]) -> Any:
-        for row in map(state_log.decode_row, rows):
+        for row in map(decode_row, rows):
             if not isinstance(row, state_log.SnapshotStart | state_log.SnapshotEnd):
                 state_log._replay(loaded, row)
         return append(rows)

@@ -33,7 +33,6 @@ async def test_waiting_jobs_are_told_from_delayed_ones(rig: SingleRig, monkeypat
         return [job[0] for job in queue.gate.jobs.delayed(queue, JobId(0, start), count)]
 
     assert queue.gate.jobs.waiting_count(queue) == 2
-    assert [offset for offset in range(9) if queue.gate.jobs.is_waiting(queue, JobId(0, offset))] == [1, 7]
     assert await listed(0, 9, are_waiting=True) == [1, 7]
     assert await listed(0, 1, are_waiting=True) == [1]
     assert await listed(2, 1, are_waiting=True) == [7]

@@ -7,8 +7,8 @@ from logmq.broker.queues.state.changes import MessagesRead, PartitionNote, Queue
 from logmq.broker.queues.state.runs import Bookmark
 from logmq.broker.queues.state.values import Anchor, Block, Destination, Ending, Failure, Range, SettingsCopy, TreePart
 from logmq.broker.queues.state.zones import Zone
+from logmq.broker.queues.storing.log_format import decode_row
 from logmq.broker.queues.storing.rows import changes_in, row_of
-from logmq.broker.queues.storing.state_log import decode_row
 from logmq.wire.jobs import JobId, Outcome
 
 CURSORS = {0: 10, 2: 20}

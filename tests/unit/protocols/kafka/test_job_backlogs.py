@@ -10,7 +10,7 @@ from tests.unit.protocols.kafka.stream_worker import AN_HOUR_MS, Worker, counts,
 
 from logmq.broker.queues.intake import chunks
 from logmq.broker.queues.state.changes import Finished, Requeued
-from logmq.broker.queues.storing.state_log import decode_row
+from logmq.broker.queues.storing.log_format import decode_row
 from logmq.broker.tables.table import read_rows
 from logmq.config import Config
 from logmq.model import QUEUES_TOPIC, Format, TopicPartition

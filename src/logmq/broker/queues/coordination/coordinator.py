@@ -15,7 +15,6 @@ from logmq.broker.queues.coordination.tidying import Tidying
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.gate.gate import Gate
 from logmq.broker.queues.serving.served import ServedQueue
-from logmq.broker.queues.storing.log_format import INTERLEAVING_PROTOCOL
 from logmq.broker.queues.storing.state_log import StateLog
 from logmq.errors import (
     LogMQError,
@@ -30,7 +29,7 @@ class QueueCoordinator:
         self.log = log
         self._context = context
         membership = context.logs.cluster.membership
-        log.may_interleave = lambda: membership.protocol >= INTERLEAVING_PROTOCOL
+        log.may_interleave = lambda: not membership.has_previous_protocol
 
         directory = self._directory = Directory(log, context)
         self.find = directory.find

@@ -99,10 +99,6 @@ class GatedJobsView(Protocol):
         """How many jobs of a queue are waiting."""
         ...
 
-    def is_waiting(self, queue: Queue, id: JobId) -> bool:
-        """Whether a job is among those that `waiting_count` counts."""
-        ...
-
     def delayed(self, queue: Queue, start: JobId, count_max: int) -> list[Entry]:
         """The first delayed jobs of one partition at the gate, from `start` on."""
         ...

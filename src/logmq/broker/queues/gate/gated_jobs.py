@@ -33,12 +33,6 @@ class GatedJobs(GatedJobsView):
 
     # -- one job -------------------------------------------------------------------------------------------------------
 
-    def is_waiting(self, queue: Queue, id: JobId) -> bool:
-        """Whether a job is among those that `waiting_count` counts."""
-        source = Source(queue, id.partition)
-        is_gated = source.jobs.gated.get(id.offset) is not None
-        return is_gated and self._delayed_in(source).get(id.offset) is None
-
     def waits_for(self, queue: Queue, id: JobId) -> str:
         """In words, the parents, the holder of an exclusive key or the place for which a gated job waits, if any."""
         steps = self._steps()

@@ -24,9 +24,6 @@ from msgspec.structs import replace
 from logmq.broker.queues.state.changes import Created, Deleted, Tagged
 from logmq.broker.queues.storing.rows import Scanned
 
-INTERLEAVING_PROTOCOL = 5
-"""Brokers with a lower protocol number cannot load an interleaved snapshot."""
-
 ROW_WEIGHT = 64
 """Loading a row takes as long as loading this many bytes of rows. A row's *weight* is its size plus this."""
 

@@ -32,7 +32,6 @@ from logmq.broker.queues.storing.log_format import (
     Row,
     SnapshotEnd,
     SnapshotStart,
-    decode_row,
     negated,
 )
 from logmq.broker.queues.storing.merging import merge_states
@@ -52,8 +51,6 @@ from logmq.storage.calls import all_stored, wait_for_capacity
 from logmq.storage.engine import Append, Appended, Appending, LogStore
 from logmq.storage.waiters import set_outcome
 from logmq.wire.jobs import JobId
-
-__all__ = ["QUEUE_SHARING_DELAY_S", "SnapshotEnd", "SnapshotStart", "StateLog", "decode_row"]
 
 _log = logger(__name__)
 

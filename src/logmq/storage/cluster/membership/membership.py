@@ -13,6 +13,7 @@ from logmq.storage.cluster.metadata.view import ClusterView
 from logmq.storage.cluster.services.services import ServiceTimeout
 from logmq.storage.cluster.store import ClusterStore
 from logmq.storage.engine import Node
+from logmq.wire.protocol import PROTOCOL
 
 _SECRET_SIZE = 32
 
@@ -97,6 +98,11 @@ class ClusterMembership:
     def protocol(self) -> int:
         """The protocol number of the cluster's lowest member, below which no broker can join any more."""
         return self._store.format_gate.protocol
+
+    @property
+    def has_previous_protocol(self) -> bool:
+        """Whether brokers of the last release may still be members."""
+        return self.protocol < PROTOCOL
 
     @property
     def outage(self) -> str | None:

@@ -18,6 +18,7 @@ from logmq.broker.queues.state.packed_table import PackedTable
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.values import TreePart
 from logmq.broker.queues.storing import state_log
+from logmq.broker.queues.storing.log_format import decode_row
 from logmq.broker.queues.trees import cancelling
 from logmq.errors import UnknownJob
 from logmq.wire.jobs import JobId, Outcome
@@ -49,7 +50,7 @@ def read_roots(state: QueueState, offsets: range) -> None:
 def loaded(state: QueueState) -> QueueState:
     queues: dict[int, QueueState] = {}
     for row in state_log.snapshot_of(state):
-        state_log._replay(queues, state_log.decode_row(state_log._encode(row)))
+        state_log._replay(queues, decode_row(state_log._encode(row)))
     return queues[1]
 
 

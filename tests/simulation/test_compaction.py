@@ -10,7 +10,7 @@ from tests.simulation.compacted import CompactedLog
 from tests.simulation.disk import PowerCut
 from tests.simulation.ledger import Violation
 from tests.simulation.machine import LIMITS
-from tests.simulation.seeds import explaining, fresh, seeds
+from tests.simulation.seeds import before_release, explaining, fresh, seeds
 from tests.simulation.stored_scenarios import check_exposed
 
 from logmq.errors import Damaged
@@ -19,7 +19,7 @@ from logmq.storage.local.recovery import recovery
 from logmq.storage.local.verify import Finding, verify
 
 
-@pytest.mark.parametrize("seed", [*seeds(6), *fresh(5)])
+@pytest.mark.parametrize("seed", [*seeds(3), *before_release(range(3, 6)), *fresh(5)])
 @pytest.mark.slow
 def test_power_cuts_at_any_time_lose_no_key(seed: int) -> None:
     """The last record of each key survives, and no deleted key comes back."""

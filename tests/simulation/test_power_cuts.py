@@ -5,14 +5,14 @@ from functools import cache
 import pytest
 from tests.simulation import campaign
 from tests.simulation.campaign import Tally
-from tests.simulation.seeds import fresh, seeds
+from tests.simulation.seeds import before_release, fresh, seeds
 
 _BLOCK = 50
 run = cache(campaign.run)
 """A seed always has the same result, and two tests look at it."""
 
 
-@pytest.mark.parametrize("seed", [*seeds(20, 63), *fresh(5)])
+@pytest.mark.parametrize("seed", [*seeds(8, 63), *before_release(range(8, 20)), *fresh(5)])
 def test_synced_records_survive_power_cuts_and_kills(seed: int) -> None:
     """G1 and G2: after recovery, the logs are byte for byte in a state that they were once in.
 
@@ -21,13 +21,13 @@ def test_synced_records_survive_power_cuts_and_kills(seed: int) -> None:
     run(seed)
 
 
-@pytest.mark.parametrize("seed", [*seeds(20), *fresh(5)])
+@pytest.mark.parametrize("seed", [*seeds(8), *before_release(range(8, 20)), *fresh(5)])
 def test_a_payload_is_never_mistaken_for_a_journal_record(seed: int) -> None:
     """G2: the payloads are valid journal records except for the salt."""
     campaign.run(seed, hostile=True)
 
 
-@pytest.mark.parametrize("seed", [*seeds(4), *fresh(5)])
+@pytest.mark.parametrize("seed", [*seeds(2), *before_release(range(2, 4)), *fresh(5)])
 def test_a_power_cut_at_each_disk_operation_loses_nothing(seed: int) -> None:
     """The workload has commits, new segments and a whole checkpoint."""
     assert campaign.sweep(seed) > 50

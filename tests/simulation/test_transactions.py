@@ -8,7 +8,7 @@ import pytest
 from tests.contract.transactions import data, part
 from tests.simulation.disk import PowerCut, SimulatedDisk
 from tests.simulation.ledger import demand
-from tests.simulation.seeds import explaining, fresh, seeds
+from tests.simulation.seeds import before_release, explaining, fresh, seeds
 from tests.simulation.small_limits import SmallLimits
 from tests.simulation.workload import make_append, make_spec
 from tests.support.clocks import SteppingClock
@@ -206,7 +206,7 @@ def run(seed: int) -> int:
         return campaign.run()
 
 
-@pytest.mark.parametrize("seed", [*seeds(25), *fresh(5)])
+@pytest.mark.parametrize("seed", [*seeds(8), *before_release(range(8, 25)), *fresh(5)])
 def test_a_transaction_ends_everywhere_or_nowhere(seed: int) -> None:
     """Markers in several logs and a table's row are stored atomically, and acknowledged outcomes survive.
 

@@ -237,3 +237,6 @@ on_one_broker = _on(pytest.param(1, id="single"))
 """Makes a test of a coroutine function that takes a `Simulation`. Its keyword arguments are the brokers' settings."""
 on_a_cluster = _on(pytest.param(3, id="cluster"))
 on_both_engines = _on(pytest.param(1, id="single"), pytest.param(3, id="cluster"))
+"""For behaviour that a cluster implements in its own way, or that involves several of its brokers."""
+on_either_engine = _on(pytest.param(1, id="single"), pytest.param(3, id="cluster", marks=pytest.mark.release))
+"""For behaviour that is the same code on both engines. CI runs it on one broker, and a release also on a cluster."""

@@ -7,7 +7,7 @@ from itertools import pairwise
 from typing import Any
 
 import pytest
-from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_both_engines, on_either_engine, on_one_broker
 
 import logmq
 
@@ -178,7 +178,7 @@ async def test_pauses_and_priorities_take_effect_within_a_few_round_trips(simula
     assert max(shop.started_s.values()) < paused_s + SOON_S
 
 
-@on_both_engines
+@on_either_engine
 async def test_jobs_with_places_are_prefetched_and_a_small_customer_still_gets_its_turn(simulation: Simulation) -> None:
     limit = logmq.Limit("share", key=lambda call: call.arguments["number"] < 0, max_in_progress=50)
     shop = Shop(simulation, limit=limit)
@@ -193,7 +193,7 @@ async def test_jobs_with_places_are_prefetched_and_a_small_customer_still_gets_i
     assert shop.started.index(-1) < started_count + 150
 
 
-@on_both_engines
+@on_either_engine
 async def test_jobs_that_take_turns_in_another_order_than_they_were_stored_all_run(simulation: Simulation) -> None:
     limit = logmq.Limit("share", key=lambda call: call.arguments["number"] % 3, max_in_progress=20)
     shop = Shop(simulation, limit=limit)
@@ -276,7 +276,7 @@ async def test_only_the_job_that_kills_workers_loses_attempts(simulation: Simula
 # -- keys --------------------------------------------------------------------------------------------------------------
 
 
-@on_both_engines
+@on_either_engine
 async def test_the_events_of_a_key_run_one_at_a_time_and_stop_at_a_failure(simulation: Simulation) -> None:
     shop = Shop(simulation)
     shop.failing = {400}

@@ -8,7 +8,7 @@ from itertools import chain, pairwise
 from random import Random
 
 import pytest
-from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_either_engine, on_one_broker
 
 import logmq
 from logmq.api.worker.options import WorkArguments
@@ -452,7 +452,7 @@ async def test_a_paused_queue_does_not_read_its_backlog_for_a_batch(simulation: 
 # -- failures are visible ----------------------------------------------------------------------------------------------
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_failure_that_no_single_event_has_is_counted_and_logged(simulation: Simulation, caplog) -> None:
     sink, failed_sizes = await Sink(simulation, 1).create(128), []
 

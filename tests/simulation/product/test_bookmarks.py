@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_both_engines, on_either_engine, on_one_broker
 
 import logmq
 
@@ -26,7 +26,7 @@ async def taken(mq):
     return await anext(topic.jobs("readers", lock_time=3))
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_bookmark_outlasts_every_end_of_a_run_until_a_fresh_start(simulation: Simulation) -> None:
     mq, found = simulation.client(), []
 
@@ -60,7 +60,7 @@ async def test_a_save_is_durable_when_it_returns(simulation: Simulation) -> None
     assert (await mq.queue("readers", "pages").job(job.id)).bookmark == 4
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_save_waits_no_longer_than_a_send(simulation: Simulation) -> None:
     """The simulated latencies vary, but a second commit or a timer would show."""
     mq, took_s = simulation.client(), []

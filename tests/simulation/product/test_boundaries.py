@@ -9,7 +9,7 @@ from tests.simulation.parties import current_party
 from tests.simulation.product.foreign import send_by_crc32
 from tests.simulation.product.log.connections import ask
 from tests.simulation.product.log.engines import ClusterBackup, DiskBackup
-from tests.simulation.product.simulation import on_both_engines, on_one_broker
+from tests.simulation.product.simulation import on_both_engines, on_either_engine, on_one_broker
 from tests.simulation.product.tables.topics import BROKER, create, names, put, stored, until_stored
 from tests.simulation.product.test_key_order import KEYS, MOVING, history, send_all
 
@@ -165,7 +165,7 @@ async def consumed(topic, group):
         return [one.value async for one in messages]
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_stopped_group_reads_added_partitions_from_their_start(simulation):
     mq, topic = await created(simulation)
     await send_all(topic, 0)
@@ -197,7 +197,7 @@ async def test_groups_catch_up_with_a_growth_that_their_coordinator_has_missed(s
 
 
 @pytest.mark.parametrize("takes_snapshot", [False, True])
-@on_both_engines
+@on_either_engine
 async def test_a_deleted_offset_of_an_added_partition_stays_deleted(simulation, takes_snapshot):
     mq, topic = await created(simulation)
     await send_all(topic, 0)

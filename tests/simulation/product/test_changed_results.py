@@ -4,10 +4,10 @@ import asyncio
 from decimal import Decimal
 
 import pytest
-from tests.simulation.product.simulation import on_both_engines
+from tests.simulation.product.simulation import on_either_engine
 
 
-@on_both_engines
+@on_either_engine
 async def test_http_gets_the_plain_value_and_the_mark_outlasts_a_crash(simulation):
     mq = simulation.client()
 

@@ -5,7 +5,7 @@ from itertools import pairwise
 from typing import Any
 
 import pytest
-from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_both_engines, on_either_engine, on_one_broker
 from tests.simulation.product.slots import block_on
 
 import logmq
@@ -48,7 +48,7 @@ class Bank:
 
 
 @pytest.mark.parametrize("slots", [{"concurrency": 4}, {"processes": 4}], ids=["threads", "processes"])
-@on_both_engines
+@on_either_engine
 async def test_all_callers_share_an_exclusive_key(simulation: Simulation, slots: dict[str, int]) -> None:
     bank = Bank(simulation, exclusive=by_account, max_attempts=1)
     jobs = [await task.enqueue("ann", 10) for task in (bank.remote, bank.known, bank.remote)]
@@ -64,7 +64,7 @@ async def test_all_callers_share_an_exclusive_key(simulation: Simulation, slots:
 
 
 @pytest.mark.parametrize("concurrency", [1, 4])
-@on_both_engines
+@on_either_engine
 async def test_a_backlog_of_equal_calls_runs_once(simulation: Simulation, concurrency: int) -> None:
     bank = Bank(simulation, unique=True)
     jobs = [await bank.remote.enqueue("ann", 7), await bank.remote.enqueue(amount=7, account="ann")]
@@ -77,7 +77,7 @@ async def test_a_backlog_of_equal_calls_runs_once(simulation: Simulation, concur
     assert len(bank.runs) == 2
 
 
-@on_both_engines
+@on_either_engine
 async def test_remote_calls_are_debounced(simulation: Simulation) -> None:
     bank = Bank(simulation, debounce=3)
     bank.work()
@@ -100,7 +100,7 @@ async def test_remote_calls_keep_to_the_rate_of_their_key(simulation: Simulation
 
 
 @pytest.mark.parametrize("option", ["unique", "exclusive"])
-@on_both_engines
+@on_either_engine
 async def test_a_caller_with_a_key_of_its_own_gets_the_limit(simulation: Simulation, option: str) -> None:
     bank = Bank(simulation, limit=logmq.Limit("bank", key=by_account, max_in_progress=1), max_attempts=1)
     jobs = [await bank.remote.using(**{option: f"key {number}"}).enqueue("ann") for number in range(8)]

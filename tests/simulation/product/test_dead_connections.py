@@ -8,7 +8,7 @@ from random import Random
 import pytest
 from tests.simulation.parties import current_party
 from tests.simulation.product.brokers import PORT
-from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_both_engines, on_either_engine, on_one_broker
 
 import logmq
 from logmq.broker.producer_ids import ProducerIds
@@ -94,7 +94,7 @@ async def test_one_dead_connection_condemns_its_siblings(simulation: Simulation,
 
 @pytest.mark.slow
 @with_each_drop
-@on_both_engines(consumer_session_timeout_ms=6000, consumer_heartbeat_interval_ms=2000)
+@on_either_engine(consumer_session_timeout_ms=6000, consumer_heartbeat_interval_ms=2000)
 async def test_all_readers_continue(simulation: Simulation, by_proxy: bool, caplog) -> None:
     mq = simulation.client(timeout=300)
     await mq.create_topic("t", 1, COMPACTED)
@@ -117,7 +117,7 @@ async def test_all_readers_continue(simulation: Simulation, by_proxy: bool, capl
 
 @with_each_drop
 @pytest.mark.parametrize("pause_s", [0, 4.5])
-@on_both_engines
+@on_either_engine
 async def test_jobs_continue_and_lose_no_attempt(simulation: Simulation, by_proxy: bool, pause_s: float) -> None:
     """After the pause, the worker has a new stream, while the old one still looks alive to the broker."""
     echo_of(mq := simulation.client())

@@ -5,7 +5,12 @@ import json
 from random import Random
 
 import pytest
-from tests.simulation.product.simulation import Simulation, on_a_cluster, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import (
+    Simulation,
+    on_a_cluster,
+    on_either_engine,
+    on_one_broker,
+)
 from tests.simulation.product.test_erased_copies import SETTINGS, pass_minutes, stored, succeed
 
 from logmq.broker.queues.letters import erasure
@@ -49,7 +54,7 @@ async def letters(simulation: Simulation, topic: str = LETTERS) -> list[str]:
 
 
 @pytest.mark.slow
-@on_both_engines(**SETTINGS)
+@on_either_engine(**SETTINGS)
 async def test_a_letter_goes_when_its_job_is_cancelled_or_done_even_behind_that_of_a_failed_job(simulation):
     await fail(simulation, ["secret-failed", "secret-cancelled", "secret-done", "secret-retried"])
     before = await succeed(simulation, "GET", f"{QUEUE}/jobs/0-0")
@@ -89,7 +94,7 @@ async def add_queue(simulation: Simulation) -> None:
 
 
 @pytest.mark.parametrize("claim", [set_retention, add_subscriber, add_queue])
-@on_both_engines(**SETTINGS)
+@on_either_engine(**SETTINGS)
 async def test_a_topic_with_a_retention_or_readers_is_left_alone(simulation, claim):
     await fail(simulation, ["a"])
     await claim(simulation)

@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 import pytest
 from msgspec import defstruct
 from pydantic import Field, create_model
-from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_either_engine, on_one_broker
 
 import logmq
 
@@ -22,7 +22,7 @@ class Moved:
 
 
 @pytest.mark.parametrize("never_skip", [None, True])
-@on_both_engines
+@on_either_engine
 async def test_a_new_type_holds_up_its_key_until_new_code_comes(simulation: Simulation, never_skip) -> None:
     handled = []
 

@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 from tests.simulation.product.log.connections import connected
-from tests.simulation.product.simulation import on_both_engines, on_one_broker
+from tests.simulation.product.simulation import on_both_engines, on_either_engine, on_one_broker
 from tests.simulation.product.test_boundaries import OLD_HOME, open_transaction
 
 import logmq
@@ -80,7 +80,7 @@ async def test_followers_wait_for_the_topic_and_follow_its_growth(simulation):
             assert await values(subscription, 1, within_s=0.4) == await streamed(events, 1) == [value]
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_late_write_with_an_earlier_time_is_not_missed_after_a_reconnection(simulation):
     topic = await grown(simulation)
     async with topic.subscribe(key=KEY) as subscription:
@@ -271,7 +271,7 @@ async def test_a_watch_without_runs_leads_to_a_read(simulation, reads, monkeypat
         assert reads.call_count == 1
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_carried_message_does_not_overtake_a_late_write(simulation, reads, monkeypatch):
     """The last three messages arrive while the feed reads the first."""
 
@@ -288,7 +288,7 @@ async def test_a_carried_message_does_not_overtake_a_late_write(simulation, read
         assert await values(subscription, 4) == [4, 5, 6, 7]
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_carried_message_does_not_overtake_one_behind_an_open_transaction(simulation, reads):
     topic = await grown(simulation)
     async with caught_up(topic, reads) as subscription:

@@ -64,6 +64,8 @@ TABLE = {
     # Each of the 20 messages is read once, and that of a task again for the job's record.
     "message_size": Row(1000, work={BYTES: 30}),
 }
+CLUSTER_ROWS_IN_CI = ("topics", "handled_partitions", "pollers")
+"""A cluster has costs of its own in these rows. The other rows run on a cluster only before a release."""
 SAME = 1.25
 """A count stays the same if it grows by less than this, since timers and batches fall differently in each run."""
 WORK_COUNT = 10
@@ -242,9 +244,16 @@ def costs_at(sizes: Sizes, broker_count: int, directory: Path) -> dict[str, Cost
     return costs
 
 
+def on_each_engine(name: str) -> list[object]:
+    cluster_marks = [] if name in CLUSTER_ROWS_IN_CI else [pytest.mark.release]
+    return [
+        pytest.param(name, 1, id=f"{name}-single"),
+        pytest.param(name, 2, id=f"{name}-cluster", marks=cluster_marks),
+    ]
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("broker_count", [1, 2], ids=["single", "cluster"])
-@pytest.mark.parametrize("name", TABLE)
+@pytest.mark.parametrize(("name", "broker_count"), [case for name in TABLE for case in on_each_engine(name)])
 def test_only_what_the_table_allows_grows(name: str, broker_count: int, tmp_path: Path) -> None:
     row = TABLE[name]
     sizes = Sizes(queues=10 if name == "workers" else 1, topics=10 if name == "pollers" else 0)

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 
 import pytest
-from tests.simulation.product.simulation import on_both_engines, on_one_broker
+from tests.simulation.product.simulation import on_both_engines, on_either_engine, on_one_broker
 from tests.unit.broker.queues.rig import record_calls
 
 from logmq.broker.queues.operations import pending_work
@@ -47,7 +47,7 @@ async def test_a_job_in_a_resting_queue_starts_at_once_or_after_the_running_one(
         assert simulation.now_s - began_s < 6
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_delayed_job_wakes_its_queue_up(simulation):
     async with idle_worker(simulation) as (_, nap):
         began_s = simulation.now_s

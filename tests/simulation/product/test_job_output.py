@@ -6,7 +6,7 @@ from uuid import UUID
 
 import pytest
 from tests.simulation.product.log.engines import ClusterBackup, DiskBackup
-from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_both_engines, on_either_engine, on_one_broker
 
 import logmq
 from logmq.api.reading import followed_key
@@ -54,7 +54,7 @@ class Shop:
         await worker
 
 
-@on_both_engines
+@on_either_engine
 async def test_every_handle_gets_the_whole_output_at_every_age(simulation: Simulation) -> None:
     shop = Shop(simulation)
     elsewhere, job = await shop.read.using(queue="other").enqueue(), await shop.read.using(delay=2).enqueue()
@@ -113,7 +113,7 @@ async def test_output_outlives_the_record_of_its_job(simulation: Simulation) -> 
         assert await shop.follow(forgotten, after=unusable) == ([7], "finished")
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_running_job_of_another_application_is_not_reported_as_finished(simulation: Simulation) -> None:
     shop = Shop(simulation)
     stranger = simulation.client(application="billing")
@@ -155,7 +155,7 @@ async def test_an_open_follower_gets_the_lower_offsets_after_a_restore(simulatio
             assert await rest_of(messages) == WHOLE
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_slow_follower_notices_that_a_restore_has_undone_the_end(simulation: Simulation) -> None:
     shop = Shop(simulation)
     job, backup = await shop.backed_up_job()
@@ -169,7 +169,7 @@ async def test_a_slow_follower_notices_that_a_restore_has_undone_the_end(simulat
             assert await rest_of(messages) == ([1, 0, 1, 2], "done")  # it had read one page ahead
 
 
-@on_both_engines
+@on_either_engine
 async def test_an_event_id_from_before_a_restore_starts_over(simulation: Simulation) -> None:
     shop = Shop(simulation)
     job, backup = await shop.backed_up_job()

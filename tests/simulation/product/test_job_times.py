@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from tests.simulation.parties import current_party
-from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_either_engine, on_one_broker
 
 import logmq
 
@@ -120,7 +120,7 @@ async def test_a_late_tick_expires_by_its_own_time(simulation: Simulation, uniqu
 
 @pytest.mark.parametrize("expires_s", [8.2, 60])
 @pytest.mark.parametrize("is_worker_busy", [False, True], ids=["idle worker", "after another job"])
-@on_both_engines
+@on_either_engine
 async def test_a_job_whose_lock_waits_for_stalled_storage_still_expires(
     simulation: Simulation, is_worker_busy: bool, expires_s: float
 ) -> None:
@@ -149,7 +149,7 @@ async def test_a_job_whose_lock_waits_for_stalled_storage_still_expires(
         assert ran == ["first", "previous", "late", "next"]
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_backlog_of_jobs_that_are_about_to_expire_keeps_a_worker_busy(simulation: Simulation) -> None:
     """The oldest job that is left always expires during the usual commit of its lock."""
     app = Application(simulation, exclusive=True)

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 from tests.simulation.product.foreign import send_by_crc32
-from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker, simulate
+from tests.simulation.product.simulation import Simulation, on_both_engines, on_either_engine, on_one_broker, simulate
 from tests.simulation.seeds import more_at_length
 from tests.simulation.stored_scenarios import NoChance, check_exposed
 
@@ -165,7 +165,7 @@ def test_the_storm_finds_a_planted_bug(kind, method, tmp_path_factory, monkeypat
         run_storms()
 
 
-@on_both_engines
+@on_either_engine
 async def test_only_new_keys_follow_a_foreign_hash(simulation):
     mq = simulation.client()
     await mq.create_topic("t", 4)

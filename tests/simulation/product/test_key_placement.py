@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 from tests.simulation.product.foreign import send_by_crc32
-from tests.simulation.product.simulation import on_both_engines, on_one_broker
+from tests.simulation.product.simulation import on_both_engines, on_either_engine, on_one_broker
 from tests.simulation.product.test_key_order import KEYS, history, send_all
 
 import logmq
@@ -64,7 +64,7 @@ async def test_damage_does_not_stop_sends_to_a_topic_with_strays(simulation):
     assert all(new == old for new, old in zip(after, before, strict=True) if old != 0)  # the intact partitions
 
 
-@on_both_engines
+@on_either_engine
 async def test_keys_are_placed_again_if_their_partition_is_gone(simulation):
     admin = simulation.client()
     await admin.create_topic("t", 6)

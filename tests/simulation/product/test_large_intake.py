@@ -3,7 +3,7 @@
 import sys
 
 import pytest
-from tests.simulation.product.simulation import on_both_engines, on_one_broker
+from tests.simulation.product.simulation import on_either_engine, on_one_broker
 from tests.support.steps import Steps
 
 import logmq
@@ -12,7 +12,7 @@ from logmq.records.records import headers_at
 COUNT = 300
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_unique_delayed_job_is_decoded_once(simulation):
     mq = simulation.client()
     records = [{"value": "v", "delay_ms": 60_000, "headers": {"logmq-job-unique": str(n)}} for n in [*range(COUNT), 0]]

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 from tests.simulation.parties import Party, current_party
-from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_either_engine, on_one_broker
 from tests.simulation.product.slots import block_on
 
 import logmq
@@ -55,7 +55,7 @@ class Shop(logmq.Middleware):
 
 
 @SLOTS
-@on_both_engines
+@on_either_engine
 async def test_a_job_with_one_attempt_fails_with_its_worker(simulation: Simulation, slots: dict) -> None:
     shop = Shop(simulation, max_attempts=1)
     job = await shop.charge.enqueue(1, 10)

@@ -5,7 +5,7 @@ import pickle
 from datetime import timedelta
 
 import pytest
-from tests.simulation.product.simulation import on_both_engines, on_one_broker
+from tests.simulation.product.simulation import on_either_engine, on_one_broker
 from tests.simulation.product.tables.topics import BROKER, create, until_stored
 from tests.simulation.product.test_boundaries import OLD_HOME, created, last_of, open_transaction
 from tests.simulation.product.test_key_order import MOVING, history
@@ -28,7 +28,7 @@ async def grown(simulation):
     return topic, await topic.send(1, key=MOVING, if_last=first), write_late
 
 
-@on_both_engines
+@on_either_engine
 async def test_each_reader_that_has_missed_it_gets_a_conflict_until_it_reads_again(simulation):
     topic, receipt, write_late = await grown(simulation)
     for _ in range(2):
@@ -62,7 +62,7 @@ async def test_no_way_of_reading_the_last_message_is_blocked(simulation):
     await topic.send(2, key=MOVING, if_last=[one async for one in topic.subscribe(key=MOVING, timeout=0)][-1])
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_receipt_conflicts_only_with_later_writes_if_its_condition_had_no_history(simulation):
     topic, _, write_late = await grown(simulation)
     await write_late()

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 from tests.simulation.product.brokers import PORT
-from tests.simulation.product.simulation import Response, Simulation, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import Response, Simulation, on_both_engines, on_either_engine, on_one_broker
 
 ANSWER_S = 0.25
 """Enough for the simulated latencies of a request that is forwarded and committed."""
@@ -42,7 +42,7 @@ async def test_a_long_poll_is_woken_by_any_protocol(simulation: Simulation, send
         assert [record["value"] for record in poll.result().json["records"]] == ["second"]
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_long_poll_without_a_record_lasts_for_its_timeout(simulation: Simulation) -> None:
     await send_over_http(simulation, "first")
     began_s = simulation.now_s

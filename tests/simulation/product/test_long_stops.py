@@ -4,7 +4,13 @@ import asyncio
 from typing import Any
 
 import pytest
-from tests.simulation.product.simulation import Simulation, on_a_cluster, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import (
+    Simulation,
+    on_a_cluster,
+    on_both_engines,
+    on_either_engine,
+    on_one_broker,
+)
 
 from logmq.broker.queue_topics import automatic_letter_topic, results_topic
 from logmq.broker.queues.coordination import outbox_wait
@@ -96,7 +102,7 @@ async def shop_on(simulation: Simulation, **settings: Any) -> Shop:
 
 
 @pytest.mark.parametrize("how", ["restart", "kill"])
-@on_both_engines(**SETTINGS)
+@on_either_engine(**SETTINGS)
 async def test_a_child_that_was_enqueued_just_before_the_stop_gets_its_parents_result(simulation, how: str) -> None:
     shop = await shop_on(simulation)
     await shop.enqueue(after=await shop.run_parent(), delay="2d")
@@ -156,7 +162,7 @@ async def test_the_results_that_follow_a_duplicate_expire_in_an_idle_queue(simul
 
 
 @pytest.mark.parametrize("has_child", [False, True])
-@on_both_engines(**SETTINGS)
+@on_either_engine(**SETTINGS)
 async def test_a_size_limit_deletes_unexpired_results_unless_a_child_may_need_them(simulation, has_child: bool) -> None:
     shop = await shop_on(simulation)
     parent = await shop.run_parent()
@@ -172,7 +178,7 @@ async def test_a_size_limit_deletes_unexpired_results_unless_a_child_may_need_th
     assert (await shop.first_offset() == 0) == has_child
 
 
-@on_both_engines(**SETTINGS)
+@on_either_engine(**SETTINGS)
 async def test_a_failed_child_that_is_retried_after_16_days_gets_its_parents_result(simulation) -> None:
     shop = await shop_on(simulation)
     await shop.enqueue(after=await shop.run_parent())
@@ -204,7 +210,7 @@ async def test_a_failed_child_keeps_all_results_for_14_days_after_a_copy_has_fai
     assert await shop.first_offset() > 0
 
 
-@on_both_engines(**SETTINGS)
+@on_either_engine(**SETTINGS)
 async def test_a_child_that_waited_in_an_outbox_gets_its_parents_result(simulation) -> None:
     shop = await shop_on(simulation)
     await shop.report_outbox()
@@ -225,7 +231,7 @@ async def test_a_child_that_waited_in_an_outbox_gets_its_parents_result(simulati
     assert await shop.results_of_parents("0-1") == [7]
 
 
-@on_both_engines(**SETTINGS)
+@on_either_engine(**SETTINGS)
 async def test_a_child_in_an_outbox_whose_workers_are_down_gets_its_parents_result(simulation) -> None:
     shop = await shop_on(simulation, **{"queue.result.retention.ms": "100s"})
     parent = await shop.run_parent()
@@ -259,7 +265,7 @@ async def test_an_outbox_without_a_relay_is_reported_and_keeps_results_for_a_lim
 
 
 @pytest.mark.parametrize("letters", ["*", "failures"])
-@on_both_engines(**SETTINGS)
+@on_either_engine(**SETTINGS)
 async def test_the_letter_of_a_job_that_failed_just_before_the_stop_is_held(simulation, letters: str) -> None:
     name = automatic_letter_topic(GROUP, TOPIC) if letters == "*" else letters
     shop = await shop_on(simulation)
@@ -279,7 +285,7 @@ async def test_the_letter_of_a_job_that_failed_just_before_the_stop_is_held(simu
     assert await shop.first_offset(name) == 1
 
 
-@on_both_engines(**SETTINGS)
+@on_either_engine(**SETTINGS)
 async def test_a_retry_withdraws_the_release_of_its_letter_before_it_returns(simulation) -> None:
     shop = await shop_on(simulation, **{"errors.deadletterqueue.topic.name": "failures"})
     await shop.mq.create_topic("failures", settings={"retention.ms": "1h"})

@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from tests.simulation.product.simulation import on_both_engines, on_one_broker
+from tests.simulation.product.simulation import on_both_engines, on_either_engine, on_one_broker
 
 from logmq.broker.reporting.loss_watch import CHECK_INTERVAL_S, SHOWN_S
 from logmq.limits import OFFSETS_EXPIRY_INTERVAL_S
@@ -64,7 +64,7 @@ async def test_a_group_that_stays_away_is_reported_until_it_is_deleted(simulatio
     assert not problems(simulation)
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_group_that_skips_the_gap_at_once_is_reported_for_an_hour(simulation, caplog, monkeypatch):
     monkeypatch.setattr("logmq.broker.reporting.loss_watch.LossWatch._check_offsets", lambda _: asyncio.sleep(0))
     orders = await orders_of(mq := simulation.client())
@@ -119,7 +119,7 @@ async def test_a_restart_that_outlasts_the_retention_is_reported(simulation, cap
 
 
 @pytest.mark.slow
-@on_both_engines
+@on_either_engine
 async def test_a_group_that_is_idle_for_weeks_keeps_its_offset_and_hears_of_its_loss(simulation):
     mq = simulation.client()
     await mq.create_topic("orders", settings={"retention.ms": "10d"})

@@ -3,14 +3,14 @@
 import asyncio
 
 import pytest
-from tests.simulation.product.simulation import Simulation, on_both_engines
+from tests.simulation.product.simulation import Simulation, on_either_engine
 
 import logmq
 
 DAY_S = 86_400
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_merged_call_outlives_its_record_and_its_message(simulation: Simulation) -> None:
     """Only its record says that it was unique, and its original is in another queue."""
     mq = simulation.client()
@@ -46,7 +46,7 @@ async def test_a_merged_call_outlives_its_record_and_its_message(simulation: Sim
     working.cancel()
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_debounced_job_keeps_its_due_time_and_its_longest_wait_across_a_restart(simulation: Simulation) -> None:
     mq = simulation.client()
     loop = asyncio.get_running_loop()

@@ -5,7 +5,7 @@ from datetime import timedelta
 
 import pytest
 from tests.simulation.product.foreign import send_by_crc32
-from tests.simulation.product.simulation import on_both_engines, on_one_broker
+from tests.simulation.product.simulation import on_either_engine, on_one_broker
 from tests.simulation.product.test_key_order import KEYS, MOVING, grown, history
 
 import logmq
@@ -31,7 +31,7 @@ async def test_an_unmarked_growth_keeps_the_order_of_a_foreign_hash(simulation):
     assert "out of order" in answer["warning"]
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_copy_keeps_the_order_of_keys(simulation):
     await grown(simulation)
     mq = simulation.client()
@@ -80,7 +80,7 @@ async def test_a_conflict_says_when_get_cannot_resolve_it(simulation):
     await topic.send(2, key=MOVING, if_last=[one async for one in topic.read(key=MOVING)][-1])
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_message_of_a_partition_that_is_gone_is_a_conflict(simulation):
     mq = simulation.client()
     await mq.create_topic("t", 3)

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 from tests.simulation.parties import Party
-from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_either_engine, on_one_broker
 
 LOCK_S = 30
 """The default."""
@@ -109,7 +109,7 @@ async def test_a_stall_expels_no_member_of_a_group(simulation: Simulation, stall
 
 
 @pytest.mark.parametrize("running_s", [0, 2.1, 3.9])
-@on_both_engines
+@on_either_engine
 async def test_dropped_connections_cost_no_lock(simulation: Simulation, running_s: float) -> None:
     """They are dropped before the first renewal, just after one, and just before one."""
     worker = Worker(simulation, lock_time=6)

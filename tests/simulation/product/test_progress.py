@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 import pytest
 from tests.simulation.product.log.engines import ClusterBackup, DiskBackup
-from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_both_engines, on_either_engine, on_one_broker
 
 import logmq
 from logmq.api.jobs.locks import LockKeeper
@@ -42,7 +42,7 @@ async def advance() -> int:
 
 
 @pytest.mark.parametrize("backoff", [None, 1])
-@on_both_engines
+@on_either_engine
 async def test_attempts_and_backoff_count_from_the_last_progress(simulation: Simulation, backoff) -> None:
     mq, starts_s, limits = simulation.client(), [], []
 

@@ -6,7 +6,7 @@ import pickle
 
 import pytest
 from tests.simulation.product.log.engines import ClusterBackup, DiskBackup
-from tests.simulation.product.simulation import on_a_cluster, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import on_a_cluster, on_either_engine, on_one_broker
 
 import logmq
 
@@ -32,7 +32,7 @@ async def assert_is_gone(topic, receipt):
 
 @pytest.mark.parametrize("settings", [{}, STAMPED])
 @pytest.mark.parametrize("successor", ["alice", "bob"])
-@on_both_engines
+@on_either_engine
 async def test_the_receipt_of_a_lost_message_conflicts(simulation, settings, successor):
     mq = simulation.client()
     await mq.create_topic("accounts", settings=settings)

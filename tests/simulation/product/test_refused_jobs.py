@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 import pytest
-from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_either_engine, on_one_broker
 
 import logmq
 from logmq.broker.queues.core import acknowledgements, refusals
@@ -154,7 +154,7 @@ async def test_a_refused_job_goes_to_the_new_worker_when_its_snooze_ends(simulat
     assert (await app.report())["counters"]["taken"] == taken_count + 1
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_backlog_is_parked_again_after_a_restart(simulation: Simulation) -> None:
     app = Deployment(simulation)
     jobs = await app.backlog(NEW_NAME)

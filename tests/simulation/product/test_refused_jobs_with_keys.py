@@ -4,7 +4,7 @@ import asyncio
 from typing import Literal
 
 import pytest
-from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_either_engine, on_one_broker
 from tests.simulation.product.test_refused_jobs import NEW_NAME, NEW_VALUE, Deployment, either_change
 
 from logmq.broker.queues.storing import state_log
@@ -62,7 +62,7 @@ async def test_refused_jobs_do_not_hold_up_their_key(simulation: Simulation, cha
 
 
 @either_change
-@on_both_engines
+@on_either_engine
 async def test_parked_jobs_need_places_after_a_restart(simulation: Simulation, change) -> None:
     app = Import(simulation)
     refused = await app.enqueue(range(6), **change)

@@ -4,7 +4,13 @@ import asyncio
 
 import pytest
 from tests.simulation.product.router import Router
-from tests.simulation.product.simulation import Simulation, on_a_cluster, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import (
+    Simulation,
+    on_a_cluster,
+    on_both_engines,
+    on_either_engine,
+    on_one_broker,
+)
 
 import logmq
 import logmq.client
@@ -27,7 +33,7 @@ async def start_worker(simulation: Simulation, runs: list[tuple[int, int]], name
 
 
 @pytest.mark.parametrize("habit", [{"age_s": 0.7}, {"idle_s": 0.4}, {}], ids=["age", "idle", "reload"])
-@on_both_engines(websocket_tunnel=True)
+@on_either_engine(websocket_tunnel=True)
 async def test_cut_connections_repeat_no_message_and_cost_no_lock(simulation: Simulation, habit: dict) -> None:
     router = Router(simulation, **habit)
     mq = simulation.client()
@@ -72,7 +78,7 @@ async def test_calls_wait_for_a_router_without_a_broker(simulation: Simulation, 
 
 
 @pytest.mark.parametrize("status", [200, 302, 403])
-@on_both_engines(websocket_tunnel=True)
+@on_either_engine(websocket_tunnel=True)
 async def test_a_maintenance_page_is_an_outage_for_running_clients(simulation: Simulation, status: int) -> None:
     router = Router(simulation)
     topic = simulation.client().topic("t", int)
@@ -168,7 +174,7 @@ async def test_connections_that_the_router_forgets_are_replaced(simulation: Simu
         assert (await topic.send(b"after")).offset == 1
 
 
-@on_both_engines(websocket_tunnel=True, produce_rate_max_bytes=100_000)
+@on_either_engine(websocket_tunnel=True, produce_rate_max_bytes=100_000)
 async def test_a_quota_slows_a_tunnel_down(simulation: Simulation) -> None:
     Router(simulation)
     topic = simulation.client().topic("t")

@@ -4,7 +4,7 @@ import asyncio
 from base64 import b64encode
 
 import pytest
-from tests.simulation.product.simulation import on_both_engines, on_one_broker
+from tests.simulation.product.simulation import on_either_engine, on_one_broker
 
 from logmq.wire.partitioner import PARTITIONERS, fnv1a_partition_of
 
@@ -30,7 +30,7 @@ def warnings_of(caplog, logger: str) -> list[str]:
     ]
 
 
-@on_both_engines
+@on_either_engine
 async def test_all_producers_follow_the_setting_and_a_key_keeps_its_order(simulation, caplog):
     mq = simulation.client()
     await mq.create_topic("t", 4)

@@ -4,7 +4,7 @@ import asyncio
 from typing import Any
 
 import pytest
-from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_either_engine, on_one_broker
 from tests.simulation.product.slots import block_on
 
 import logmq
@@ -29,7 +29,7 @@ class Account:
         return deposit
 
 
-@on_both_engines
+@on_either_engine
 async def test_the_next_job_waits_for_a_stuck_thread_and_the_queue_says_so(simulation: Simulation) -> None:
     account, mq = Account(), simulation.client()
     deposit, queue = account.task_of(mq), mq.queue("tasks", "tasks.queue.default")

@@ -4,7 +4,7 @@ import asyncio
 from contextlib import suppress
 
 import pytest
-from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_either_engine, on_one_broker
 
 import logmq
 from logmq.limits import OFFSETS_EXPIRY_INTERVAL_S
@@ -103,7 +103,7 @@ async def test_the_expiry_of_offsets_is_logged_once(simulation: Simulation, capl
 
 
 @pytest.mark.parametrize("fails_before_consumed", [False, True])
-@on_both_engines
+@on_either_engine
 async def test_an_outage_of_the_programs_database_skips_no_payment(simulation: Simulation, fails_before_consumed):
     """The loop catches every error. The pauses grow, and what it had finished without a transaction stays done."""
     mq = simulation.client()

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 from tests.simulation.parties import current_party
-from tests.simulation.product.simulation import Simulation, on_both_engines
+from tests.simulation.product.simulation import Simulation, on_both_engines, on_either_engine
 
 import logmq
 
@@ -19,7 +19,7 @@ ANSWER_S = 0.25
 @pytest.mark.parametrize(
     "delay", [{"delay_ms": 1000 * DELAY_S}, {"headers": {"logmq-job-delay": f"{DELAY_S}s"}}], ids=["field", "header"]
 )
-@on_both_engines
+@on_either_engine
 async def test_a_delay_counts_from_the_arrival(simulation: Simulation, delay, skew_ms: int) -> None:
     """Even if the queue first sees the job after a crash. An expiry counts from the end of the delay."""
     await simulation.client().create_topic("t")
@@ -54,7 +54,7 @@ async def test_a_first_message_keeps_its_timestamp(simulation: Simulation, age_s
     assert (await mq.describe_topic("bare")).format == "plain"
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_first_conditional_message_keeps_its_timestamp(simulation: Simulation) -> None:
     await simulation.hosts[0].party.start(simulation.hosts[0].broker.topics.create("t", format=None))
     topic = simulation.client().topic("t")

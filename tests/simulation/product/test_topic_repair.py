@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from tests.simulation.product.simulation import Simulation, on_both_engines
+from tests.simulation.product.simulation import Simulation, on_both_engines, on_either_engine
 
 from logmq.api.admin.restoring import CHECK_INTERVAL_S
 from logmq.errors import UnknownTopic
@@ -45,7 +45,7 @@ async def test_a_busy_worker_repairs_the_topic_and_runs_its_jobs(simulation: Sim
     assert not worker.done()
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_worker_that_waits_for_jobs_ends_with_an_error(simulation: Simulation) -> None:
     mq = simulation.client()
 

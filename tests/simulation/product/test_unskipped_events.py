@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_both_engines, on_either_engine, on_one_broker
 
 import logmq
 
@@ -73,7 +73,7 @@ async def test_an_option_that_is_deployed_later_lets_the_event_fail(simulation: 
     assert (addresses.written, await failed(queue)) == (["new"], ["0-0"])
 
 
-@on_both_engines
+@on_either_engine
 async def test_an_event_that_kills_its_workers_is_not_skipped(simulation: Simulation) -> None:
     """One of the locks expires after a restart of the brokers."""
     queue = await send(simulation, old="ada", new="ada")
@@ -99,7 +99,7 @@ async def test_an_event_that_kills_its_workers_is_not_skipped(simulation: Simula
 
 
 @pytest.mark.parametrize("way", ["id", "all", "search"])
-@on_both_engines
+@on_either_engine
 async def test_retrying_an_overtaken_event_needs_a_confirmation(simulation: Simulation, way: str) -> None:
     queue = await send(simulation, old="ada", new="ada")
     addresses = Addresses(simulation, {"old"})

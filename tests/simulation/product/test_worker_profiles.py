@@ -9,7 +9,7 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
-from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_both_engines, on_either_engine, on_one_broker
 
 import logmq
 from logmq.broker.queues.core import parking
@@ -64,7 +64,7 @@ async def reason_of(job: logmq.AsyncTaskJob) -> str | None:
 # -- jobs whose tasks workers lack -------------------------------------------------------------------------------------
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_backlog_of_an_unknown_task_holds_up_nothing(simulation: Simulation, monkeypatch) -> None:
     """It is longer than the read-ahead, is not delivered, and starts in order once a worker has the task."""
     monkeypatch.setattr(chunks, "QUEUE_READ_AHEAD_COUNT", 10)
@@ -96,7 +96,7 @@ def warnings_in(caplog: pytest.LogCaptureFixture) -> list[str]:
 
 
 @pytest.mark.parametrize("is_enqueued_first", [False, True])
-@on_both_engines
+@on_either_engine
 async def test_a_worker_names_the_task_that_it_lacks(simulation: Simulation, caplog, is_enqueued_first: bool) -> None:
     old, new = versions(simulation)
     if is_enqueued_first:
@@ -142,7 +142,7 @@ async def test_a_job_that_waits_for_a_busy_worker_is_not_reported(simulation: Si
         working.cancel()
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_worker_without_a_free_slot_names_the_task_that_it_lacks(simulation: Simulation, caplog) -> None:
     old, new = versions(simulation)
     working = await old.start(concurrency=1)
@@ -194,7 +194,7 @@ async def test_a_copy_of_a_task_is_freed_without_the_garbage_collector(simulatio
 
 
 @pytest.mark.parametrize("has_other_worker", [False, True])
-@on_both_engines
+@on_either_engine
 async def test_a_worker_that_ends_at_once_names_the_task_that_it_lacks(
     simulation: Simulation, caplog, has_other_worker: bool
 ) -> None:
@@ -391,7 +391,7 @@ async def test_the_reason_of_a_delayed_job_has_its_time_or_its_parent(simulation
 
 
 @pytest.mark.slow
-@on_both_engines
+@on_either_engine
 async def test_a_busy_worker_serves_all_its_queues_even_after_a_restart(simulation: Simulation) -> None:
     app = Application(simulation, ["task"], other_queues=["mail"])
     busy = await app.tasks["task"].enqueue(0, 100)
@@ -491,7 +491,7 @@ async def test_every_broker_lists_all_tasks_and_runs_a_job_again(simulation: Sim
     working.cancel()
 
 
-@on_both_engines
+@on_either_engine
 async def test_the_list_counts_queued_jobs_and_says_which_lack_a_worker(simulation: Simulation) -> None:
     async def listed() -> dict[str, tuple[int, bool, bool]]:
         tasks = (await simulation.http("GET", "/tasks")).json["tasks"]

@@ -36,8 +36,8 @@ _RELEASE_COUNT = 40
 _RELEASE_FEATURE_COUNT = 10
 _FEATURES = (BATCH_SEEDS, TENANT_SEEDS, SYNC_SEEDS, LIMIT_SEEDS, AUTO_LIMIT_SEEDS)
 _FEATURE_SEEDS = [seed for seeds in _FEATURES for seed in seeds[:_RELEASE_FEATURE_COUNT]]
-_CI_FEATURE_SEEDS = [seed for seed in _FEATURE_SEEDS if seed % 10 in (0, 3, 6, 9)]
-"""Four for each feature. A seed that ends in 9 runs on a cluster."""
+_CI_FEATURE_SEEDS = [seed for seed in _FEATURE_SEEDS if seed % 10 in (3, 9)]
+"""Two for each feature. A seed that ends in 9 runs on a cluster."""
 _FRESH_COUNT = 160
 _LONG_COUNT = 10_000
 _LONG_AUTO_COUNT = 2_000
@@ -118,7 +118,15 @@ print(run_seed(int(sys.argv[1])).history.whole_story(), end="")
 """
 
 
-@pytest.mark.parametrize("seed", [3, 4, 9, 81_889], ids=["single", "failing jobs", "cluster", "several leaders"])
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(3, id="single", marks=pytest.mark.release),
+        pytest.param(4, id="failing jobs"),
+        pytest.param(9, id="cluster"),
+        pytest.param(81_889, id="several leaders", marks=pytest.mark.release),
+    ],
+)
 @pytest.mark.slow
 def test_a_seed_gives_the_same_run_in_another_process(seed: int, tmp_path: Path, monkeypatch) -> None:
     """That process has other addresses, hashes of strings, paths and host name, and has run nothing before."""
@@ -151,7 +159,7 @@ def test_a_seed_gives_the_same_run_beside_another_thread() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [1, 2, 9])
+@pytest.mark.parametrize("seed", [1, *before_release([2, 9])])
 def test_the_product_follows_the_model_in_tunnels(seed: int) -> None:
     outcome = run_program(seed, generate(seed), in_tunnels=True)
     assert [outcome.report(violation) for violation in unexplained(outcome)] == []

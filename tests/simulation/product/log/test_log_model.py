@@ -5,19 +5,18 @@ from tests.simulation.product.log.campaign import run_seed
 from tests.simulation.seeds import at_length, before_release, fresh
 
 _COMMAND = "python -m tests.simulation.product.log"
-_QUICK_SEEDS = [0, 3, 11, 13]
-_CI_COUNT = 14
-"""A third of them are about keys that move, and take little time."""
+_CI_SEEDS = [0, 1, 3, 4, 9, 11, 13]
+"""Seeds 4 and 9 run on a cluster. Every third seed is about keys that move."""
 _RELEASE_COUNT = 24
 _LONG_COUNT = 2_000
-_CI_SEEDS = [pytest.param(seed, marks=[] if seed in _QUICK_SEEDS else pytest.mark.slow) for seed in range(_CI_COUNT)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seed",
     [
         *_CI_SEEDS,
-        *before_release(range(_CI_COUNT, _RELEASE_COUNT)),
+        *before_release(seed for seed in range(_RELEASE_COUNT) if seed not in _CI_SEEDS),
         *fresh(_RELEASE_COUNT),
         *at_length(range(_RELEASE_COUNT, _LONG_COUNT)),
     ],
@@ -29,7 +28,7 @@ def test_readers_return_what_the_model_has(seed: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, 9], ids=["single", "cluster"])
+@pytest.mark.parametrize("seed", [0, *before_release([9])], ids=["single", "cluster"])
 def test_readers_return_the_same_in_tunnels(seed: int) -> None:
     outcome = run_seed(seed, in_tunnels=True)
     assert not outcome.violations, outcome.report()

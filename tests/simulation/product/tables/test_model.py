@@ -151,8 +151,10 @@ def _cases(seeds: range, broker_count: int, *marks: pytest.MarkDecorator) -> lis
     ("seed", "broker_count"),
     [
         *_cases(range(1), 1),
-        *_cases(range(1, 8), 1, pytest.mark.slow),
-        *_cases(range(3), 3, pytest.mark.slow),
+        *_cases(range(1, 3), 1, pytest.mark.slow),
+        *_cases(range(1), 3, pytest.mark.slow),
+        *_cases(range(3, 8), 1, pytest.mark.release),
+        *_cases(range(1, 3), 3, pytest.mark.release),
         *_cases(range(8, 60), 1, pytest.mark.long),
         *_cases(range(3, 20), 3, pytest.mark.long),
     ],

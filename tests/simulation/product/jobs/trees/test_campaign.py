@@ -9,7 +9,8 @@ from tests.simulation.product.jobs.trees.program import TREE_SEEDS, Node
 from tests.simulation.seeds import at_length, before_release, fresh
 
 _COMMAND = "python -m tests.simulation.product.jobs"
-_CI_COUNT = 12
+_CI_COUNT = 6
+"""These have every mixture of outboxes and restores, and one cluster."""
 _RELEASE_COUNT = 25
 _FRESH_COUNT = 40
 _LONG_COUNT = 2_000
@@ -31,7 +32,7 @@ def test_trees_follow_the_model(number: int) -> None:
         pytest.fail(f"{outcome.report(outcome.violations[0])}\nTo run it again: {_COMMAND} {seed}", pytrace=False)
 
 
-@pytest.mark.parametrize("seed", [pytest.param(0, marks=pytest.mark.slow), *at_length(range(1, 10))])
+@pytest.mark.parametrize("seed", [pytest.param(0, marks=pytest.mark.release), *at_length(range(1, 10))])
 @pytest.mark.parametrize("bug", PLANTED_BUGS, ids=lambda bug: bug.name)
 def test_the_model_finds_a_planted_bug(bug: PlantedBug, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The other seeds show that the scenario does not rely on a lucky timing."""

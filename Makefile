@@ -23,7 +23,7 @@ WATCHDOG := -o faulthandler_timeout=660 -o faulthandler_exit_on_timeout=true --m
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help serve test test-extra test-processes test-release test-long lock lint lint-style lint-form lint-types lint-layers lint-names format docs docs-serve bench console dist clean
+.PHONY: help serve test test-extra test-processes test-lz4 test-release test-long lock lint lint-style lint-form lint-types lint-layers lint-names format docs docs-serve bench console dist clean
 
 help: ## This list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-12s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
@@ -45,7 +45,7 @@ test: $(VENV)/.installed-dev ## The lint and the quick tests, which need no othe
 	[ -z "$$failed" ] || { echo "Failed, see above:$$failed" >&2; exit 1; }
 
 EXTRA_TARGETS := test-alone test-slow
-RELEASE_TARGETS := test-fresh test-lowest test-newest test-pydantic test-sample
+RELEASE_TARGETS := test test-fresh test-lowest test-newest test-pydantic test-sample
 .PHONY: $(EXTRA_TARGETS) $(RELEASE_TARGETS)
 
 test-extra: $(VENV)/.installed-dev ## The rest of CI: the other short tests, optional programs, the docs
@@ -63,6 +63,10 @@ PROCESS_TESTS := $(addprefix tests/integration/python/workers/test_,\
 	start_methods.py work_processes.py work_children.py troubled_children.py first_process.py)
 test-processes: $(VENV)/.installed-dev
 	$(PYTEST) $(WATCHDOG) --dist worksteal --part=extra $(PROCESS_TESTS) $(PYTEST_ARGS)
+
+# CI runs the quick tests only on Python 3.15, where some of this file skip.
+test-lz4: $(VENV)/.installed-dev
+	$(BIN)/python -m pytest --part=quick tests/unit/records/test_compression.py $(PYTEST_ARGS)
 
 test-release: $(VENV)/.installed-dev ## Before a release: fresh seeds, planted bugs, other clients and versions
 	@$(MAKE) --no-print-directory --keep-going --jobs=1 $(RELEASE_TARGETS)

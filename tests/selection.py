@@ -13,6 +13,7 @@ import os
 import random
 import time
 from collections import Counter
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -58,6 +59,7 @@ def needs_of(item) -> list[str]:
     return sorted(names | SERVER_FIXTURES.intersection(item.fixturenames))
 
 
+@cache  # it is asked for each test of a file
 def _is_in_quick_paths(path: Path) -> bool:
     return any(path.is_relative_to(ROOT / quick) for quick in QUICK_PATHS)
 

@@ -284,10 +284,10 @@ def packages_by_call(calls: list[str]) -> list[str]:
 
 STEPS = [
     "bare make VENV=venv test",
-    "make VENV=venv PYTHON=/opt/python3.15 test-processes",
-    "make docs",
+    "make --jobs=2 --keep-going --output-sync VENV=venv PYTHON=/opt/python3.15 test-processes docs",
+    "make test-lz4",
     "make test-alone",
-    "make test-slow PYTEST_ARGS=--part=quick",
+    "make test-slow",
 ]
 
 

@@ -18,6 +18,7 @@ from tests.integration.broker import BrokerProcess, environment, run
 from tests.integration.python.programs import add_root, output_of, program
 from tests.support.certificates import Authority
 from tests.support.ports import free_ports, refusing_address
+from tests.support.type_checkers import run_mypy
 from tests.support.waiting import until
 
 import logmq
@@ -425,5 +426,5 @@ def test_the_type_checker_knows_the_values(tmp_path: Path) -> None:
                     transaction.send(orders, "text")  # type: ignore[misc]
         """)
     )
-    code, output = run([sys.executable, "-m", "mypy", "--strict", "--follow-imports=silent", "typed.py"], cwd=tmp_path)
-    assert code == 0, output
+    ended = run_mypy(tmp_path / "typed.py")
+    assert ended.returncode == 0, ended.stdout + ended.stderr

@@ -31,6 +31,7 @@ import logmq
 from logmq.server.connections import import_kafka
 
 _PYTHON = [sys.executable, "-m"]
+_CELERY_COMMAND = "tests.integration.celery.command"
 _SET_CHILD_SUBREAPER = 36
 """For prctl(2): whether orphans among the descendants become children of this process."""
 _FOR_THE_INTERPRETER = ("PYTHON", "LD_", "LC_", "LANG", "TZ")
@@ -58,7 +59,8 @@ class Popen(subprocess.Popen[Any]):
         descriptors = [number if end == _INHERITED else end for number, end in enumerate(ends)]
         words = [str(word) for word in asked["args"][len(_PYTHON) :]]
         start = Start(words, str(Path(asked["cwd"] or ".").absolute()), dict(variables), asked["start_new_session"])
-        self.pid = NURSERY.start(start, descriptors)
+        nursery = CELERY_NURSERY if words[0] == _CELERY_COMMAND else NURSERY
+        self.pid = nursery.start(start, descriptors)
         self._child_created = True
         pipes = ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")
         self._close_pipe_fds(*(asked[name] for name in pipes))  # type: ignore[attr-defined]
@@ -129,6 +131,8 @@ class Nursery:
 
 
 NURSERY = Nursery()
+CELERY_NURSERY = Nursery()
+"""A nursery keeps the imports of its programs, and brokers must not inherit those of Celery."""
 
 
 def _adopt_orphans(adopt: bool) -> None:

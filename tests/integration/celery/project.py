@@ -25,10 +25,15 @@ class CeleryProcess:
     """A run of the `celery` command."""
 
     def __init__(self, settings: dict, *arguments: str) -> None:
+        if "gevent" in arguments:  # it has to patch the standard library before anything is imported
+            program = [Path(sys.executable).with_name("celery")]
+        else:
+            program = [sys.executable, "-m", "tests.integration.celery.command"]
+
         self.process = subprocess.Popen(
-            [Path(sys.executable).with_name("celery"), "-A", "tests.integration.celery.tasks", *arguments],
+            [*program, "-A", "tests.integration.celery.tasks", *arguments],
             cwd=ROOT,
-            env=environment({SETTINGS_VARIABLE: json.dumps(settings), "PYTHONUNBUFFERED": "1", "C_FORCE_ROOT": "1"}),
+            env=environment({SETTINGS_VARIABLE: json.dumps(settings), "C_FORCE_ROOT": "1"}),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

@@ -19,10 +19,11 @@ def programs() -> Path | None:
 
 
 @contextmanager
-def postgresql_server(port: int | None = None) -> Iterator[str]:
+def postgresql_server(port: int | None = None, *, is_durable: bool = True) -> Iterator[str]:
     """Run a server, and yield the directory of its socket. Its user `postgres` needs no password.
 
-    With a `port`, it also listens there on the loopback interface.
+    With a `port`, it also listens there on the loopback interface. Without `is_durable` it never syncs, which makes
+    new databases cheap, but a cluster would warn about it.
     """
     user = "nobody" if os.geteuid() == 0 else None  # it refuses to run as root
     with TemporaryDirectory(prefix="logmq-postgresql-") as directory:  # others cannot enter pytest's directories
@@ -33,6 +34,9 @@ def postgresql_server(port: int | None = None) -> Iterator[str]:
         subprocess.run([*initdb, "data"], check=True, **options)
 
         command = [programs() / "postgres", "-D", "data", "-k", directory, "-c", "listen_addresses="]
+        command += ["-c", "autovacuum=off"]  # it would visit the database of each earlier test once a minute
+        if not is_durable:
+            command += ["-c", "fsync=off", "-c", "full_page_writes=off"]
         is_ready = [programs() / "pg_isready", "--quiet", "--host", directory, "--username", "postgres"]
         if port is not None:
             command += ["-c", "listen_addresses=127.0.0.1", "-p", str(port)]

@@ -29,7 +29,7 @@ needs_postgresql = pytest.mark.needs("postgresql")
 
 @pytest.fixture(scope="module")
 def postgresql() -> Iterator[str]:
-    with postgresql_server() as socket_directory:
+    with postgresql_server(is_durable=False) as socket_directory:
         yield socket_directory
 
 

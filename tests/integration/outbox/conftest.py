@@ -14,7 +14,7 @@ _SERVERS = [pytest.param(name, marks=pytest.mark.needs(name)) for name in ("post
 
 @pytest.fixture(scope="session")
 def postgresql():
-    with postgresql_server() as socket_directory:
+    with postgresql_server(is_durable=False) as socket_directory:
         yield f"postgresql+psycopg://postgres@/postgres?host={socket_directory}"
 
 

@@ -6,6 +6,7 @@ import msgspec
 import pytest
 import sqlalchemy as sa
 from sqlalchemy.ext.asyncio import create_async_engine
+from tests.integration.outbox.marks import on_any_database
 from tests.integration.outbox.shop import Shop, async_url, new_shop
 from tests.integration.python.programs import add_root
 
@@ -48,6 +49,7 @@ def test_each_relays_only_its_own_jobs_and_a_shared_topic_keeps_its_order(shops)
     assert [(event.value, OWNER in event.headers) for event in events] == [("other", False), ("one", False)]
 
 
+@on_any_database
 def test_the_rows_of_an_application_with_another_broker_stay_and_are_reported(logmq_own_broker, engine, monkeypatch):
     with (
         logmq.testing.Broker() as other_broker,
@@ -79,6 +81,7 @@ def test_a_relay_without_an_answer_sends_only_the_rows_of_named_applications(
         assert (shop.work(), shop.row_count()) == ([2], left_count)
 
 
+@on_any_database
 def test_the_rows_of_a_named_application_without_workers_are_relayed(shops, engine, logmq_own_broker):
     without = shops[1]
     with logmq.Client(logmq_own_broker.address, application="shop") as log:
@@ -91,6 +94,7 @@ def test_the_rows_of_a_named_application_without_workers_are_relayed(shops, engi
     assert without.row_count() == 0
 
 
+@on_any_database
 def test_rows_are_adopted_while_their_application_is_scaled_to_zero(shops, logmq_own_broker):
     one, other = shops
     other.work()

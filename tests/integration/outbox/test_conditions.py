@@ -2,15 +2,16 @@
 
 import msgspec
 import pytest
+from tests.integration.outbox.marks import on_any_database, on_sqlite
 from tests.integration.outbox.shop import new_shop, relay_batch
 
 import logmq
 from logmq.api.outbox.messages import ENQUEUED, decode_message
 
 HOUR = 3600
-on_sqlite = pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
 
 
+@on_any_database
 def test_a_child_waits_for_a_parent_of_the_same_transaction_in_another_queue(shop):
     """The first row belongs to the child's queue, so the relay sends the child before its parent."""
     price = shop.log.task(name="price", queue="prices")(lambda order: 10 * order)
@@ -27,6 +28,7 @@ def test_a_child_waits_for_a_parent_of_the_same_transaction_in_another_queue(sho
     assert child.result(0) == [70]
 
 
+@on_any_database
 def test_unique_jobs_of_several_transactions_become_one(shop):
     ship = shop.ship.using(unique=True, delay=3600)
     jobs = []

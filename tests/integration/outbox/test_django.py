@@ -32,8 +32,9 @@ def test_on_sqlite_in_memory(tmp_path):
     check_cases(tmp_path, ["databases"], {"ENGINE": "django.db.backends.sqlite3", "NAME": "unused.db"})
 
 
-@pytest.mark.parametrize("module", ["cases", "databases"])
+@pytest.mark.parametrize("module", [pytest.param("cases", marks=pytest.mark.release), "databases"])
 def test_on_a_server(tmp_path, server_url, module):
+    """CI runs `cases` on SQLite, in django/test_tasks.py. Whatever depends on the database is in `databases`."""
     url = sa.make_url(server_url)
     database = {
         "ENGINE": f"django.db.backends.{url.get_backend_name()}",

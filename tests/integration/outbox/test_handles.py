@@ -8,6 +8,7 @@ import pytest
 import sqlalchemy as sa
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, sessionmaker
+from tests.integration.outbox.marks import on_any_database
 from tests.integration.outbox.shop import Shop, async_url, relay_batch
 from tests.support.moved_time import stepping
 
@@ -60,6 +61,7 @@ def test_a_job_that_was_rolled_back_or_is_of_another_task_is_unknown(shop):
                 call()
 
 
+@on_any_database
 def test_a_job_that_is_relayed_during_the_lookup_is_found(shop):
     job = order(shop)
     before_lookup(shop, 1, lambda: relay_batch(shop))
@@ -67,6 +69,7 @@ def test_a_job_that_is_relayed_during_the_lookup_is_found(shop):
     assert shop.row_count() == 0
 
 
+@on_any_database
 def test_result_waits_for_the_relay(shop):
     job = order(shop)
     before_lookup(shop, 2, shop.work)
@@ -102,6 +105,7 @@ def test_a_lookup_needs_no_connection_of_the_pool(shop, database_url, logmq_own_
     engine.dispose()
 
 
+@on_any_database
 async def test_the_job_of_an_async_client_is_awaited(logmq_own_broker, database_url):
     engine = create_async_engine(async_url(database_url))
     async with logmq.AsyncClient(logmq_own_broker.address) as log:

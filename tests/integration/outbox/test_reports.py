@@ -5,6 +5,7 @@ from datetime import timedelta
 
 import httpx2
 import pytest
+from tests.integration.outbox.marks import on_sqlite
 from tests.integration.outbox.shop import Shop, relay_batch
 from tests.support.exposition import Exposition
 from tests.support.waiting import until
@@ -16,8 +17,6 @@ from logmq.wire.job_records import new_uuid
 
 TOO_LARGE = "x" * 2_000_000
 NAME = "app.db.logmq_outbox"
-
-on_sqlite = pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
 
 
 @pytest.fixture(autouse=True)

@@ -10,6 +10,7 @@ import sqlalchemy as sa
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 from tests.integration.broker import BrokerProcess, run
+from tests.integration.outbox.marks import on_any_database
 from tests.integration.outbox.shop import KILL_STEPS, Shop, async_url, at_step, relay_batch
 from tests.needs import ROOT
 from tests.support.ports import free_ports
@@ -67,6 +68,7 @@ async def test_async_sessions_and_an_async_worker(logmq_own_broker, database_url
     await engine.dispose()
 
 
+@on_any_database
 def test_a_job_keeps_its_options(shop):
     with shop.engine.begin() as connection:
         shop.outbox.enqueue(connection, shop.ship.using(delay=60), "later")
@@ -99,6 +101,7 @@ def test_wrong_arguments_are_refused():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("step", KILL_STEPS)
+@on_any_database
 def test_kill_9_at_each_step(shop, database_url, step):
     """The next worker starts when the queue has forgotten the deduplication ids."""
     command = [sys.executable, "-m", "tests.integration.outbox.shop", shop.log.address, database_url, step]
@@ -110,6 +113,7 @@ def test_kill_9_at_each_step(shop, database_url, step):
     assert shop.row_count() == 0
 
 
+@on_any_database
 def test_a_job_is_not_repeated_after_the_deduplication_window(shop, monkeypatch):
     now_ms = shop.log._time_source()()
     monkeypatch.setattr(shop.log, "_time_source", lambda: lambda: now_ms)  # so that the claim does not end by itself
@@ -148,6 +152,7 @@ def test_a_claim_from_a_wrong_clock_is_ignored(shop):
     assert shop.work() == [1]
 
 
+@on_any_database
 def test_a_job_that_is_too_large_stays_and_holds_up_no_other(shop, caplog):
     shop.log.create_topic(TOPIC, settings={"max.message.bytes": 10_000})
     large = "x" * 20_000
@@ -178,6 +183,7 @@ def test_several_relays_keep_the_order_and_send_each_job_once(shop):
 
 
 @pytest.mark.slow
+@on_any_database
 async def test_waiting_for_the_claim_of_a_failed_batch_is_no_recovery(shop, caplog):
     @sa.event.listens_for(shop.engine, "before_cursor_execute")
     def refuse_to_delete(connection, cursor, statement, *_):

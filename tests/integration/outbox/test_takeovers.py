@@ -9,6 +9,7 @@ from random import Random
 import confluent_kafka
 import pytest
 import sqlalchemy as sa
+from tests.integration.outbox.marks import on_sqlite
 from tests.integration.outbox.relays import SteppedRelay, add_stops
 from tests.integration.outbox.shop import new_shop, relay_batch
 from tests.integration.python.programs import add_root
@@ -20,7 +21,6 @@ from logmq.client import Client as TextClient
 from logmq.wire.acl import parse_rule
 
 JOBS = "tasks.queue.default"
-on_sqlite = pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
 
 
 class Relays:

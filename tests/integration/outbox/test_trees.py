@@ -8,6 +8,7 @@ from contextlib import closing, contextmanager
 from uuid import uuid4
 
 import pytest
+from tests.integration.outbox.marks import on_any_database, on_sqlite
 from tests.integration.outbox.shop import new_shop, relay_batch
 from tests.support.waiting import until
 
@@ -18,8 +19,6 @@ from logmq.wire.trees import ALL_OUTBOXES, TreeQuestion
 
 TOO_LARGE = "x" * 2_000_000
 NAME = "app.db.logmq_outbox"
-
-on_sqlite = pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
 
 
 def add(shop, task, *args):
@@ -231,6 +230,7 @@ def test_a_run_whose_thread_was_abandoned_names_all_outboxes(logmq_own_broker, n
 # -- trees -------------------------------------------------------------------------------------------------------------
 
 
+@on_any_database
 def test_the_last_step_waits_for_members_in_the_outbox(shop):
     root = add(shop, parent_of(shop, 1, 2).using(tree=True))
     last = add(shop, shop.log.task(name="last")(lambda: sorted(shop.shipped)).using(after=root))

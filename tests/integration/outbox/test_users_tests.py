@@ -10,6 +10,7 @@ from fastapi import Depends, FastAPI, HTTPException
 from fastapi.testclient import TestClient
 from sqlalchemy import orm
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
+from tests.integration.outbox.marks import on_any_database
 from tests.integration.outbox.shop import Shop, async_url, new_shop
 
 import logmq
@@ -193,6 +194,7 @@ def test_a_request_without_the_outbox(logmq_own_broker):
     app.engine.dispose()
 
 
+@on_any_database
 def test_more_jobs_than_one_batch(shop, monkeypatch):
     monkeypatch.setattr("logmq.api.outbox.relay.OUTBOX_BATCH_COUNT_MAX", 2)
     shop.order(*range(9))

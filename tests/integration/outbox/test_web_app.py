@@ -13,6 +13,7 @@ import pytest
 import sqlalchemy as sa
 from fastapi.testclient import TestClient
 from tests.integration.broker import run
+from tests.integration.outbox.marks import on_any_database
 from tests.needs import ROOT
 from tests.support.waiting import until
 
@@ -71,6 +72,7 @@ def test_it_is_short():
     assert len([line for line in SOURCE.splitlines() if line]) < 48
 
 
+@on_any_database
 def test_the_mail_and_the_nightly_job(example, api, logmq_own_broker):
     browser = TestClient(example.app)
     assert browser.post("/users?email=ada@example.com").is_success
@@ -87,6 +89,7 @@ def test_the_mail_and_the_nightly_job(example, api, logmq_own_broker):
     assert sorted(api.posts[1:]) == [("/digests", b""), mail]
 
 
+@on_any_database
 def test_a_mail_can_be_polled_at_once_and_a_wrong_id_is_not_found(example):
     browser = TestClient(example.app)
     mail = browser.post("/users?email=ada@example.com").json()
@@ -99,6 +102,7 @@ def test_a_mail_can_be_polled_at_once_and_a_wrong_id_is_not_found(example):
 
 
 @pytest.mark.slow
+@on_any_database
 def test_reports_are_polled_and_cancelled(example, api):
     browser, stop = TestClient(example.app), threading.Event()
 

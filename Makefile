@@ -23,7 +23,7 @@ WATCHDOG := -o faulthandler_timeout=660 -o faulthandler_exit_on_timeout=true --m
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help serve test test-extra test-processes test-lz4 test-release test-long lock lint lint-style lint-form lint-types lint-layers lint-names format docs docs-serve bench console dist clean
+.PHONY: help serve test test-extra test-lz4 test-release test-long lock lint lint-style lint-form lint-types lint-layers lint-names format docs docs-serve bench console dist clean
 
 help: ## This list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-12s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
@@ -44,8 +44,8 @@ test: $(VENV)/.installed-dev ## The lint and the quick tests, which need no othe
 	if wait $$!; then echo "The lint passed."; else cat "$$lint"; failed=" lint$$failed"; fi; rm "$$lint"; \
 	[ -z "$$failed" ] || { echo "Failed, see above:$$failed" >&2; exit 1; }
 
-EXTRA_TARGETS := test-alone test-slow
-RELEASE_TARGETS := test test-fresh test-lowest test-newest test-pydantic test-sample
+EXTRA_TARGETS := test-alone test-processes test-slow
+RELEASE_TARGETS := test test-processes test-fresh test-lowest test-newest test-pydantic test-sample
 .PHONY: $(EXTRA_TARGETS) $(RELEASE_TARGETS)
 
 test-extra: $(VENV)/.installed-dev ## The rest of CI: the other short tests, optional programs, the docs
@@ -55,14 +55,15 @@ test-extra: $(VENV)/.installed-dev ## The rest of CI: the other short tests, opt
 ALONE_FILES = $(shell grep -rlE --include='test_*.py' '^@pytest.mark.alone' tests)
 test-alone: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest --part=extra -m alone $(ALONE_FILES) $(PYTEST_ARGS)
-test-slow: $(VENV)/.installed-extra
-	$(PYTEST) $(WATCHDOG) --part=extra -m "not alone" $(PYTEST_ARGS)
 
-# Worker processes depend most on the version of Python, so CI repeats their tests with the other version.
+# Worker processes depend most on the version of Python, so CI runs their tests on 3.15, and a release also on 3.14.
 PROCESS_TESTS := $(addprefix tests/integration/python/workers/test_,\
 	start_methods.py work_processes.py work_children.py troubled_children.py first_process.py)
 test-processes: $(VENV)/.installed-dev
 	$(PYTEST) $(WATCHDOG) --dist worksteal --part=extra $(PROCESS_TESTS) $(PYTEST_ARGS)
+
+test-slow: $(VENV)/.installed-extra
+	$(PYTEST) $(WATCHDOG) --part=extra -m "not alone" $(addprefix --ignore=,$(PROCESS_TESTS)) $(PYTEST_ARGS)
 
 # CI runs the quick tests only on Python 3.15, where some of this file skip.
 test-lz4: $(VENV)/.installed-dev

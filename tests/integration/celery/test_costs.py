@@ -187,7 +187,7 @@ def test_a_turn_of_the_event_loop_delivers_tasks_until_its_time_is_up(
     hub.close()
 
 
-@pytest.mark.slow
+@pytest.mark.alone  # two round trips have to fit between two fetches of the idle worker
 def test_the_round_trip_of_a_task(broker: Broker, project: Project) -> None:
     """From `delay()` through a worker with a pool of processes to the end of `get()`."""
     project.worker(pool="prefork").ready()

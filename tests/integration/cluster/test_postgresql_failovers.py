@@ -93,9 +93,13 @@ def begin_transfer(brokers: str) -> Producer:
     return producer
 
 
+@pytest.mark.release
 @pytest.mark.timeout(900)
 def test_applications_keep_their_books(servers, tmp_path):
-    """Through kill -9, a rolling restart, a restart of PostgreSQL and the promotion of a synchronous standby."""
+    """Through kill -9, a rolling restart, a restart of PostgreSQL and the promotion of a synchronous standby.
+
+    CI runs these applications on one broker, and these faults in simulation/product/test_database_failovers.py.
+    """
     url = url_of(servers.address)
     standby = servers.synchronous_standby()
     short_locks = "--share-record-lock-duration-ms=3s"

@@ -25,7 +25,13 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.needs("git
 FLAGS = ("--checkpoint-interval-ms=3s", "--cluster-lease-ms=30s")
 
 
-@pytest.fixture(params=[pytest.param(name, marks=pytest.mark.needs(name)) for name in ("etcd", "postgresql")])
+@pytest.fixture(
+    params=[
+        pytest.param("etcd", marks=pytest.mark.needs("etcd")),
+        # In CI, test_way_back.py runs both releases on one database.
+        pytest.param("postgresql", marks=[pytest.mark.needs("postgresql"), pytest.mark.release]),
+    ]
+)
 def brokers(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Brokers]:
     """None of them is started yet."""
     if request.param == "etcd":

@@ -28,6 +28,9 @@ def test_tracing_without_django(logmq_own_broker, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("additions", [*ADDITIONS, " ".join(ADDITIONS)])
+@pytest.mark.parametrize(
+    "additions", [*(pytest.param(one, marks=pytest.mark.release) for one in ADDITIONS), " ".join(ADDITIONS)]
+)
 def test_all_kinds_of_tasks(logmq_own_broker, tmp_path, additions):
+    """CI runs all additions together, and a release also each of them alone."""
     check(logmq_own_broker, tmp_path, ["django", *additions.split()])

@@ -12,8 +12,8 @@ import pytest
 import logmq
 
 KINDS = ("Client", "AsyncClient", "Broker", "Broker.aio")
-KIND_PARAMETERS = ["Client", "Broker.aio", *(pytest.param(kind, marks=pytest.mark.slow) for kind in KINDS[1:3])]
-"""The two that are not slow cover blocking and asynchronous calls, and a remote and an embedded broker."""
+KIND_PARAMETERS = ["Client", "Broker.aio", *(pytest.param(kind, marks=pytest.mark.release) for kind in KINDS[1:3])]
+"""The two that CI runs cover blocking and asynchronous calls, and a remote and an embedded broker."""
 
 
 @contextmanager

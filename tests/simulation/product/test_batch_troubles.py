@@ -281,7 +281,7 @@ async def test_a_run_of_bad_events_does_not_hold_up_live_traffic(simulation: Sim
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("slots", [{}, {"processes": 1}])
+@pytest.mark.parametrize("slots", [{}, pytest.param({"processes": 1}, marks=pytest.mark.release)])
 @on_one_broker
 async def test_batches_that_cannot_be_decoded_cause_no_pause(simulation: Simulation, slots) -> None:
     sink = await Sink(simulation).create(0, partition_count=8)

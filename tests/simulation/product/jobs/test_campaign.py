@@ -29,15 +29,15 @@ from logmq.runtime.sources import RANDOM
 
 _COMMAND = "python -m tests.simulation.product.jobs"
 _QUICK_COUNT = 4
-_CI_COUNT = 20
-"""The themes of the programs repeat after so many seeds."""
-_CI_AUTO_COUNT = 10
+_CI_COUNT = 10
 _RELEASE_COUNT = 40
+"""The themes of the programs repeat after twenty seeds, so a release has each of them twice."""
+_RELEASE_AUTO_COUNT = 10
 _RELEASE_FEATURE_COUNT = 10
 _FEATURES = (BATCH_SEEDS, TENANT_SEEDS, SYNC_SEEDS, LIMIT_SEEDS, AUTO_LIMIT_SEEDS)
 _FEATURE_SEEDS = [seed for seeds in _FEATURES for seed in seeds[:_RELEASE_FEATURE_COUNT]]
-_CI_FEATURE_SEEDS = [seed for seed in _FEATURE_SEEDS if seed % 10 in (3, 9)]
-"""Two for each feature. A seed that ends in 9 runs on a cluster."""
+_CI_FEATURE_SEEDS = [seed for seed in _FEATURE_SEEDS if seed % 10 == 3]
+"""One for each feature, on a single broker."""
 _FRESH_COUNT = 160
 _LONG_COUNT = 10_000
 _LONG_AUTO_COUNT = 2_000
@@ -83,12 +83,12 @@ def test_the_product_follows_the_model(seed: int) -> None:
     check(seed)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(600)
 def test_auto_prefetch_follows_the_model() -> None:
     """Its programs really prefetch, also several jobs of a key, and also under tiny limits."""
     second_cluster_seed = AUTO_SEEDS[19]  # the first has few jobs, and its faults cut prefetching short
-    histories = [check(seed).history for seed in (*AUTO_SEEDS[:_CI_AUTO_COUNT], second_cluster_seed)]
+    histories = [check(seed).history for seed in (*AUTO_SEEDS[:_RELEASE_AUTO_COUNT], second_cluster_seed)]
     on_a_cluster = [history for history in histories if history.settings.broker_count > 1]
     with_tiny_limits = [history for history in histories if history.prefetched_max < JOBS_PREFETCHED_MAX]
     for some in (histories, on_a_cluster, with_tiny_limits):
@@ -97,7 +97,9 @@ def test_auto_prefetch_follows_the_model() -> None:
         assert sum(one.is_follower for one in handouts) > 5 * len(some)
 
 
-@pytest.mark.parametrize("number", [0, *fresh(_CI_AUTO_COUNT), *at_length(range(_CI_AUTO_COUNT, _LONG_AUTO_COUNT))])
+@pytest.mark.parametrize(
+    "number", [0, *fresh(_RELEASE_AUTO_COUNT), *at_length(range(_RELEASE_AUTO_COUNT, _LONG_AUTO_COUNT))]
+)
 def test_a_program_with_auto_prefetch_follows_the_model(number: int) -> None:
     check(AUTO_SEEDS[number])
 

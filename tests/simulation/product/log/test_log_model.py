@@ -5,7 +5,7 @@ from tests.simulation.product.log.campaign import run_seed
 from tests.simulation.seeds import at_length, before_release, fresh
 
 _COMMAND = "python -m tests.simulation.product.log"
-_CI_SEEDS = [0, 1, 3, 4, 9, 11, 13]
+_CI_SEEDS = [0, 1, 4, 9, 13]
 """Seeds 4 and 9 run on a cluster. Every third seed is about keys that move."""
 _RELEASE_COUNT = 24
 _LONG_COUNT = 2_000

@@ -8,7 +8,7 @@ from itertools import chain, pairwise
 from random import Random
 
 import pytest
-from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import Simulation, on_either_engine, on_one_broker
 
 import logmq
 from logmq.api.worker.options import WorkArguments
@@ -281,7 +281,7 @@ async def test_a_run_of_bad_events_does_not_hold_up_live_traffic(simulation: Sim
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("slots", [{}, {"processes": 1}])
+@pytest.mark.parametrize("slots", [{}, pytest.param({"processes": 1}, marks=pytest.mark.release)])
 @on_one_broker
 async def test_batches_that_cannot_be_decoded_cause_no_pause(simulation: Simulation, slots) -> None:
     sink = await Sink(simulation).create(0, partition_count=8)
@@ -452,7 +452,7 @@ async def test_a_paused_queue_does_not_read_its_backlog_for_a_batch(simulation: 
 # -- failures are visible ----------------------------------------------------------------------------------------------
 
 
-@on_both_engines
+@on_either_engine
 async def test_a_failure_that_no_single_event_has_is_counted_and_logged(simulation: Simulation, caplog) -> None:
     sink, failed_sizes = await Sink(simulation, 1).create(128), []
 

@@ -5,14 +5,14 @@ from functools import cache
 
 import pytest
 from tests.simulation import rot
-from tests.simulation.seeds import before_release, fresh, seeds
+from tests.simulation.seeds import fresh, seeds
 
 _BLOCK = 250
 run = cache(rot.run)
 """A seed always has the same result, and two tests look at it."""
 
 
-@pytest.mark.parametrize("seed", [*seeds(30), *before_release(range(30, 100)), *fresh(5)])
+@pytest.mark.parametrize("seed", [*seeds(100), *fresh(5)])
 def test_a_flipped_bit_is_never_served_and_nothing_is_lost_silently(seed: int) -> None:
     """G3: after a clean stop, a kill or a power cut, every record is served as it was sent, or reading its exact range
     fails. Nothing else is lost, and appends continue after the damage, never over it."""

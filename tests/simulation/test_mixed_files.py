@@ -5,14 +5,14 @@ from functools import cache
 
 import pytest
 from tests.simulation import mixed_files
-from tests.simulation.seeds import before_release, fresh, seeds
+from tests.simulation.seeds import fresh, seeds
 
 _BLOCK = 100
 run = cache(mixed_files.run)
 """A seed always has the same result, and two tests look at it."""
 
 
-@pytest.mark.parametrize("seed", [*seeds(6), *before_release(range(6, 15)), *fresh(5)])
+@pytest.mark.parametrize("seed", [*seeds(15), *fresh(5)])
 def test_no_message_in_a_log_is_lost_whatever_happens_to_the_files_around_it(seed: int) -> None:
     """G8: after a stop, a kill or a power cut, files of any kind vanish or are older. Every acknowledged message whose
     bytes are in a log is served at its offset, now and after further starts of the same kind."""

@@ -12,7 +12,7 @@ run = cache(campaign.run)
 """A seed always has the same result, and two tests look at it."""
 
 
-@pytest.mark.parametrize("seed", [*seeds(8, 63), *before_release(range(8, 20)), *fresh(5)])
+@pytest.mark.parametrize("seed", [*seeds(15, 63), *before_release(range(15, 20)), *fresh(5)])
 def test_synced_records_survive_power_cuts_and_kills(seed: int) -> None:
     """G1 and G2: after recovery, the logs are byte for byte in a state that they were once in.
 

@@ -165,7 +165,7 @@ _ROWS = (
     QueueSetting("queue.key.order", "is_ordered", kinds.BOOLEAN, False, False,
         "Run the jobs of each key one at a time, in order."),
     QueueSetting(NEVER_SKIP, "never_skips", kinds.BOOLEAN, False, False,
-        "Retry a failing job for ever, at least once a minute, and stop at messages that cannot be read."),
+        "Retry a failing job for ever, normally at least once a minute, and stop at messages that cannot be read."),
     QueueSetting("queue.max.in.progress", "running_max", kinds.limit(kinds.number(1, JOBS_RUNNING_MAX)), None, None,
         "How many jobs of one topic may run at once, across all workers."),
     QueueSetting("queue.rate.limit", "rate_max", kinds.limit(kinds.decimal(JOB_RATE_MIN, JOB_RATE_MAX)), None, None,

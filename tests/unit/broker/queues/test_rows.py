@@ -67,6 +67,7 @@ ADDED_SINCE = [
     changes.FactsSet(7, 2, {"bookmarks": {4: Bookmark(b"1", 8, 3, 8), 5: None}}),
     changes.LettersCopied(7, 2, (Destination("dlq", 1, 0), {4: 9})),
     changes.Upgraded(7, 5),
+    changes.KeysPaused(7, {3: 9, 4: 0}),
     MessagesRead(7, 2, 30, new_members={"r": [4]}, roots=["r"], tree_ids={"r": {b"i": JOB}}),
     changes.FactsSet(7, 2, {"members": b"m", "dead_members": b"d", "last_steps": b"l"}),
     changes.TreesSet(7, [TreePart("r", 1, done=2, outboxes=frozenset({"main"}), ended_ms=5)]),

@@ -28,6 +28,7 @@ from logmq.wire.jobs import JobId
 
 class _Change(Struct, frozen=True, array_like=True, gc=False):
     queue: int
+    """The number of the queue in its state log."""
 
 
 class Created(_Change, frozen=True, tag=1):
@@ -39,6 +40,7 @@ class Created(_Change, frozen=True, tag=1):
     version: int
     tokens: list[Range] = []
     last_start_ms: int = 0
+    """`tokens` and `last_start_ms` restore the fields of `QueueState` with these names from a snapshot."""
     upgraded_ms: int | None = None
     """The time of `Upgraded`; None in the rows of releases before 0.15, and 0 for a queue that they never had."""
 
@@ -121,6 +123,7 @@ class Failed(_Change, frozen=True, tag=8):
 
     partition: int
     failures: dict[int, Failure]
+    """By offset."""
 
 
 class Moving(_Change, frozen=True, tag=9):
@@ -172,17 +175,21 @@ class MessagesRead(Untagged, frozen=True):
     cursor: int
     gaps: list[Range] | None = None
     anchors: list[Anchor] | None = None
-    """`gaps` and `anchors` each replace what the state has, unless they are None."""
+    """`gaps` replaces what the state has unless it is None, and `anchors` unless it is None or empty."""
     ready: bytes = b""
     delayed: bytes = b""
     failed: dict[int, Failure] = {}
+    """By offset, the jobs that have failed without an attempt, such as those with invalid headers. In a snapshot, any
+    jobs that wait for their dead letters."""
     gated: list[int] = []
     """The delayed jobs that wait at the gate."""
     priorities: bytes = b""
     """The packed priorities of jobs, which are stored before or with those jobs."""
     conditional: bytes = b""
     deadlines: bytes = b""
+    """`conditional` and `deadlines` have new entries for the facts with these names (facts.py)."""
     dedup_ids: dict[bytes, int] = {}
+    """The deduplication ids to remember, each with the time of its message."""
     dedup_jobs: list[JobId | None] = []
     """In a queue with records, the job that had each of `dedup_ids` first."""
     new_members: dict[str, list[int]] = {}
@@ -267,7 +274,7 @@ class ResultsMoved(QueueNote, frozen=True):
 
 
 class Indexed(QueueNote, frozen=True):
-    """Messages were indexed. Each block replaces those of its log that do not end before it."""
+    """Messages were added to the job index. Each block replaces those of its log that do not end before it."""
 
     blocks: list[Block]
 

@@ -22,6 +22,7 @@ class ComputedHeaders:
     def __init__(self) -> None:
         self.by_offset: dict[int, bytes] = {}
         self.count = 0
+        """The length of `by_offset`. Every fact has this field (`FactValues`)."""
 
     @staticmethod
     def pack(offset: int, headers: Iterable[tuple[str, bytes | None]]) -> dict[int, bytes]:

@@ -17,7 +17,6 @@ _SHARD_COUNT = 32
 _OLDEST_COUNT = 64
 """How many ids are fetched from the front of a shard at once. Each fetch has to skip the entries deleted there."""
 
-
 _TIME_BITS = 48
 _TIME_MASK = (1 << _TIME_BITS) - 1
 _PARTITION_COUNT = 1 << 20
@@ -30,7 +29,7 @@ def number_of_job(job: JobId | None) -> int:
     """
     if job is None:
         return 0
-    return job.offset * _PARTITION_COUNT + job.partition + 1
+    return job.offset * _PARTITION_COUNT + job.partition + 1  # the 1 keeps 0 free for no job
 
 
 def job_of_number(number: int) -> JobId | None:
@@ -78,6 +77,7 @@ class DedupIds:
 
     def __init__(self) -> None:
         self.shards: defaultdict[int, _Shard] = defaultdict(_Shard)
+        """By number. An id belongs to the shard that its checksum selects."""
         self._entries_at_snapshot: dict[bytes, int | None] | None = None
         """While `copies` is being iterated: the ids that were added or updated since it was called, each with the entry
         that it had then, or with None if it is new."""
@@ -128,6 +128,7 @@ class DedupIds:
         """
         try:
             for number in list(self.shards):
+                # `forget` may have deleted the shard since the list was made.
                 copy = self.shards.get(number, _Shard()).times_ms.copy()
                 for dedup_id in before.keys() & copy.keys():
                     if (old_entry := before[dedup_id]) is None:
@@ -151,7 +152,7 @@ class DedupIds:
                     oldest.reverse()
                 # The mask removes the job that may be packed above the time.
                 if times_ms[oldest[-1]] & _TIME_MASK > until_ms:
-                    break
+                    break  # the ids behind this one were added later
                 del times_ms[oldest.pop()]
             if not times_ms:
                 del self.shards[number]

@@ -4,6 +4,8 @@ Other code reads a fact through these methods, or unpacks whole columns that are
 
 An *entry* is the tuple `(offset, value, attempts)`, so `entry[1]` is the value. A fact may use the column of attempts
 for another small number, and leaves it 0 if it needs none.
+
+A job's *places* are the size of its limit: how many jobs with its key may have a place at once.
 """
 
 from collections.abc import Container, Iterable, Iterator
@@ -191,7 +193,7 @@ class BatchLimit(NamedTuple):
 
     def entry(self, offset: int) -> Entry:
         """Pack the fields into an entry of a `JobList`, for the job at this offset."""
-        return offset, self.size, min(self.losses, 0xFFFF)
+        return offset, self.size, min(self.losses, 0xFFFF)  # the column of attempts has 16 bits
 
 
 _NO_LIMIT = BatchLimit()

@@ -37,7 +37,7 @@ class Lifetime(Enum):
     |-- UNTIL_FAILED ------>|
     |-- UNTIL_BURIED ------------------>|
     |-- UNTIL_FINISHED ---------------------------->|
-                            |-- WHILE_FAILED -------->|      These two also end
+                            |-- WHILE_FAILED ------>|      These two also end
                                         |-- BURIED >|      if the job is sent back.
     """
 
@@ -64,6 +64,7 @@ class FactValues(Protocol):
     """One fact of the jobs in a partition, by their offsets."""
 
     count: int
+    """How many jobs have a value."""
 
     def update_packed(self, packed: Any, /) -> None:
         """Add or replace some values, which are in their stored form."""
@@ -150,8 +151,9 @@ class JobFacts:
     """Why the last attempts of jobs failed."""
 
     def __init__(self) -> None:
-        for name, kind in _TYPES.items():
-            setattr(self, name, kind())
+        # Each field that is declared above starts as an empty collection of its type.
+        for name, collection_type in _TYPES.items():
+            setattr(self, name, collection_type())
 
     def fact(self, name: str) -> FactValues:
         """The values of the fact with this name."""
@@ -178,8 +180,10 @@ class JobFacts:
 
 
 _TYPES = get_type_hints(JobFacts)
+"""The class of each field of `JobFacts`, by name."""
 FACTS: dict[str, Fact] = {
     name: get_args(hint)[1] for name, hint in get_type_hints(JobFacts, include_extras=True).items()
 }
+"""The `Fact` in the annotation of each field of `JobFacts`, by name."""
 ROW_FACTS = [name for name, fact in FACTS.items() if fact.fate is None]
-"""The names of those that `FactsSet` can have."""
+"""The names of the facts that `FactsSet` can have."""

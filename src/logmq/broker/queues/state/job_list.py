@@ -29,7 +29,9 @@ type Entry = tuple[int, int, int]
 """A job's offset, value and attempts. For a waiting job, the value is when it is due. For facts, see fact_lists.py."""
 
 _BLOCK_COUNT = 512
+"""The jobs in a full block. Insertions may add more, and a block is split when it has twice as many."""
 _PACKED_BLOCKS = 16
+"""The blocks in one row of a snapshot."""
 _ENTRY_SIZE = 18
 _NO_BLOCKS: list[Any] = []
 """Shared by the lists that have never had a job, as most of a partition's thirty lists. It is never changed."""
@@ -133,6 +135,7 @@ def _picked(column: array[int], indexes: Sequence[int]) -> Iterable[int]:
 def pack_run(offsets: Sequence[int], value: int) -> bytes:
     """Pack jobs that have the same value and 0 attempts into the stored form, as `Columns.pack` would."""
     count = len(offsets)
+    # The offsets and the values have 8 bytes each (`q`), and the attempts are two zero bytes (`x`) for each job.
     return struct.pack(f"<{2 * count}q{2 * count}x", *offsets, *[value] * count)
 
 
@@ -319,6 +322,7 @@ class JobList:
     def _block_to_change(self, number: int) -> Columns:
         """The block with this number, for a change. If a snapshot still needs its contents, they are copied first."""
         block = self._blocks[number]
+        # A captured block maps to itself until its first change, and to its copy afterwards.
         if self._frozen and self._frozen.get(block) is block:
             self._frozen[block] = Columns().extend(block)
         return block
@@ -387,16 +391,16 @@ class JobList:
         fill.
         """
         blocks = self._blocks
-        firsts = self._block_starts
+        block_starts = self._block_starts
         if not blocks:
             blocks = self._blocks = [Columns()]
-            firsts = self._block_starts = [offset]
+            block_starts = self._block_starts = [offset]
         elif offset > blocks[-1].offsets[-1] and len(blocks[-1].offsets) >= _BLOCK_COUNT:
             blocks.append(Columns())
-            firsts.append(offset)
-        elif offset < firsts[0]:
-            firsts[0] = offset
-        number = bisect_right(firsts, offset) - 1
+            block_starts.append(offset)
+        elif offset < block_starts[0]:  # the job comes before all others, so the first block takes it
+            block_starts[0] = offset
+        number = bisect_right(block_starts, offset) - 1
         return number, bisect_left(blocks[number].offsets, offset)
 
     def _added(self, number: int, values: Sequence[int]) -> None:
@@ -406,6 +410,7 @@ class JobList:
         block.ceiling = max(block.ceiling, max(values))  # noqa: PLW3301 - unpacking them takes longer
         self._lower_floor(block, min(values))
         if len(block.offsets) >= 2 * _BLOCK_COUNT:
+            # The jobs from the index `_BLOCK_COUNT` on move to a new block.
             second = Columns().extend(block, _BLOCK_COUNT)
             second.ceiling = block.ceiling
             block.delete(_BLOCK_COUNT, len(block.offsets))
@@ -432,22 +437,22 @@ class JobList:
         # Usually the offsets are a *run*: neighbors in a block, which are deleted as one slice. Once that has turned
         # out to be false, the remaining jobs are deleted one by one.
         missing: list[int] = []
-        position = 0  # in `offsets`
+        done_count = 0  # how many of `offsets` have been dealt with
         tries_runs = total > 1
-        while position < total and self.count:
-            number, index = self._find(offsets[position])
+        while done_count < total and self.count:
+            number, index = self._find(offsets[done_count])
             length = 1
             if index < 0:
-                missing.append(offsets[position])
+                missing.append(offsets[done_count])
             else:
                 if tries_runs:
                     # Compare the block's jobs from this one on with the offsets that are still to be removed.
-                    in_block = self._blocks[number].offsets[index : index + total - position].tolist()
-                    tries_runs = in_block == offsets[position : position + len(in_block)]
+                    in_block = self._blocks[number].offsets[index : index + total - done_count].tolist()
+                    tries_runs = in_block == offsets[done_count : done_count + len(in_block)]
                     length = len(in_block) if tries_runs else 1
                 self._delete(number, index, index + length)
-            position += length
-        return missing + offsets[position:]  # the rest is left over if the list has become empty
+            done_count += length
+        return missing + offsets[done_count:]  # the rest is left over if the list has become empty
 
     def pop(self, offsets: Iterable[int]) -> Columns:
         """Remove and return those of these jobs that the list has. The offsets must ascend."""
@@ -509,12 +514,11 @@ def _pieces(frozen: dict[Columns, Columns]) -> Iterator[bytes]:
         for block in blocks[start : start + _PACKED_BLOCKS]:
             piece.extend(frozen.pop(block))
         yield piece.pack()
-    frozen.clear()
+    frozen.clear()  # an emptied dictionary still has the memory of its table, and the `JobList` keeps this one
 
 
 class DueList(JobList):
     """A list whose values are due times. A heap of its blocks finds the due jobs without looking at the others.
-
 
     Each item of the heap has a time and a block. The item is *outdated* if the block is empty, or if the block's
     `floor` is no longer that time.
@@ -525,7 +529,7 @@ class DueList(JobList):
     def __init__(self) -> None:
         super().__init__()
         self._heap: list[tuple[int, int, Columns]] = []
-        """Blocks by their `floor`. An item whose time is not its block's `floor` any more is ignored."""
+        """Each item has a block's `floor`, a number that breaks ties, and the block. Outdated items are ignored."""
 
     def _lower_floor(self, block: Columns, value: int) -> None:
         """Lower a block's `floor` to this value if it is higher, and then enter the block in the heap at that time."""
@@ -536,7 +540,7 @@ class DueList(JobList):
     def wake_ms(self) -> int:
         """When to call `pop_due` next; NEVER if the list is empty. It may be too early, but is never too late."""
         if not self.count:
-            self._heap.clear()
+            self._heap.clear()  # all items are outdated, and would cause needless wake-ups
         return self._heap[0][0] if self._heap else NEVER
 
     def lowest_value(self) -> int:
@@ -564,6 +568,7 @@ class DueList(JobList):
                 for index in indexes:
                     due.append(block.offsets[index], block.values[index], block.attempts[index])
             self.remove(due.offsets.tolist())
+        # The block's next job is due later, if it has any. An outdated item is just dropped.
         self._renew_first_in_heap()
         return due
 

@@ -1,8 +1,8 @@
 """The ready jobs of a partition that have one priority, and the order in which they start.
 
-Most jobs start in the order of their offsets. A job that has a limit *takes turns* instead: it
-starts after the jobs that were ready before it. Otherwise each job of a long backlog would be older than the jobs of
-all other keys by the time it got its key, and would go first.
+Most jobs start in the order of their offsets. A job that has a limit *takes turns* instead: it starts after the jobs
+that were ready before it. Otherwise each job of a long backlog would be older than the jobs of all other keys by the
+time it got its key, and would go first. So a *turn* here is a job's rank in that order, not a turn of the event loop.
 """
 
 from bisect import bisect_left, bisect_right
@@ -12,11 +12,11 @@ from itertools import accumulate, chain, islice
 from logmq.broker.queues.state.job_list import NEVER, Columns, Entry, JobList
 
 _BLOCK_COUNT = 512
+"""A block of `_Turns` is split when it has twice as many jobs."""
 
 
 class Level:
     """The ready jobs of one priority. The value of each job is the time since which it has been ready.
-
 
     `by_offset` has the jobs that start in the order of their offsets. The jobs that take turns are kept twice: in
     `in_turn` by their offsets, and in `_turns` in the order of their turns.
@@ -77,7 +77,7 @@ class Level:
         others = self.by_offset.between(0, end)
 
         # For each of the others, the earliest time among that job and all behind it: 10, 20, 20, 60 in the example.
-        # Unlike the jobs' own times, these ascend, so a binary search finds the place of a turn.
+        # Unlike the jobs' own times, these ascend, so a binary search finds where a turn belongs.
         after_end_ms = self.by_offset.lowest_value_from(end)
         _, *earliest_ms = accumulate(reversed(others.values), min, initial=after_end_ms)  # without the initial value
         earliest_ms.reverse()
@@ -163,6 +163,7 @@ class _Turns:
         """Remove a job that has a turn."""
         offset, time_ms, _ = job
         blocks = self.blocks
+        # Start at the first block that can have a job with this time.
         number = bisect_left(blocks, time_ms, key=_last_time)
         while offset not in blocks[number].offsets:  # the jobs of one millisecond may fill several blocks
             number += 1
@@ -180,6 +181,7 @@ class _Turns:
 
 
 def _last_time(block: Columns) -> int:
+    """The latest time in a block of `_Turns`."""
     return block.values[-1]
 
 

@@ -16,6 +16,7 @@ _NUMBER = Struct("<Q")
 _JOB = Struct(f"<{PACKED_ROOT.format}IQ")
 """The root's uuid, its partition and its offset."""
 _ENTRY = Struct(f"{_NUMBER.format}{_JOB.size}s")
+"""An entry in a bucket of `LoneRoots._jobs`: a `_NUMBER` as its key, and a `_JOB` as its value."""
 _NUMBERS_PER_BUCKET = 64
 
 
@@ -26,9 +27,9 @@ class LoneRoots:
 
     def __init__(self) -> None:
         self._numbers = PackedTable(key_size=PACKED_ROOT.size, value_size=_NUMBER.size)
-        """By root."""
+        """The number of each part, by its root's uuid."""
         self._jobs = PackedTable(key_size=_NUMBER.size, value_size=_JOB.size, bucket_of=_bucket_in_order)
-        """By number."""
+        """The `_JOB` of each root, by the number of its part."""
 
     def __bool__(self) -> bool:
         return bool(self._jobs)
@@ -36,7 +37,7 @@ class LoneRoots:
     def part_of(self, root: str) -> TreePart | None:
         """A new object for the part of this root, if the root is lone."""
         packed_root = pack_root(root) if self._jobs else None
-        if packed_root is None:
+        if packed_root is None:  # no root is lone, or this one is no uuid
             return None
         packed_number = self._numbers.get(packed_root)
         if packed_number is None:
@@ -52,10 +53,11 @@ class LoneRoots:
     def add_if_lone(self, part: TreePart) -> bool:
         """Keep a part if its root is lone, and return whether it is."""
         job = part.first_member
+        # The part is lone only if nothing would be lost by making it again from these three values.
         if job is None or part != _lone_part(part.root, part.number, job):
             return False
         packed_root = pack_root(part.root)
-        if packed_root is None:
+        if packed_root is None:  # only a uuid fits into the tables
             return False
 
         packed_number = _NUMBER.pack(part.number)
@@ -69,14 +71,14 @@ class LoneRoots:
         packed_job = self._jobs.get(packed_number)
         if packed_job is not None:
             self._jobs.remove(packed_number)
-            self._numbers.remove(packed_job[: PACKED_ROOT.size])
+            self._numbers.remove(packed_job[: PACKED_ROOT.size])  # a packed job begins with its root's uuid
 
     def highest_number(self) -> int:
         """The highest number of any of these parts; 0 if there are none."""
         buckets = self._jobs.buckets
         if not buckets:
             return 0
-        last_bucket = buckets[max(buckets)]
+        last_bucket = buckets[max(buckets)]  # `_bucket_in_order` puts the highest numbers there
         numbers: list[int] = [number for number, _ in _ENTRY.iter_unpack(last_bucket)]
         return max(numbers)
 
@@ -97,5 +99,6 @@ def _bucket_in_order(packed_number: bytes) -> int:
 
 
 def _unpack_part(number: int, packed_job: bytes) -> TreePart:
+    """Make the part of a lone root from its entry in `LoneRoots._jobs`."""
     packed_root, partition, offset = _JOB.unpack(packed_job)
     return _lone_part(unpack_root(packed_root), number, JobId(partition, offset))

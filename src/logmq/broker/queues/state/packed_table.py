@@ -37,6 +37,7 @@ class PackedTable:
         """The value of a key, if it has one."""
         bucket = self.buckets.get(self._bucket_of(key), b"")
         position = self._position_in(bucket, key)
+        # For an unknown key, the position is the bucket's end, and so the slice is empty.
         return bucket[position + self._key_size : position + self._entry_size] or None
 
     def put(self, key: bytes, value: bytes) -> None:

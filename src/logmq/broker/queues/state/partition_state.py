@@ -2,6 +2,9 @@
 
 In each partition a queue has a cursor. The messages from there on have not been read yet. Every message before it is
 finished, which takes no memory, or in a gap that is still unread, or in exactly one collection of `PartitionState`.
+
+The facts about those jobs, such as `returns`, `setbacks` and `bookmarks`, are inherited from `JobFacts` (facts.py). A
+fact's `count` is how many jobs have it. Most facts are empty, so the methods often test that first to save a search.
 """
 
 from collections import defaultdict
@@ -48,6 +51,7 @@ class PartitionState(JobFacts):
 
     def __init__(self) -> None:
         super().__init__()
+
         self.cursor = 0
         self.gaps: list[Range] = []
         """The unread offsets before the cursor, in ascending order. They are damaged, or later jobs were urgent."""
@@ -55,6 +59,7 @@ class PartitionState(JobFacts):
         """The unread messages that have been searched for priorities, in ascending order."""
         self.anchors: list[Anchor] = []
         """An early anchor and the latest, by which the queue notices if the topic's files have been replaced."""
+
         self.ready: Jobs = JobList()
         """The ready jobs, with the time since which each has been ready."""
         self.blocked = JobList()
@@ -68,11 +73,16 @@ class PartitionState(JobFacts):
         self.cancelled = JobList()
         """From the cursor on: messages that will not become jobs when they are read."""
         self.delayed = DueList()
+        """The jobs that are not due yet, with their due times."""
         self.gated = JobList()
-        """Jobs that wait for other jobs (gate.py), with their due times. They are shown as delayed."""
+        """Jobs that wait for other jobs (gate/), with their due times. They are shown as delayed."""
         self.running: dict[int, Lock] = {}
+        """By offset, the lock that holds each running job."""
+
         self.failed: dict[int, Failure] = {}
+        """By offset, the jobs that have failed for good, and whose dead letters are not stored yet."""
         self.buried: defaultdict[Destination, JobList] = defaultdict(JobList)
+        """The jobs whose dead letters are stored, by where those are. The value is the offset of the letter."""
         self.revived: defaultdict[Destination, JobList] = defaultdict(JobList)
         """The dead letters of jobs that were sent back, and so are also in another collection. They stand in for
         messages that the topic no longer has."""
@@ -83,7 +93,7 @@ class PartitionState(JobFacts):
 
     @property
     def due(self) -> tuple[Jobs, ...]:
-        """The lists of jobs that are shown as ready."""
+        """The lists of jobs that are shown as ready. That includes those that are held back, such as `blocked`."""
         return self.ready, self.blocked, self.paced, self.unreadable, *self.parked.values()
 
     @property
@@ -124,7 +134,7 @@ class PartitionState(JobFacts):
     def rank(self) -> None:
         """Turn `ready` into a `RankedList`, so that priorities and turns (level.py) decide the order from now on."""
         if isinstance(self.ready, JobList):
-            self.ready = RankedList(self.ready, self)
+            self.ready = RankedList(self.ready, self)  # it reads priorities and limits from this partition's facts
 
     def turn_times_ms(self) -> tuple[int, int]:
         """Since when the first and the last ready job with a limit have been ready; NEVER and 0 if there are none."""
@@ -148,9 +158,8 @@ class PartitionState(JobFacts):
 
         # Subtract the jobs with higher priorities from `count`, and then those with the same priority and lower
         # offsets.
-        missing_count = count - sum(
-            [level.count for level_priority, level in levels.items() if level_priority > priority]
-        )
+        more_urgent_count = sum([level.count for level_priority, level in levels.items() if level_priority > priority])
+        missing_count = count - more_urgent_count
         if missing_count > 0 and priority in levels:
             missing_count -= len(levels[priority].by_offset.offsets_in(0, offset, missing_count))
             missing_count -= levels[priority].in_turn.count_in(0, offset)
@@ -170,6 +179,7 @@ class PartitionState(JobFacts):
 
     def is_unstarted(self, offset: int) -> bool:
         """Whether a job waits for its first attempt, has no bookmark, and was never interrupted."""
+        # A run can end without using an attempt, so the attempts alone do not tell.
         if offset in self.bookmarks.by_offset:
             return False
         if self.returns.count and self.returns.of(offset).interruptions:
@@ -285,8 +295,8 @@ class PartitionState(JobFacts):
         """Move jobs to `failed`, where they wait for their dead letters, and drop the facts that end with a failure."""
         offsets = list(failures)
         self.take_out(offsets)
-        for values in self.facts_lasting(Lifetime.UNTIL_FAILED):
-            values.remove(offsets)
+        for fact in self.facts_lasting(Lifetime.UNTIL_FAILED):
+            fact.remove(offsets)
         self.failed.update(failures)
 
     def bury(self, letters: Columns, destination: Destination) -> None:
@@ -323,6 +333,7 @@ class PartitionState(JobFacts):
         ready = Columns()
         ready.append_run(offsets, time_ms)
         self.ready.add(ready)
+        # All have been made ready above, and the jobs with conditions now move on to the gate.
         if self.conditional.count:
             with_conditions = self.conditional.get_many(offsets).offsets
             self.gated.add(self.ready.pop(with_conditions))
@@ -343,13 +354,13 @@ class PartitionState(JobFacts):
 
         # Running and failed jobs stay, so their facts are taken out and put back after the range has been removed.
         staying = sorted([*self.running, *self.failed])
-        for values in (*self.revived.values(), *self.facts_lasting(*_UNTIL_FAILED_OR_BURIED)):
-            kept = values.pop(staying if values.count else ())
-            values.remove_range(start, end)
-            values.add(kept)
+        for fact in (*self.revived.values(), *self.facts_lasting(*_UNTIL_FAILED_OR_BURIED)):
+            kept = fact.pop(staying if fact.count else ())
+            fact.remove_range(start, end)
+            fact.add(kept)
         # Buried jobs have these facts too, so each job is checked. A job without a state is gone.
-        for values in self.facts_lasting(Lifetime.UNTIL_FINISHED):
-            values.remove([offset for offset in values.offsets_in(start, end) if self.state_of(offset) is None])
+        for fact in self.facts_lasting(Lifetime.UNTIL_FINISHED):
+            fact.remove([offset for offset in fact.offsets_in(start, end) if self.state_of(offset) is None])
 
     def locks(self) -> list[Lock]:
         """The locks of the running jobs, each only once."""
@@ -358,7 +369,10 @@ class PartitionState(JobFacts):
     # -- moves that are not stored, because they follow from the time and from the messages ----------------------------
 
     def make_due_ready(self, now_ms: int) -> int:
-        """Make some of the delayed jobs ready that are due. Returns how many."""
+        """Make some of the due jobs in `delayed` ready, and return how many, which may be 0.
+
+        Call this only while `delayed.wake_ms()` is not after `now_ms`.
+        """
         due = self.delayed.pop_due(now_ms)
         self.ready.add(due)
         return len(due.offsets)
@@ -402,7 +416,7 @@ class PartitionState(JobFacts):
         With `key.is_gated`, the jobs have given up their places in their limits, and are taken from `gated` instead.
         """
         if key not in self.parked:
-            self.parked[key] = RankedList(JobList(), self)
+            self.parked[key] = RankedList(JobList(), self)  # empty, and sorted by this partition's facts
         source = self.gated if key.is_gated else self.ready
         jobs = source.pop(offsets)
         self.parked[key].add(jobs)
@@ -431,7 +445,7 @@ class PartitionState(JobFacts):
         their destination that `Destination.lost` makes, which is either `old` or `new`.
         """
         for by_destination in (self.buried, self.revived):
-            if old not in by_destination:
+            if old not in by_destination:  # indexing would add an empty list
                 continue
             moved = by_destination[old].pop(offsets)
             if moved.offsets:

@@ -27,8 +27,9 @@ class RankedList:
         self.count = normal.count
         self._priorities = facts.priorities
         self._keys = facts.limit_keys
+        """`_priorities` and `_keys` are the partition's own lists. They decide a job's level, and if it takes turns."""
         self._levels: defaultdict[int, Level] = defaultdict(Level, {0: Level(normal)} if normal.count else {})
-        """None of them is empty."""
+        """By priority. None of them is empty."""
 
     def top(self) -> tuple[int, Level]:
         """The highest priority, and the level with its jobs. The list must not be empty."""
@@ -93,7 +94,7 @@ class RankedList:
         return None if entry is None else entry[2]
 
     def packed(self) -> Iterator[bytes]:
-        """The jobs of all priorities, packed in pieces to be stored. `JobList.packed` says how long they are valid."""
+        """Capture the jobs of all priorities for a snapshot, and return an iterator that packs them in pieces."""
         return chain(*[jobs.packed() for jobs in self._lists()])
 
     # -- changing ----------------------------------------------------------------------------------------------------
@@ -164,7 +165,7 @@ class RankedList:
                 missing += its_offsets
         self.count -= len(offsets) - len(missing)
         self._drop_empty(by_priority)
-        return sorted(missing)
+        return sorted(missing)  # the grouping by priority has mixed up their order
 
     def pop(self, offsets: Iterable[int]) -> Columns:
         """Remove and return those of these jobs that the list has. The offsets must ascend."""

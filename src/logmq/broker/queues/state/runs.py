@@ -1,4 +1,8 @@
-"""What a queue keeps of a job's earlier runs, apart from their number: how they have ended, and its bookmark."""
+"""What a queue keeps of a job's earlier runs, apart from their number: how they have ended, and its bookmark.
+
+A *bookmark* is a value that a job saves for its next run, and *progress* is a change of that value. A run uses no
+attempt if the job *snoozes*, which is to ask for a later run, or if it is *interrupted*, as when its worker stops.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
@@ -49,7 +53,7 @@ class Returns(NamedTuple):
 
 
 class Setbacks(NamedTuple):
-    """How a job's failed attempts relate to its *progress*, which is a change of its bookmark. In a `JobList`:
+    """How a job's failed attempts relate to its progress. In a `JobList`:
 
     value      forgiven (16 bits) | survived (16 bits) | crashes (16 bits)
     attempts   overcome
@@ -82,6 +86,7 @@ class Setbacks(NamedTuple):
 
     def entry(self, offset: int) -> Entry:
         """Pack the fields into an entry of a `JobList`, for the job at this offset."""
+        # `overcome` and `forgiven` are at most the job's attempts, which have 16 bits themselves.
         value = (self.forgiven << 32) | (min(self.survived, 0xFFFF) << 16) | min(self.crashes, 0xFFFF)
         return offset, value, self.overcome
 
@@ -91,8 +96,9 @@ class Bookmark(Struct, frozen=True, array_like=True, gc=False):
 
     json: bytes
     token: int
+    """The token of the lock under which the job has saved it."""
     sequence: int
-    """The sequence number of the `Ack` that saved the bookmark, from which `token` comes too."""
+    """The sequence number of the `Ack` that saved the bookmark."""
     changed_by: int
     """The token of the last run that saved another value than it found."""
     task: str = ""
@@ -113,6 +119,7 @@ class Bookmarks:
         self.by_offset: dict[int, Bookmark] = {}
         self.count = 0
         self.size = 0
+        """About how much memory all of them take."""
 
     def json_of(self, offset: int) -> bytes | None:
         """What a job has saved, if anything."""

@@ -64,6 +64,7 @@ from logmq.limits import JOB_ENDINGS_KEPT_MAX, JOB_ERRORS_KEPT_MAX, JOB_SNOOZE_R
 from logmq.wire.jobs import JobId
 
 _RESULTS_MAX = 100
+"""How many answers `QueueState.results` keeps."""
 _TOKEN_RANGES_MAX = 32
 """A queue starts a new range each time it is loaded."""
 
@@ -73,45 +74,54 @@ class QueueState:
 
     def __init__(self, created: Created) -> None:
         self.number = created.queue
+        """Names the queue in the rows of its state log."""
         self.group = created.group
         self.topic = created.topic
         self.topic_id = created.topic_id
         self.version = created.version
         """Grows when the queue is created or its offsets are set. An older one than the registry's is out of date."""
+
         self.partitions: defaultdict[int, PartitionState] = defaultdict(PartitionState)
         self.occupied: dict[int, PartitionState] = {}
         """The partitions that may have waiting, running or failed jobs, in no order. A wide topic has few of them."""
         self.dedup_ids = DedupIds()
         self.trees = QueueTrees()
+
         self.is_paused = False
         self.key_pauses: dict[int, int] = {}
         """By the hash of a limit's key, the end of the pause that a job of this queue has asked for."""
         self.last_start_ms = created.last_start_ms
         """When it last handed out a job."""
         self.upgraded_ms = created.upgraded_ms
+        """When a release from 0.15 on first loaded the queue. `Created` explains the values None and 0."""
         self.has_priorities = False
-        """Whether any job has had one since the queue was loaded."""
+        """Whether any job has had a priority since the queue was loaded."""
         self.has_turns = False
         """Whether any job has had a limit since then. Such jobs take turns (level.py)."""
         self.move: Move | None = None
+        """The batch of dead letters that is being appended to their topic, if any."""
         self.settings: SettingsCopy | None = None
+        """A copy of the group's settings, in case the broker's metadata is lost."""
+
         self.tokens = list(created.tokens)
-        """The tokens of the locks that it has had lately. Any other receipt may be for a message that was lost."""
+        """The tokens of its recent locks, in ranges. A receipt with another may be for a message that was lost."""
         self.endings: OrderedDict[tuple[int, int], Ending] = OrderedDict()
         """The attempts that failed last, by token and offset. They tell a repeated acknowledgement from a late one."""
         self.results: dict[str, int] = {}
-        """How many jobs the last requests have retried or cancelled, by their ids."""
+        """How many jobs the last requests have retried or cancelled, by request id. These are no results of jobs."""
         self.errors: dict[JobId, str] = {}
         """Why the last attempt failed, for the jobs that failed most recently."""
         self.snooze_reasons: OrderedDict[JobId, str] = OrderedDict()
         """The reasons that workers gave, for the jobs that were snoozed most recently and have not started since."""
+
         self.unmoved_results: dict[bytes, JobResult] = {}
         """The results that have yet to move to the results topic, by key, oldest first."""
         self.unmoved_size = 0
+        """About how many bytes those take."""
         self.duplicates_start = 0
         """An offset in the results topic before which no record of a duplicate has to be kept."""
         self.blocks: dict[int, list[Block]] = {}
-        """The blocks in each log, in ascending order."""
+        """The index that finds jobs by uuid or id: the blocks of each `Block.log`, in ascending order."""
         self.summary = Summary()
 
     def result_key(self, id: JobId) -> bytes:
@@ -123,7 +133,7 @@ class QueueState:
 
     def result_keys(self, index: int, offsets: Iterable[int]) -> list[bytes]:
         """The `result_key` of each of these jobs of a partition, such as `b"0-17@<version>"`."""
-        template = b"%d-%%d@%d" % (index, self.version)
+        template = b"%d-%%d@%d" % (index, self.version)  # leaves one %d for the offset
         return [template % offset for offset in offsets]
 
     def end_keys(self, id: JobId) -> tuple[bytes, bytes]:
@@ -185,14 +195,13 @@ class QueueState:
     def apply(self, change: Change) -> None:
         """Apply one change to the queue's state in memory, both while the queue runs and while it is loaded.
 
-
         A change that may give a partition jobs also enters that partition in `occupied`.
         """
         match change:
             case Locked():
                 lock = change.lock
                 jobs = self.occupied[lock.partition] = self.partitions[lock.partition]
-                jobs.take_out(list(lock.attempts))
+                jobs.take_out(list(lock.attempts))  # its keys are the offsets of the lock's jobs
                 self._add_lock(jobs, lock)
                 if self.snooze_reasons:
                     self._forget_snoozes(lock.partition, lock.attempts)
@@ -286,7 +295,7 @@ class QueueState:
         jobs.running.update(dict.fromkeys(lock.attempts, lock))
         if self.tokens and self.tokens[-1].end == lock.token:  # usually the token just extends the newest range
             self.tokens[-1] = Range(self.tokens[-1].start, lock.token + 1)
-        elif not self.has_had_token(lock.token):
+        elif not self.has_had_token(lock.token):  # a lock that is changed has its old token
             self.tokens = [*self._tokens_to_keep(), Range(lock.token, lock.token + 1)]
         if lock.started_ms > self.last_start_ms:  # noqa: PLR1730 - max() takes longer
             self.last_start_ms = lock.started_ms
@@ -299,7 +308,7 @@ class QueueState:
         """
         newest_count = _TOKEN_RANGES_MAX - 1
         old = self.tokens[:-newest_count]
-        in_use = [one for one in old if any(one.start <= lock.token < one.end for lock in self.locks())]
+        in_use = [tokens for tokens in old if any(tokens.start <= lock.token < tokens.end for lock in self.locks())]
         return [*in_use, *self.tokens[-newest_count:]]
 
     def _requeue(self, jobs: PartitionState, change: Requeued) -> None:
@@ -308,7 +317,7 @@ class QueueState:
         If failed jobs are retried before their dead letters are stored, their trees count them as unfinished again.
         """
         requeued = Columns.unpack(change.jobs)
-        if jobs.failed and jobs.members.count:
+        if jobs.failed and jobs.members.count:  # only then can any of them be a failed member of a tree
             self.trees.count_retried(Tally.of(jobs, requeued.offsets.tolist()))
         jobs.take_out(requeued.offsets.tolist())
         if change.is_gated:
@@ -372,7 +381,7 @@ class QueueState:
 
     def _fail(self, jobs: PartitionState, change: Failed) -> None:
         """Let jobs wait for their move to the dead-letter topic, and count those that are members of trees."""
-        if jobs.members.count:
+        if jobs.members.count:  # some job of the partition is a member of a tree
             self.trees.count_failed(Tally.of(jobs, list(change.failures)))
         jobs.fail(change.failures)
 
@@ -427,7 +436,7 @@ class QueueState:
         """Keep results and records until they are moved to their topic. Each replaces an earlier one with its key."""
         for result in results:
             if result.key in self.unmoved_results:
-                self._forget_results([result.key])
+                self._forget_results([result.key])  # corrects the size, and lets the new one go to the end
             self.unmoved_results[result.key] = result
             self.unmoved_size += result.size
 
@@ -467,7 +476,7 @@ class QueueState:
 
     def _note_error(self, id: JobId, error: str) -> None:
         """Remember why a job's last attempt has failed, and forget the oldest error beyond `JOB_ERRORS_KEPT_MAX`."""
-        self.errors.pop(id, None)
+        self.errors.pop(id, None)  # so that the job moves to the end, as the newest
         self.errors[id] = error
         if len(self.errors) > JOB_ERRORS_KEPT_MAX:
             del self.errors[next(iter(self.errors))]
@@ -496,10 +505,10 @@ class QueueState:
         if change.records:
             self._add_results(change.records)
 
-        if jobs.members.count or jobs.dead_members.count:
+        if jobs.members.count or jobs.dead_members.count:  # some job, buried or not, is a member of a tree
             self.trees.count_finished(Tally.of(jobs, offsets), change.outcome)
         jobs.forget(offsets)
-        if offsets and offsets[-1] >= jobs.cursor:
+        if offsets and offsets[-1] >= jobs.cursor:  # unread jobs come last
             unread = Columns()
             unread.append_run([offset for offset in offsets if offset >= jobs.cursor], 0)  # `cancelled` uses no values
             jobs.cancelled.add(unread)
@@ -534,7 +543,7 @@ class QueueState:
 
         self._forget_snoozes(change.partition, [id.offset for id in self.snooze_reasons if id.offset < change.end])
         jobs.gaps = jobs.gaps_without(0, change.end)
-        jobs.update_zones()
+        jobs.update_zones()  # cuts off the gaps that have just been dropped
 
     def _seek(self, jobs: PartitionState, change: Sought) -> None:
         """Set a partition's cursor, and forget the jobs from there on, whose messages are then read as new jobs.
@@ -561,7 +570,7 @@ class QueueState:
         jobs.gaps = jobs.gaps_without(drop_from, NEVER)
         jobs.anchors = [anchor for anchor in jobs.anchors if anchor.offset < change.offset]
         jobs.cursor = change.offset
-        jobs.zones = []
+        jobs.zones = []  # the unread messages are searched for priorities again
         self.version = change.version
 
     def _drop_jobs(self, jobs: PartitionState, change: Sought, start: int) -> None:
@@ -569,20 +578,21 @@ class QueueState:
 
         Trees stop counting the members that will be read again, and count the other dropped members as cancelled.
         """
-        # Members before the new cursor are not read again. With `keeps_earlier` none is, since the later messages are
-        # lost.
+        # Members before the new cursor are not read again. With `keeps_earlier`, no member is read again, since the
+        # later messages are lost.
         not_read_again = Tally.of_range(jobs, NEVER if change.keeps_earlier else change.offset)
         read_again = Tally.of_range(jobs).without(not_read_again)
         self.trees.uncount(read_again)
 
         jobs.take_out([offset for offset in jobs.running if offset >= start])
         jobs.take_out([offset for offset in jobs.failed if offset >= change.offset])
+        # These have the unread jobs that were cancelled, the recent cancellations, and the letters of revived jobs.
         for job_list in (jobs.cancelled, jobs.cancellations, *jobs.revived.values()):
             job_list.remove_range(start)
         jobs.forget_buried(change.offset)
         jobs.forget_waiting(start, NEVER)
 
-        # Subtract the members that the partition still has.
+        # Of the members that are not read again, those that the partition no longer has were dropped.
         dropped = not_read_again.without(Tally.of_range(jobs))
         self.trees.count_finished(dropped, "cancelled")
 

@@ -1,4 +1,7 @@
-"""Gives the jobs that release 0.14 has cleared their limits. That release stores only exclusive keys with numbers."""
+"""Works out the limits of the jobs that release 0.14 has cleared.
+
+That release stores no limits, but only their *short form*: an exclusive key with `max_per_key` or a rate.
+"""
 
 from logmq.broker.queues.state.facts import JobFacts
 from logmq.broker.queues.state.job_list import Columns

@@ -4,6 +4,9 @@
     kinds       number -> `Kind`: a chain of causes in one release, and when it was seen
     coverage    which records of the results topic the cells include
 
+A *release* is a version of the workers' code. A *chain* here is an exception with its causes, and a `Slot` is the key
+of a cell. Neither has to do with key order or with a worker's slots.
+
 The partitions have the number of a kind for each retrying or failed job. An update sets or deletes entries, so a
 snapshot consists of updates too. These are MessagePack arrays: a new field goes at the end and has a default.
 """
@@ -38,6 +41,7 @@ class Durations(Struct, frozen=True, array_like=True, gc=False):
         """The histogram of these durations."""
         ordered_ms = sorted(durations_ms)
         counts_up_to_limit = [bisect_right(ordered_ms, limit_ms) for limit_ms in _BUCKETS_MS]
+        # A bucket has the durations up to its limit, less those up to the previous limit.
         counts = [end - start for start, end in pairwise([0, *counts_up_to_limit, len(ordered_ms)])]
         return cls(tuple(counts), sum(durations_ms), max(durations_ms, default=0))
 
@@ -52,13 +56,16 @@ class Cell(Struct, frozen=True, array_like=True, gc=False):
     """The sum of some attempts, and of jobs that have ended without one."""
 
     outcomes: dict[str, int] = {}
-    """A report takes back an acknowledgement, which may be in another cell. So `acknowledged` can be negative."""
+    """How many have each outcome. A Celery job counts as `acknowledged` until its worker reports how the run went. The
+    report subtracts 1 from that, perhaps in another cell, so `acknowledged` can be negative."""
     snooze_count: int = 0
     """The retries that a Celery task has asked for without an error, as one does that waits for a chord."""
     running: Durations = Durations()
     waiting: Durations = Durations()
+    """For how long the attempts ran, and for how long jobs were due before their first attempts."""
     first_ms: int = 0
     last_ms: int = 0
+    """The times of the earliest and the latest record that the cell counts."""
     first_attempt_count: int = 0
     lost_prefetch_count: int = 0
     """The prefetched jobs whose locks have expired. They are no attempts."""
@@ -124,6 +131,7 @@ class Kind(Struct, frozen=True, array_like=True, gc=False):
     first_ms: int
     last_ms: int
     last: JobId
+    """The job that has last failed in this way."""
     has_older: bool = False
     """Whether the same chain was seen before, in a release whose kind has been deleted."""
 
@@ -133,6 +141,7 @@ class Coverage(Struct, frozen=True, array_like=True, gc=False):
 
     end: int = 0
     gaps: tuple[Range, ...] = ()
+    """Ranges of the results topic. They are not the gaps of the queue's cursor."""
     is_outdated: bool = False
     """Whether a release that keeps no summaries may have stored records after `end`."""
 
@@ -141,7 +150,9 @@ class SummaryUpdate(Struct, frozen=True, array_like=True, gc=False):
     """New values for a summary. None deletes a cell or a kind, and leaves the other fields as they are."""
 
     cells: Sequence[tuple[int, Slot, Cell | None]] = ()
+    """Each with the start of its interval, and its key there."""
     kinds: Sequence[tuple[int, Kind | None]] = ()
+    """Each with its number."""
     jobs: Sequence[tuple[int, Fate, bytes]] = ()
     """Partitions, and packed `Columns` for their `failure_kinds`."""
     expired: Sequence[tuple[int, list[int]]] = ()
@@ -168,7 +179,6 @@ class Summary(Struct):
         """Set or delete the cells and kinds in an update, and adopt its coverage and its handler if it has them.
 
         `QueueState` applies the rest of the update, which is about single jobs.
-
 
         In the update, None in place of a cell or a kind deletes it. An interval goes with its last cell.
         """

@@ -73,6 +73,7 @@ class TreeIds:
         """Capture the ids for a snapshot, and return an iterator with one row's worth of them at a time."""
         roots, pages = self._pages()
         lengths = list(map(len, pages))
+        # The entries of all pages are cut into rows, and those of each row are then grouped by tree.
         return map(_by_root, batched(_entries(roots, pages, lengths), _IDS_PER_ROW, strict=False))
 
     def _pages(self) -> tuple[list[str], list[_Page]]:

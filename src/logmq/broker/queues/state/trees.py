@@ -8,7 +8,8 @@ A count changes with the row that moves the member, so the counts fit the jobs a
                failed --> cancelled
 
 A *tree* is a root job and all the jobs that it has started, which are its *members*. It is named by the uuid of its
-root. A tree is *open* until it is found to have ended.
+root. A tree is *open* until it is found to have ended. A root is *lone* while its part has nothing but that one
+unfinished job. Such a part is kept packed (lone_roots.py), and all others as `TreePart` objects.
 """
 
 from collections import Counter
@@ -99,6 +100,7 @@ class QueueTrees:
         self.by_root: dict[str, TreePart] = {}
         """All other parts. `part_of` finds both kinds."""
         self.by_number = _PartsByNumber(self.lone_roots)
+        """The parts in `by_root`, by number. Indexing also finds a lone root's part, but `in` does not."""
         self.dedup_ids = TreeIds()
         self.news: dict[str, bool] = {}
         """The roots of the trees whose members have changed, until trees/trees.py has seen them. The value says
@@ -144,6 +146,7 @@ class QueueTrees:
         number = part.number or self._highest_number + 1
         self._highest_number = max(self._highest_number, number)
         part = replace(part, number=number, outboxes=part.outboxes or _NO_OUTBOXES)
+        # A part that is an object stays one. Any other is kept packed if its root is lone.
         if number in self.by_number or not self.lone_roots.add_if_lone(part):
             self._keep_as_object(part)
 
@@ -162,6 +165,7 @@ class QueueTrees:
         numbers = [self.by_root.pop(root).number for root in change.parts_of]  # an ended tree has no lone root
         for number in numbers:
             del self.by_number[number]
+        # The next new part is numbered after the highest that is left.
         if self._highest_number in numbers:
             self._highest_number = max(max(self.by_number, default=0), self.lone_roots.highest_number())
 
@@ -191,7 +195,7 @@ class QueueTrees:
         known = self.part_of(root)
         if known is None:
             self._set_part(TreePart(root, unfinished=count, has_root=has_root, first_member=first))
-            return self._highest_number
+            return self._highest_number  # which the new part has just got
 
         part = self._part_to_change(known.number)
         part.unfinished += count

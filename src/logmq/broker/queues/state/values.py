@@ -12,6 +12,7 @@ from logmq.wire.job_records import RecordOutcome
 from logmq.wire.jobs import JobId, Outcome
 
 RESULTS_LOG = -1
+"""Stands for the queue's results topic, where other numbers stand for partitions of the queue's own topic."""
 
 _ITEMS_PER_ROW = 5_000
 _RESULT_OVERHEAD = 100
@@ -33,10 +34,11 @@ class Anchor(NamedTuple):
 
 
 class SettingsCopy(Struct, frozen=True, array_like=True):
-    """What Meta has for the queue's group, in case Meta is lost."""
+    """What the broker's metadata (Meta) has for the queue's group, in case that is lost."""
 
     values: dict[str, Any]
     kafka_only: bool
+    """Whether only Kafka clients have used the queue."""
     version: int
 
 
@@ -129,7 +131,7 @@ class JobResult(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Block(Struct, frozen=True, array_like=True, gc=False):
-    """Some consecutive messages of a log, with the ranges of their keys. See job_index.py."""
+    """Some consecutive messages of a log, with the ranges of their uuids and ids. See records/job_index.py."""
 
     log: int
     """A partition of the queue's topic, or `RESULTS_LOG`."""
@@ -140,9 +142,10 @@ class Block(Struct, frozen=True, array_like=True, gc=False):
     uuids: Range
     ids: Range
     table_offset: int | None
+    """Where the results topic has the table of the block's uuids and ids; None if that is not stored."""
     uuid_gaps: bytes = b""
     id_gaps: bytes = b""
-    """Parts of the two ranges in which it has no keys. See key_ranges.py."""
+    """Parts of the two ranges in which it has no uuids or no ids. See records/key_ranges.py."""
 
 
 class PartitionEnd(NamedTuple):
@@ -167,11 +170,13 @@ class TreePart(Struct, array_like=True, gc=False):
     cancelled: int = 0
     expired: int = 0
     has_root: bool = False
+    """Whether the root job is among the members that this part counts."""
     is_cancelled: bool = False
+    """Whether the whole tree was cancelled. It is enough that one of its parts has this."""
     outboxes: frozenset[str] = frozenset()
     """The outboxes to which runs of members may have written since the tree has last ended."""
     ended_ms: int | None = None
-    """The tree has ended only if all its parts have this."""
+    """When the tree was found to have ended. It has ended only if all its parts have this."""
     first_member: JobId | None = None
     """The first one that the queue has read. Its offset shows whether the tree is older than a loss of data."""
     may_lack_members: bool = False
@@ -199,6 +204,7 @@ class Lock(Struct, array_like=True, eq=False, gc=False):
     token: int
     worker: str
     is_kafka: bool
+    """Whether a Kafka client holds it. Such clients send no tokens."""
     started_ms: int
     duration_ms: int
     attempts: dict[int, int]
@@ -210,7 +216,7 @@ class Lock(Struct, array_like=True, eq=False, gc=False):
     request_id: int = 0
     user: str = ""
     release: str = ""
-    """These three are from the `TakeRequest`."""
+    """From the `TakeRequest`: its id, the principal whose quota pays for dead letters, and the worker's release."""
     late_starts_ms: dict[int, int] = {}
     """When jobs started that had waited for a slot. The worker says so only in the acknowledgement that ends them."""
     keeps_attempts: bool = False
@@ -246,13 +252,14 @@ class Move(Struct, frozen=True, array_like=True):
 
     partition: int
     offsets: list[int]
+    """The failed jobs, which are all in this partition of the queue's topic."""
     destination: Destination
     producer_id: int
     epoch: int
 
 
 type Place = tuple[int, int]
-"""A partition and an offset. It equals the `JobId`, which takes much longer to make."""
+"""A job's partition and offset, not a place in a limit. It equals the `JobId`, which takes much longer to make."""
 type JobKeys = tuple[str | None, JobId | None]
 """The uuid and the id by which a message is found."""
 

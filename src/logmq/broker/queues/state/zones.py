@@ -56,7 +56,7 @@ def append_zone(zones: list[Zone], new: Zone) -> None:
 def _merge_shortest_pair(zones: list[Zone]) -> None:
     """Merge the two adjoining zones that are the shortest together, if any zones adjoin."""
     pairs = enumerate(pairwise(zones))
-    # For each pair without a gap between its zones: their length together, and the position of the first in `zones`.
+    # For each pair of adjoining zones: their length together, and the number of the first in `zones`.
     lengths = [(second.end - first.start, number) for number, (first, second) in pairs if first.end == second.start]
     if lengths:
         _, number = min(lengths)
@@ -68,6 +68,7 @@ def zones_within(zones: list[Zone], ranges: Iterable[tuple[int, int]]) -> list[Z
     """The parts of the zones that lie in these ascending ranges. Zones that reach beyond a range are cut."""
     parts = []
     for start, end in ranges:
+        # From the first zone that ends after `start`, up to the last one that starts before `end`.
         first = bisect_right(zones, start, key=attrgetter("end"))
         stop = bisect_left(zones, end, key=attrgetter("start"))
         overlapping = zones[first:stop]

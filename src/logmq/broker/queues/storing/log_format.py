@@ -32,6 +32,7 @@ class SnapshotStart(msgspec.Struct, array_like=True, tag=20):
     """The rows up to `SnapshotEnd` replace everything before, unless it is provisional."""
 
     is_provisional: bool = False
+    """Whether earlier rows were unreadable when it was written. They are kept then, since they may come back."""
 
 
 class InterleavedStart(SnapshotStart, tag=70):

@@ -12,6 +12,7 @@ from logmq.broker.queues.state.state import QueueState
 from logmq.runtime.turns import in_turns
 
 _TURN_JOB_COUNT = 1000
+"""How many jobs are compared before other clients get their turn."""
 
 
 async def merge_states(restored: dict[int, QueueState], current: dict[int, QueueState]) -> dict[int, QueueState]:

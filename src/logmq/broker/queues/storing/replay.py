@@ -1,4 +1,9 @@
-"""Reads the rows of a state log in order, and decides which state each one changes. log_format.py shows that order."""
+"""Reads the rows of a state log in order, and decides which state each one changes. log_format.py shows that order.
+
+The rows of an *interleaved* snapshot are mixed with changes, and are *negated*: they have the negative of their queue's
+number. An *exclusive* snapshot holds the changes back. A snapshot is *provisional* if earlier rows were unreadable when
+it was written. The *weight* of rows estimates how long they take to load.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -27,6 +32,7 @@ class _OpenSnapshot:
         self.is_interleaved = isinstance(start, InterleavedStart)
         self.is_provisional = start.is_provisional
         self.queues: Queues = {}
+        """The queues whose rows have begun, as far as those have been read."""
         self.weight = 0
         self.later_changes: list[bytes] = []
         """The interleaved changes that the snapshot lacks. They are kept encoded, since two states cannot share the
@@ -53,7 +59,7 @@ class Replay:
         self.damage: Damaged | None = None
         """The last unreadable range, if no complete snapshot follows it."""
         self.gap: Damaged | None = None
-        """The last unreadable range, if only provisional snapshots follow it."""
+        """The last unreadable range, if only provisional snapshots follow it. This is no gap of a cursor."""
         self.restored: Queues | None = None
         """The state from before a provisional snapshot, if the rows that were unreadable then are back."""
         self.snapshot_weight = 0
@@ -62,10 +68,12 @@ class Replay:
         """The weight of the changes since the last snapshot began."""
         self.unfinished_count = 0
         """How many snapshots were begun after the last complete one."""
+
         self._apply = apply
         self._snapshot: _OpenSnapshot | None = None
         self._turn_weight = turn_weight
         self._weight_in_turn = 0
+        """The weight of the rows that were read since other clients last had their turn."""
 
     async def run(self, rows: AsyncIterator[bytes | Damaged]) -> None:
         """Read all rows. A snapshot replaces the queues only once its end has been read. Raises: as `rows`."""
@@ -73,7 +81,7 @@ class Replay:
             if isinstance(data, Damaged):
                 self.damage = self.gap = data
                 self.is_behind = True
-                self._snapshot = None
+                self._snapshot = None  # an open snapshot may have lost rows, so it is given up
                 continue
 
             row = decode_row(data)
@@ -90,6 +98,7 @@ class Replay:
         self._snapshot = _OpenSnapshot(start)
         self.unfinished_count += 1
         self.change_weight = 0
+        # The changes before an exclusive snapshot may never have been stored, so `queues` is behind until its end.
         if not self._snapshot.is_interleaved:
             self.is_behind = True
 
@@ -102,6 +111,7 @@ class Replay:
 
         snapshot = self._snapshot
         weight = len(data) + ROW_WEIGHT
+        # All rows between the start and the end of an exclusive snapshot are a part of it.
         if snapshot is not None and (is_negated or not snapshot.is_interleaved):
             self._apply(snapshot.queues, negated(row) if is_negated else row)
             snapshot.weight += weight
@@ -122,6 +132,7 @@ class Replay:
             self._apply(snapshot.queues, decode_queue_row(data))
             await self._take_turns(data)
 
+        # A snapshot that is not provisional settles all before it: unreadable rows were merged or given up.
         if not snapshot.is_provisional:
             self.gap = None
             self.restored = None

@@ -41,7 +41,10 @@ from logmq.wire.jobs import JobId
 
 
 class Scanned(Struct, frozen=True, array_like=True, gc=False, tag=4):
-    """The stored form of every `Untagged` change. New fields go at the end, with a default."""
+    """The stored form of every `Untagged` change. New fields go at the end, with a default.
+
+    A field is explained where it comes from: in `MessagesRead`, in `JobFacts`, or in its note in `_NOTE_FIELDS`.
+    """
 
     queue: int
     partition: int
@@ -122,9 +125,11 @@ _SEPARATE_FACTS = [name for name in ROW_FACTS if name not in MessagesRead.__stru
 """The facts that are loaded as a `FactsSet`. The others are fields of `MessagesRead`, with the same effect."""
 
 _EMPTY = Scanned(0, 0, 0)
+"""Has the default of each field."""
 _facts_in = attrgetter(*_SEPARATE_FACTS)
 _notes_in = attrgetter(*[name for names in _NOTE_FIELDS.values() for name in names])
 _NO_NOTES = _notes_in(_EMPTY)
+"""What `_notes_in` returns for a row that stores no note."""
 
 
 def row_of(change: Untagged, cursor_of: Callable[[int], int]) -> Scanned:
@@ -156,7 +161,7 @@ def row_of(change: Untagged, cursor_of: Callable[[int], int]) -> Scanned:
 
     fields: Mapping[str, Any]
     if isinstance(change, FactsSet):
-        fields = change.facts
+        fields = change.facts  # `Scanned` has a field with the name of each fact
     else:
         names = _NOTE_FIELDS[type(change)]
         own_values = astuple(change)[-len(names) :]  # the last fields, after the queue and the partition

@@ -2,6 +2,9 @@
 
 The queue keeps changing while its snapshot is written. So the functions that are given the state are no generators:
 each captures its part when it is called, and returns an iterator that makes the rows later from what was captured.
+
+Throughout, `number` is the number of the queue, and `index` that of a partition. A list's `packed` captures its jobs,
+and returns an iterator of *pieces*, each of which becomes one row.
 """
 
 from collections.abc import Iterable, Iterator
@@ -89,6 +92,7 @@ def _rows_of_summary(state: QueueState) -> Iterator[Scanned]:
     if state.summary == Summary():  # nothing has been counted yet
         return iter(())
     number = state.number
+    # A *fate* is what has become of a job since its failure. Each partition has one list of jobs for each fate.
     packed_lists = [
         (index, fate, jobs.packed())
         for index, partition in state.partitions.items()
@@ -177,8 +181,7 @@ def _rows(cursor: int, *changes: Iterable[Untagged]) -> Iterator[Scanned]:
 def _rows_of_partition(number: int, index: int, jobs: PartitionState) -> Iterator[Tagged | Scanned]:
     """The part of a snapshot for one partition: its dead letters, locks, cursor, facts and jobs.
 
-    `number` is the number of the queue, and `index` that of the partition. The jobs of each lock are copied now. For a
-    long list, `packed` captures the contents without copying them.
+    The jobs of each lock are copied now. For a long list, `packed` captures the contents without copying them.
     """
     # Each item has a destination, its packed letters, and whether their jobs are revived.
     letters = [(destination, job_list.packed(), False) for destination, job_list in jobs.buried.items()]
@@ -190,16 +193,16 @@ def _rows_of_partition(number: int, index: int, jobs: PartitionState) -> Iterato
     )
 
     locks = jobs.locks()
-    attempts = [lock.attempts.copy() for lock in locks]
+    attempts = [lock.attempts.copy() for lock in locks]  # jobs leave their locks as they end
     locked = (Locked(number, replace(lock, attempts=held)) for lock, held in zip(locks, attempts, strict=True))
 
-    position = Scanned(number, index, jobs.cursor, gaps=jobs.gaps, anchors=jobs.anchors, zones=list(jobs.zones))
+    cursor_row = Scanned(number, index, jobs.cursor, gaps=jobs.gaps, anchors=jobs.anchors, zones=list(jobs.zones))
     facts_and_jobs = _rows_of_lists(number, index, jobs)
     cancelled_pieces = jobs.cancelled.packed()
     # Jobs that were cancelled while unread are stored as finished jobs beyond the cursor, so these rows come after the
     # cursor's.
     cancelled = (Finished(number, index, packed_offsets(piece)) for piece in cancelled_pieces)
-    return chain(buried, locked, [position], facts_and_jobs, cancelled)
+    return chain(buried, locked, [cursor_row], facts_and_jobs, cancelled)
 
 
 def _rows_of_lists(number: int, index: int, jobs: PartitionState) -> Iterator[Scanned]:

@@ -9,8 +9,9 @@ it. If the log lacks a change, as after a failed write, later changes cannot be 
 an *exclusive* snapshot, for which they wait. Rows have results, errors and deduplication ids, so even a short log gets
 a snapshot after some minutes.
 
-Unreadable rows may come back. Until they do, or the operator gives them up, snapshots are provisional: the rows before
-them are kept, and a later load merges the two states (merging.py).
+A *gap* here is a range of unreadable rows, not of unread messages. Such rows may come back. Until they do, or the
+operator gives them up, snapshots are *provisional*: the rows before them are kept, and a later load merges the two
+states (merging.py).
 
 A row is *pending* until a write takes it. The *weight* of rows estimates how long they take to load.
 """
@@ -63,6 +64,7 @@ QUEUE_SHARING_DELAY_S = 0.005
 """How long an acknowledgement that holds up no backlog may wait for a commit that it can share."""
 _CLOSED = "this broker no longer coordinates the group"
 _APPEND_SIZE = 2 * MIB
+"""The weight of a snapshot's rows that is collected before they are written."""
 _TURN_WEIGHT = 128 * KIB
 """What is loaded or encoded before other clients get their turn."""
 _SNAPSHOT_FACTOR = 6
@@ -88,32 +90,41 @@ class StateLog:
         """The last unreadable range that has not been given up, even if a provisional snapshot follows it."""
         self.may_interleave: Callable[[], bool] = lambda: False
         """Whether every broker that may load this log can read interleaved snapshots. The coordinator sets it."""
+        self.is_closed = False
+
         self._store = store
         self._partition = partition
         self._write_size_max = write_size_max
         self._loop = asyncio.get_running_loop()
-        self._pending: list[bytes] = []
+        self._last_queue_number = 0  # what `next_number` has last returned; 0 before its first call
+
+        # The next write, and the write in progress.
+        self._pending: list[bytes] = []  # encoded rows
         self._waiting: list[Stored] = []
         """Callers that wait for the pending rows, or for the write in progress."""
         self._writing: list[Stored] | None = None
         """The callers whose rows are being written; None while nothing is."""
         self._pending_ends = UnstoredEnds()
         self._writing_ends = UnstoredEnds()
+        """The jobs that the pending rows may have ended, and those that the rows being written may have."""
         self._is_write_due = False
         """Whether a write has to start as soon as possible."""
         self._will_join_commit = False
         """Whether the store will call `_join_commit` before its next commit."""
         self._writer: asyncio.Task[None] | None = None
         """The task of a slow write: one that begins a snapshot, needs several commits, or waits for capacity."""
+        self._timer: asyncio.TimerHandle | None = None  # requests a write for rows that nobody waits for
+        self._sharing_timer: asyncio.TimerHandle | None = None  # requests a write if no commit has come to share
+        self._is_failing = False  # whether the last write has failed, so that a series is logged only once
+
+        # Snapshots.
         self._interleaver: asyncio.Task[None] | None = None
         """The task that adds an interleaved snapshot to the pending rows, and then trims the log."""
         self._is_interleaving = False
         """Set when an interleaved snapshot begins, and cleared to give it up."""
-        self._timer: asyncio.TimerHandle | None = None
-        self._sharing_timer: asyncio.TimerHandle | None = None
         self._weight_since_snapshot = 0
-        """The size of the changes since the last snapshot began, with `ROW_WEIGHT` for each."""
-        self._snapshot_size = 0
+        """The weight of the changes since the last snapshot began."""
+        self._snapshot_weight = 0  # of the last snapshot, or so far of the one in progress
         self._needs_snapshot = False
         """Whether the next write is an exclusive snapshot. No rows are kept meanwhile, since it will include them."""
         self._wants_snapshot = False
@@ -124,9 +135,6 @@ class StateLog:
         """The deduplication ids that the queues had when the last snapshot began. They expire without a row."""
         self._queues_left_to_snapshot: set[int] = set()
         """The queues that an exclusive snapshot in progress has not reached. It will include their changes."""
-        self._last_number = 0
-        self._is_failing = False
-        self.is_closed = False
 
     async def load(self) -> None:
         """Rebuild the queues from the log, and set `damage` and `gap` if rows are unreadable. Raises: Unavailable.
@@ -139,8 +147,9 @@ class StateLog:
         self.queues = replay.queues
         self.damage = replay.damage
         self.gap = replay.gap
-        self._snapshot_size = replay.snapshot_weight
+        self._snapshot_weight = replay.snapshot_weight
         self._weight_since_snapshot = replay.change_weight
+        # If the loaded state lacks some changes of the log, new changes would not fit the rows before them.
         self._needs_snapshot = replay.is_behind or replay.unfinished_count >= _SNAPSHOT_ATTEMPTS
         self._wants_snapshot = replay.unfinished_count > 0
         # A crash may have come within a snapshot, or between a snapshot and its trim.
@@ -148,7 +157,7 @@ class StateLog:
 
         if replay.restored is not None:
             self.queues = await merge_states(replay.restored, self.queues)
-            self._needs_snapshot = True
+            self._needs_snapshot = True  # no row stands for the merge
             _log.info("rows of the queues' state are back", extra={"partition": str(self._partition)})
 
     def accept_loss(self) -> None:
@@ -171,10 +180,10 @@ class StateLog:
 
     def next_number(self) -> int:
         """Return the number for a new queue. No number is used twice, as a deleted queue may still make a change."""
-        if not self._last_number:  # the first call since the load
-            self._last_number = max(self.queues, default=0)
-        self._last_number += 1
-        return self._last_number
+        if not self._last_queue_number:  # the first call since the load
+            self._last_queue_number = max(self.queues, default=0)
+        self._last_queue_number += 1
+        return self._last_queue_number
 
     def change(self, change: Created | Deleted | Change) -> None:
         """Apply a change to a queue's state in memory, and add its rows to the next write.
@@ -209,7 +218,7 @@ class StateLog:
         will_be_in_snapshot = self._needs_snapshot or change.queue in self._queues_left_to_snapshot
         if not will_be_in_snapshot:
             self._pending += encoded_rows
-        if self._timer is None:
+        if self._timer is None:  # saves a call for most changes
             self._write_soon()
 
     def rewrite(self) -> None:
@@ -229,10 +238,10 @@ class StateLog:
     def delete_old_rows(self, size_max: float) -> None:
         """Store a snapshot soon, so that the log's older rows, which may have users' data, can be deleted.
 
-        This does nothing if rows are unreadable, if the last snapshot was larger than `size_max`, or if the log has
-        only a snapshot that is still up to date.
+        This does nothing if rows are unreadable, if the last snapshot's weight is above `size_max`, or if the log
+        has only a snapshot that is still up to date.
         """
-        if self.gap is not None or self._snapshot_size > size_max:
+        if self.gap is not None or self._snapshot_weight > size_max:
             return
         # Deduplication ids expire without a row, so the last snapshot may have some that should be gone.
         if self._weight_since_snapshot or self._has_old_rows or self._dedup_id_count() != self._snapshot_id_count:
@@ -335,9 +344,9 @@ class StateLog:
     def _write(self, *, at_once: bool) -> None:
         """Start to store the pending rows, and begin a snapshot if one is due.
 
-        There is one write at a time, so that a failed write leaves no gap in the log. If another write is in progress,
-        this only notes that the next one is due. `at_once` is passed to `LogStore.append`, and is False if the rows
-        join a commit that is made anyway.
+        There is one write at a time, so that no rows are stored after those of a failed write. If another write is in
+        progress, this only notes that the next one is due. `at_once` is passed to `LogStore.append`, and is False if
+        the rows join a commit that is made anyway.
         """
         if self._writing is not None:
             self._is_write_due = True
@@ -352,12 +361,13 @@ class StateLog:
         self._pending_ends = UnstoredEnds()
         self._is_write_due = False
 
-        is_log_long = self._weight_since_snapshot > max(QUEUE_LOG_SIZE_MIN, self._snapshot_size // _SNAPSHOT_FACTOR)
+        is_log_long = self._weight_since_snapshot > max(QUEUE_LOG_SIZE_MIN, self._snapshot_weight // _SNAPSHOT_FACTOR)
         if self._needs_snapshot or ((is_log_long or self._wants_snapshot) and self._is_good_time_for_snapshot()):
             self._begin_snapshot(rows)
         elif not rows:
             self._end_write(error=None)
         elif self._store.backpressure() is not None or sum(map(len, rows)) > self._write_size_max:
+            # The store has no capacity at the moment, or the rows need several commits.
             self._writer = self._loop.create_task(self._write_slowly(partial(self._write_in_pieces, rows)))
         else:
             self._start_append(rows, at_once=at_once).add_done_callback(self._appended)
@@ -385,13 +395,13 @@ class StateLog:
         while rows:
             cumulative_sizes = list(accumulate(map(len, rows)))
             count = max(1, bisect_right(cumulative_sizes, self._write_size_max))  # a row that is too large goes alone
-            place = await self._append(rows[:count])
+            appended = await self._append(rows[:count])
             del rows[:count]
-        return place.next_offset
+        return appended.next_offset
 
     def _end_write(self, error: LogMQError | None) -> None:
         """End the write in progress. Allow the next write or recover from `error`, then tell the callers that wait."""
-        if self.is_closed:
+        if self.is_closed:  # `close` has told the callers
             return
         callbacks = self._writing or ()
         if error is None:
@@ -417,7 +427,7 @@ class StateLog:
             ProblemKind.MAINTENANCE,
             f"cannot store the state of queues: {error}",
             str(self._partition),
-            tolerated=2,
+            tolerated=2,  # so many failures in a row are no problem yet
             lasts=lambda: self._is_failing and not self.is_closed,
         )
 
@@ -429,11 +439,11 @@ class StateLog:
                 self._store.request_commit(self._write_if_due)
 
     async def _append(self, rows: list[bytes]) -> Appended:
-        """Store rows in one commit once the store has capacity, and return their place."""
+        """Store rows in one commit once the store has capacity, and return the offsets that they have got."""
         if self._store.backpressure() is not None:
             await wait_for_capacity(self._store)
-        (place,) = all_stored(await self._start_append(rows, at_once=True))
-        return place
+        (appended,) = all_stored(await self._start_append(rows, at_once=True))  # raises the error of a failed append
+        return appended
 
     def _start_append(self, rows: list[bytes], *, at_once: bool) -> Appending:
         """Encode rows as frames, and start to append them to the state log's partition."""
@@ -448,7 +458,7 @@ class StateLog:
         """Whether to begin a snapshot that is due, but that the log can do without."""
         if self.gap is not None:  # the older rows are kept then, so the log would only grow
             return False
-        if self._interleaver is not None and not self._interleaver.done():
+        if self._interleaver is not None and not self._interleaver.done():  # the last snapshot is still in progress
             return False
         return self._wants_snapshot or not self._would_copy_results()
 
@@ -474,7 +484,7 @@ class StateLog:
         """Note that a snapshot begins now, so that what decides on the next one is counted from here."""
         self._wants_snapshot = False
         self._weight_since_snapshot = 0
-        self._snapshot_size = 0
+        self._snapshot_weight = 0
         self._has_old_rows = True
         self._snapshot_id_count = self._dedup_id_count()
 
@@ -484,6 +494,7 @@ class StateLog:
         rows.append(start)
         end_offset = await self._write_in_pieces(rows)
 
+        # The offsets of this log count bytes, and the start is the last row, so its offset follows from its size.
         start_frame, _ = frames.encode([start])
         self._interleaver = self._loop.create_task(self._interleave_snapshot(end_offset - len(start_frame)))
 
@@ -528,20 +539,20 @@ class StateLog:
         self._reset_snapshot_counts()
         self._queues_left_to_snapshot = set(self.queues)
 
-        places = []
+        stored_pieces = []
         piece: list[bytes] = []
         for rows in self._encode_in_turns(self._exclusive_rows()):
             piece += rows
             if _weight_of(piece) >= _APPEND_SIZE:
-                places.append(await self._append(piece))
+                stored_pieces.append(await self._append(piece))
                 piece = []
             else:
                 await asyncio.sleep(0)
         if piece:
-            places.append(await self._append(piece))
+            stored_pieces.append(await self._append(piece))
 
         if self.gap is None:
-            await self._trim(places[0].first_offset)
+            await self._trim(stored_pieces[0].first_offset)  # that of the snapshot's start
 
     def _exclusive_rows(self) -> Iterator[Row | bytes]:
         """Yield the rows of an exclusive snapshot. Each queue is captured only when the iteration reaches it.
@@ -550,8 +561,8 @@ class StateLog:
         """
         yield SnapshotStart(is_provisional=self.gap is not None)
         for number in sorted(self._queues_left_to_snapshot):
-            self._queues_left_to_snapshot.remove(number)
-            if number in self.queues:
+            self._queues_left_to_snapshot.remove(number)  # from now on, `change` keeps this queue's rows
+            if number in self.queues:  # it may have been deleted meanwhile
                 yield from snapshot_of(self.queues[number])
 
         # These changes bring all queues to the same moment. Otherwise the snapshot could have a job as released in a
@@ -570,8 +581,8 @@ class StateLog:
             data = row if isinstance(row, bytes) else _encode(row)
             rows.append(data)
             weight += len(data) + ROW_WEIGHT
-            if weight >= weight_max or isinstance(row, SnapshotEnd):
-                self._snapshot_size += weight
+            if weight >= weight_max or isinstance(row, SnapshotEnd):  # the end is the last row
+                self._snapshot_weight += weight
                 yield rows
                 rows = []
                 weight = 0

@@ -7,15 +7,16 @@
     0-17@<version>#…    empty         that of an attempt which has failed, with the token of its lock
     0-17@<version>#…?   empty         that of a prefetched job whose lock has expired, which has used no attempt
 
-A later record of a job replaces an earlier one, unless that one is final. The topic also has the tables of
-job_index.py.
+An *end* is one of those messages. A Celery worker acknowledges a job without saying how the run went, and sends a
+*report* afterwards. The record of that acknowledgement is *provisional* until the report replaces it.
+
+A key starts with the job's partition and offset. It has the queue's version since the same offset may be another job
+after a seek. A later record of a job replaces an earlier one, unless that one is final. The topic also has the tables
+of records/job_index.py.
 
 An expired end is copied to the end of the topic if a child still needs it, or if it is that of a duplicate whose
 original is still known. The copy has the same key, value and time, and the header `logmq-copied`, with the time of the
 copy in milliseconds. Only the lookups of parents and duplicates use it.
-
-An *end* is one of those messages. A Celery worker acknowledges a job without saying how the run went, and sends a
-*report* afterwards. The record of that acknowledgement is *provisional* until the report replaces it.
 """
 
 import re
@@ -65,6 +66,7 @@ class Enqueued(msgspec.Struct, frozen=True, gc=False):
     """Whether it continues the task of an earlier job, as Celery's retries do."""
     tree: str | None = None
     enqueued_by: str | None = None
+    """For a member of a tree, the uuids of its root and of the job that has enqueued it."""
 
     @classmethod
     def of(cls, message: BatchRecord | None) -> Enqueued:
@@ -80,6 +82,7 @@ class Enqueued(msgspec.Struct, frozen=True, gc=False):
         expects_report = run_is_reported(message.headers)
         is_unique = UNIQUE in dict(message.headers)
         due_ms = None
+        # A job with an invalid header still gets a record, and counts as due when it was enqueued.
         with suppress(InvalidJobHeader):
             due_ms, _, _ = read_job_headers(message.headers, message.timestamp_ms)
         due_ms = max(message.timestamp_ms, due_ms or 0)
@@ -100,6 +103,7 @@ class Enqueued(msgspec.Struct, frozen=True, gc=False):
 _UNKNOWN = Enqueued()
 
 type Messages = Mapping[Place, Enqueued]
+"""What the messages of some jobs say, by their partitions and offsets."""
 
 
 class StoredEnd(msgspec.Struct, gc=False):

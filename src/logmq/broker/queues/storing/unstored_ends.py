@@ -16,8 +16,9 @@ class UnstoredEnds:
 
     def __init__(self) -> None:
         self._named: defaultdict[tuple[int, int], set[int]] = defaultdict(set)
+        """By queue number and partition, the offsets of the jobs that the changes have finished or failed."""
         self._starts: dict[tuple[int, int], int] = {}
-        """Both are by queue and partition. From these offsets on, jobs may have ended without being named."""
+        """By queue number and partition, an offset from which any job may have ended without being named."""
 
     def note(self, state: QueueState, change: Tagged | Scanned) -> None:
         """Note which jobs the row of a change may end. Call this before the change is applied to `state`.

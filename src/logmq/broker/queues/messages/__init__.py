@@ -1,5 +1,12 @@
 """Reads the messages of jobs. It knows nothing of a queue's state.
 
+A *chunk* is what one read of a partition returns. A *window* is a chunk with the offsets of what it contains: record
+batches, or in a *plain* topic *frames*, which have only a value. A *selection* has the messages that were read for
+some offsets. `index` is the number of a partition.
+
+A *record* here is a message in a batch, and a batch has *gaps* if it has fewer records than offsets, as after
+compaction. A batch with the attribute `CONTROL` is a *marker*, which ends a transaction and has no jobs.
+
 scanning.py     finds the jobs in a chunk of a topic
 arrivals.py     hands each commit to the queues that wait at the end of its topic
 coalescing.py   decides when several commits are handed over together

@@ -5,7 +5,7 @@
 New messages stay where their commit has left them until a worker has credit. They are then read, checked and packed
 once for all queues, and a queue needs no task to enter them. That works for ordinary messages, which are ready at once
 and in their order. A queue stops waiting when any others arrive, or too many at once. It then reads them from the log,
-as a queue that is behind does (intake.py).
+as a queue that is behind does (intake/).
 
 Nothing is kept here. The messages are in two caches of the whole broker, the store's and the `JobReader`'s, and those
 that have been evicted are read from the log.
@@ -45,10 +45,11 @@ class Arrival(Struct, frozen=True):
     next_offset: int
     log_start_offset: int
     time_ms: int
+    """When they were read, which is since when their jobs are ready."""
     ready: bytes = b""
     """Their jobs, as packed `Columns`."""
     anchor: Anchor | None = None
-    """None if there are no messages."""
+    """The offset and the checksum of the last frame or batch; None if there are no messages."""
 
 
 type ReadArrival = Callable[[TopicMetadata, int, int], Arrival | None]
@@ -66,6 +67,7 @@ class _SharedReads:
     def __init__(self, read: ReadArrival) -> None:
         self._read = read
         self._found: dict[tuple[int, int], Arrival | None] = {}
+        """By partition and offset."""
 
     def read(self, topic: TopicMetadata, index: int, offset: int) -> Arrival | None:
         """Return what `TopicEnds.read` does, and reuse the result if another queue has asked for the same offset."""
@@ -81,6 +83,7 @@ class _TopicEnd:
 
     def __init__(self) -> None:
         self.waiting: dict[asyncio.Future[None], Receive] = {}
+        """For each queue, the future that ends its `watch`, and its callback."""
         self.watched: list[TopicPartition] = []
         self.log_ids: tuple[int, ...] = ()
         """The ids of the logs of the watched partitions."""
@@ -100,6 +103,7 @@ class TopicEnds:
 
     def __init__(self, logs: TopicLogs, reader: JobReader, clock: Clock) -> None:
         self._store = logs.led
+        """The partitions that this broker leads, which on a single broker are all."""
         self._reader = reader
         self._clock = clock
         self._loop = asyncio.get_running_loop()
@@ -125,7 +129,7 @@ class TopicEnds:
             await fallen_behind
         finally:
             del end.waiting[fallen_behind]
-            if not end.waiting and len(end.watched) == 1:
+            if not end.waiting and len(end.watched) == 1:  # nobody needs to ask which partition has changed
                 self._end_watch(topic.name)
             elif not end.waiting:
                 if end.lingering is not None:
@@ -171,11 +175,11 @@ class TopicEnds:
         self.commit_number += 1
         end.last_commits.pop(partition.index, None)  # so that the partition moves to the end
         end.last_commits[partition.index] = self.commit_number
-        if not end.waiting:
+        if not end.waiting:  # the watch only lingers, for `changed_since`
             return
 
         end.changed[partition.index] = end.changed.get(partition.index, 0) + 1
-        if end.is_gathering:
+        if end.is_gathering:  # the hand-over that is scheduled will include this commit
             return
         if len(end.watched) == 1:
             self._hand_over(end)
@@ -196,7 +200,7 @@ class TopicEnds:
                     if not fallen_behind.done() and not receive(changed, read):
                         fallen_behind.set_result(None)
                 except Exception as error:
-                    set_outcome(fallen_behind, None, error)
+                    set_outcome(fallen_behind, None, error)  # that queue's `watch` raises it, and the others go on
 
         pause_s = end.coalescing.pause_after(self._loop.time(), commit_count, len(end.waiting))
         end.is_gathering = pause_s > 0
@@ -222,6 +226,7 @@ class TopicEnds:
             chunk = self._store.read_nowait(partition, offset, RECENT_COMMIT_SIZE_MAX, uncommitted=True)
         except LogMQError:
             return None  # reading the log finds this again, and deals with it
+        # The chunk must be in memory, and have exactly the messages from `offset` to the partition's end.
         if chunk is None or chunk.first_offset != offset or chunk.next_offset != bounds.high_watermark:
             return None
 

@@ -20,9 +20,11 @@ class Coalescing:
 
     def __init__(self) -> None:
         self._last_s = -inf
+        """The time of the last hand-over."""
         self._streak = 0
         """How many hand-overs in a row have come sooner than the interval."""
         self._needed_streak = _STREAK_MIN
+        """The streak at which pauses begin."""
         self._is_pausing = False
 
     def pause_after(self, now_s: float, commit_count: int, queue_count: int) -> float:
@@ -43,5 +45,5 @@ class Coalescing:
             self._needed_streak = min(2 * self._needed_streak, _STREAK_MAX)
 
         self._last_s = now_s
-        self._is_pausing = self._is_pausing and interval_s > 0
+        self._is_pausing = self._is_pausing and interval_s > 0  # pauses end once at most one queue waits
         return interval_s if self._is_pausing else 0

@@ -27,7 +27,8 @@ _READS_PER_TURN = 20
 _IDLE_QUEUES_PER_TURN = 20
 _READ_SIZE_MIN = 16 * KIB
 _COUNTED_SIZE_MIN = 16 * KIB
-"""Live traffic makes a window for each message, and thousands of them would lengthen the garbage collector's pauses."""
+"""A window counts as at least so large in the cache. Live traffic makes a window for each message, and thousands of
+them would lengthen the garbage collector's pauses."""
 _SIZE_PER_JOB = 512
 """How much is read for each job that is asked for, on top of the minimum."""
 _first_offset = attrgetter("chunk.first_offset")
@@ -46,18 +47,22 @@ class JobReader:
         self.idle_turns = asyncio.Semaphore(_IDLE_QUEUES_PER_TURN)
         """Queues without workers pass through it before they read, so that thousands do not read in the same turn."""
         self.gaps = GapCache()
-        """For counting the messages of backlogs."""
+        """For counting the messages of backlogs, where offsets may have no message. These are no gaps of a cursor."""
+
         self._logs = logs
         self._records = logs.records
         self._positions = Positions()
+
         self._windows: dict[_Source, list[Window]] = {}
         """For each partition, the windows in the order of their offsets."""
         self._sizes: dict[Window, tuple[_Source, int]] = {}
         """All windows with the size that was counted for them, the least recently used first."""
         self._size = 0
+        """The sum of the sizes in `_sizes`."""
         self._size_max = max(config.scaled(QUEUE_CACHE_SIZE), QUEUE_CACHE_SIZE // 4)  # room for a large batch
+
         self._latest: Window | None = None
-        """The last one that was read. All queues of a topic read its new messages, one right after the other."""
+        """The last window that was read. All queues of a topic read its new messages, one right after the other."""
         self._latest_origin: _Origin | None = None
         self._new = Selection(0)
         """The messages from the last `keep_new`. Queues that hand out exactly these share one copy."""
@@ -104,13 +109,13 @@ class JobReader:
             return self._new if self._new.size <= size_max else None
 
         selection = Selection(size_max, needs_one=False)
-        while (position := len(selection.found)) < len(offsets):
-            window = self._find(source, offsets[position], bounds.compaction_version)
+        while (found_count := len(selection.found)) < len(offsets):
+            window = self._find(source, offsets[found_count], bounds.compaction_version)
             if window is None:
                 return None
-            stop = bisect_left(offsets, window.chunk.next_offset, position)
-            window.select_inline(offsets[position:stop], selection)
-            self.keep(source, window)
+            stop = bisect_left(offsets, window.chunk.next_offset, found_count)
+            window.select_inline(offsets[found_count:stop], selection)
+            self.keep(source, window)  # it was just used, and may have grown
             if len(selection.found) < stop:  # a message is missing, does not fit, or needs a thread
                 return None
         return selection
@@ -125,7 +130,7 @@ class JobReader:
         """
         source = (topic.id, index)
         partition = TopicPartition(topic.name, index)
-        if not self._logs.alone:
+        if not self._logs.alone:  # in a cluster, only the partition's leader knows where it starts and ends
             await self._logs.refresh_bounds([partition])
         elif self._logs.has_sync_interval and offsets and offsets[-1] >= self._records.bounds(partition).high_watermark:
             # With a sync interval, a result or a dead letter that was just stored cannot be read until the next sync.
@@ -134,27 +139,28 @@ class JobReader:
         start = bounds.log_start_offset  # the cache may still have what was deleted
         selection.log_start_offset = start
 
-        position = 0
+        done_count = 0  # how many of `offsets` are found or missing
         read_count = 0
-        while position < len(offsets) and not selection.is_full:
-            offset = offsets[position]
+        while done_count < len(offsets) and not selection.is_full:
+            offset = offsets[done_count]
             window = None
-            end = start  # without a window, the messages before this offset are missing
+            missing_end = start  # without a window, the messages before this offset are missing
             if offset >= start:
                 window = self._find(source, offset, bounds.compaction_version)
                 if window is None:
                     read_count += 1
                     if read_count % _READS_PER_TURN == 0:
                         await asyncio.sleep(0)
-                    window, end = await self._read_around(topic, index, offset, len(offsets) - position, selection)
+                    wanted_count = len(offsets) - done_count
+                    window, missing_end = await self._read_around(topic, index, offset, wanted_count, selection)
 
             if window is None:
-                selection.missing += offsets[position : bisect_left(offsets, end, position)]
+                selection.missing += offsets[done_count : bisect_left(offsets, missing_end, done_count)]
             else:
-                stop = bisect_left(offsets, window.chunk.next_offset, position)
-                await window.select(offsets[position:stop], selection)
+                stop = bisect_left(offsets, window.chunk.next_offset, done_count)
+                await window.select(offsets[done_count:stop], selection)
                 self.keep(source, window)
-            position = len(selection.found) + len(selection.missing)
+            done_count = len(selection.found) + len(selection.missing)
         return selection
 
     async def _read_around(
@@ -174,7 +180,7 @@ class JobReader:
                 if chunk.data and chunk.first_offset <= offset < chunk.next_offset:
                     return self.window_of(topic, index, chunk, version), offset + 1
             window = await self.read(topic, index, offset, size_max, uncommitted=True)
-        except OffsetOutOfRange as error:
+        except OffsetOutOfRange as error:  # the message has been deleted, or is beyond the log's end
             into.log_start_offset = error.log_start_offset
             return None, max(offset + 1, error.log_start_offset)
         except Damaged as error:
@@ -184,7 +190,7 @@ class JobReader:
 
         if window.chunk.data and window.chunk.next_offset > offset:
             return window, offset + 1
-        return None, offset + 1
+        return None, offset + 1  # the read has found nothing from this offset on
 
     # -- the cache ---------------------------------------------------------------------------------------------------
 
@@ -207,15 +213,15 @@ class JobReader:
 
         The window must have all the records in its range.
         """
-        _, counted = self._sizes.pop(window, (source, 0))
-        if not counted:  # it is not in the cache yet
+        _, counted_size = self._sizes.pop(window, (source, 0))
+        if not counted_size:  # it is not in the cache yet
             windows = self._windows.setdefault(source, [])
             windows.insert(bisect_right(windows, window.chunk.first_offset, key=_first_offset), window)
 
         overhead = 200 * len(window.offsets) + KIB  # the objects of each frame or batch, and those of the window
         size = max(window.size + overhead, _COUNTED_SIZE_MIN)
         self._sizes[window] = source, size
-        self._size += size - counted
+        self._size += size - counted_size
         while self._size > self._size_max and len(self._sizes) > 1:
             least_recently_used = next(iter(self._sizes))
             self._evict(least_recently_used)

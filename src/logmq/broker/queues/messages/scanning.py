@@ -3,6 +3,10 @@
 A *run* stands for consecutive messages that become jobs in the same way, which is much cheaper than one `Message` for
 each. Runs and messages are the *items* that a scan finds, and a *step* is as many items as a queue enters in one turn.
 A negative time means that a message has no timestamp.
+
+*Job headers* are the headers that a queue acts on, such as a delay, a priority or a key. The functions `may_have_...`,
+`priorities_in` and `roots_in` search the bytes of records for them without decoding. A window *expands* if it is so
+much larger without compression that it has to be searched on a thread.
 """
 
 import asyncio
@@ -46,8 +50,9 @@ from logmq.wire.job_records import JobIdentity, identity_of, task_in
 _INLINE_COUNT_MAX = 500
 """Records that are decoded on the event loop, in some 5 ms."""
 _STEP_COUNT = 500
+"""The items in a step."""
 _RUN_COUNT = 200
-"""Items in a step, and messages in an item. A single compressed batch can have millions of messages."""
+"""The messages in most kinds of run. A single compressed batch can have millions of messages."""
 _RANKED_PER_ITEM = 10
 """Entering so many messages of a `RankedRun` takes as long as one `Message`."""
 _KEYS_PER_ITEM = 4
@@ -109,6 +114,7 @@ class KeyedRun(NamedTuple):
     times_ms: list[int]
     tasks: list[str | None]
     conditions: list[Conditions]
+    """Each list has one item for each message, unless it is the empty `tasks`."""
 
     @property
     def is_gated(self) -> bool:
@@ -145,14 +151,16 @@ class Message(NamedTuple):
     relative_headers: Headers = ()
     """The message's headers, if they have durations that count from an arrival whose time is not stored."""
     identity: JobIdentity | None = None
-    """The identity of a job with a key and no parents, unless a schedule has sent it. It saves the gate a read."""
+    """The task and uuid of a job with a key and no parents, unless a schedule has sent it. It saves the gate a read."""
     is_root: bool = False
+    """Whether the job is the root of its tree."""
     is_id_of_tree: bool = False
     """Whether `dedup_id` is compared only within the job's tree. The id that an outbox gives to its row is not."""
 
     def arrived_at(self, arrived_ms: int) -> Message:
         """A copy of the message whose delay and expiry count from `arrived_ms`, and not from its timestamp."""
         message = _message(BatchRecord(self.first_offset, arrived_ms, self.key, None, self.relative_headers))
+        # These two were found with the message's value, which is no longer at hand.
         return message._replace(identity=self.identity, is_root=self.is_root)
 
     @property
@@ -186,7 +194,7 @@ async def scan(window: Window, unread: Range, *, needs_keys: bool) -> AsyncItera
 def _step(items: Iterator[Found]) -> tuple[list[Found], bool]:
     """Take as many items as can be entered in some milliseconds. Returns them, and whether they are the last."""
     found = []
-    weight = 0
+    weight = 0  # the time that entering them takes, where one `Message` counts as 1
     for item in items:
         found.append(item)
         weight += 1
@@ -259,6 +267,7 @@ def _roots_within(header: BatchHeader, body: bytes, offsets: Range) -> Counter[b
         return Counter()
 
     whole_count = len(split.positions) - 1  # a batch that is cut off has fewer whole records than offsets
+    # The numbers of the records at the range's start and end, and then their positions in `body`.
     numbers = [min(bisect_left(split.offsets, offset), whole_count) for offset in offsets]
     start, end = [split.positions[number] for number in numbers]
     return Counter(roots_in(body[start:end]))
@@ -298,7 +307,7 @@ def _zone(start: int, end: int, body: bytes, record_count: int) -> Zone:
     if not may_have_job_headers(body):
         return Zone(start, end, has_ids=False, has_delays=False)
     priorities = priorities_in(body, record_count)
-    has_ids = may_have_dedup_ids(body) or may_have_lines(body)
+    has_ids = may_have_dedup_ids(body) or may_have_lines(body)  # the second looks for exclusive keys
     has_delays = may_have_delays(body)
     return Zone(start, end, lowest=min(priorities), highest=max(priorities), has_ids=has_ids, has_delays=has_delays)
 
@@ -319,21 +328,22 @@ def _examine(window: Window, unread: Range, needs_keys: bool) -> Iterator[Found]
     A batch becomes runs from its header alone, unless it has job headers or gaps, or the keys are needed. A compressed
     batch is decompressed to look for job headers. A batch that cannot be split yields an `UnreadableBatch`.
     """
-    cursor, end = unread
+    start, end = unread
     if window.is_plain:
-        if offsets := [offset for offset in window.offsets if cursor <= offset < end]:
+        if offsets := [offset for offset in window.offsets if start <= offset < end]:
             yield Run(offsets, window.commit_time_ms(offsets[0]))
         return
 
     data = window.chunk.data
     may_need_records = needs_keys or may_have_job_headers(data)
+    # A shortcut for many small batches, as from a producer that sends its jobs one by one.
     if not may_need_records and len(window.headers) > 1 and _is_one_run(window):
         _, earliest = window.headers[0]
-        yield from _runs(earliest, max(cursor, earliest.base_offset), min(end, window.chunk.next_offset))
+        yield from _runs(earliest, max(start, earliest.base_offset), min(end, window.chunk.next_offset))
         return
 
     for position, header in window.headers:
-        first = max(cursor, header.base_offset)
+        first = max(start, header.base_offset)
         stop = min(end, header.next_offset)
         if header.attributes & CONTROL or not header.record_count or first >= stop:
             continue
@@ -350,6 +360,7 @@ def _examine(window: Window, unread: Range, needs_keys: bool) -> Iterator[Found]
             elif needs_keys or has_gaps:
                 yield from _messages(Split(header, body), first, stop, needs_keys=needs_keys)
             elif has_job_headers:
+                # Only a batch whose job headers are all priorities can do without decoding.
                 split = Split(header, body)
                 yield from _ranked_runs(split, first, stop) or _messages(split, first, stop, needs_keys=False)
             else:
@@ -414,8 +425,9 @@ def _messages(split: Split, first: int, stop: int, *, needs_keys: bool) -> Itera
     Consecutive messages that fit a `KeyedRun` are yielded as one, unless `needs_keys` asks for their message keys,
     which such a run lacks.
     """
-    known: KnownHeaders = {}
-    keyed: dict[Headers, Conditions] = {}  # the headers that are known to fit a run, so that they are read only once
+    known: KnownHeaders = {}  # lets the records share equal headers, instead of decoding them again
+    # The conditions of the headers that are known to fit a run, so that those are read only once.
+    run_conditions: dict[Headers, Conditions] = {}
     run = KeyedRun([], [], [], [])
     for number in range(bisect_left(split.offsets, first), bisect_left(split.offsets, stop)):
         try:
@@ -424,14 +436,15 @@ def _messages(split: Split, first: int, stop: int, *, needs_keys: bool) -> Itera
             message = Message(split.offsets[number], time_ms=-1, key=None, error=reason_for(error))
             conditions = None
         else:
-            conditions = keyed.get(record.headers)
+            conditions = run_conditions.get(record.headers)
             if conditions is None:
                 message = _message(record)
                 conditions = None if needs_keys else _conditions_in_run(message, record.headers)
-                if conditions is not None and len(keyed) < KNOWN_HEADERS_MAX:
-                    keyed[record.headers] = conditions
+                if conditions is not None and len(run_conditions) < KNOWN_HEADERS_MAX:
+                    run_conditions[record.headers] = conditions
 
         # `conditions` is None if the message has to be yielded by itself.
+        # Otherwise it joins the run, or starts a new one if the run is full or differs in being gated.
         is_gated = conditions is not None and conditions.involve_other_jobs
         if run.offsets and (conditions is None or is_gated != run.is_gated or len(run.offsets) >= _RUN_COUNT):
             yield run
@@ -487,8 +500,9 @@ def _message(record: BatchRecord) -> Message:
             conditions = read_conditions(record.headers, arrived_ms)
             relative_headers = ()
     if dedup_id is not None:
-        sent_ms = read_arrival(record.headers, record.timestamp_ms) or sent_ms  # for the id's window
+        sent_ms = read_arrival(record.headers, record.timestamp_ms) or sent_ms  # the id is remembered from then on
 
+    # `involve_other_jobs` stands for parents, a unique key, an exclusive key or a limit. `after` names the parents.
     has_only_keys = conditions.involve_other_jobs and not conditions.after
     # A tick is a message that a schedule has sent.
     identity = identity_of(record) if has_only_keys and not is_tick(record.headers) else None

@@ -51,23 +51,27 @@ class Selection(Struct):
     is_full: bool = False
     """Whether a message was left out."""
     pieces: list[bytes | Payloads] = []
+    """The messages that were found, as record batches or as the values of frames."""
     size: int = 0
     """The size of `data` without compression, or a little more."""
     inline_size_left: int = INLINE_SIZE_MAX
     """How much more may be decompressed on the event loop."""
     found: list[int] = []
+    """The offsets of the messages that were read, in ascending order."""
     missing: list[int] = []
-    """No message could be read there. By itself, that does not prove that there is none."""
+    """The offsets at which no message could be read. By itself, that does not prove that there is none."""
     compacted: set[int] = set()
-    """The missing ones whose batches were read, and no longer have them."""
+    """The missing offsets whose batches were read, and no longer have them."""
     log_start_offset: int = 0
+    """The partition's start when it was read. The messages before it have been deleted."""
     malformed: dict[int, str] = {}
-    """What is wrong with each of the malformed ones."""
+    """By offset, what is wrong with each missing message that cannot be decoded."""
     transactional: list[Range] = []
     """The batches of transactions from which messages were found."""
     damaged: list[Range] = []
     """The damaged ranges that were met."""
     joined: bytes | None = None
+    """The result of `data`, once that has been called."""
     keys: dict[int, bytes | None] | None = None
     """If only keys are wanted: those that could be picked out. Their messages are found, but not among the pieces."""
 

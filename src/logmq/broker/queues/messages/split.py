@@ -32,6 +32,7 @@ from logmq.records.records import (
 _CUT_OFF = "a record is cut off"
 _OUT_OF_ORDER = "the offsets of its records are out of order"
 _TIME_END = 1 << 63
+"""A timestamp must fit into 64 bits with a sign."""
 
 
 class Part(Struct, frozen=True):
@@ -71,6 +72,7 @@ class Split:
         self.sound_count = 0
         """So many records at the start of the batch are known to be well formed, and are not checked again."""
         self.offsets: Sequence[int] = range(header.base_offset, header.next_offset)
+        """The offset of each record, by its number."""
         if len(self.offsets) != header.record_count:  # compaction or a conversion has left gaps
             self.offsets = self._stored_offsets()
 
@@ -96,9 +98,9 @@ class Split:
     def count_within(self, offsets: list[int], size_max: int) -> int:
         """How many of the records at these ascending offsets, from the first on, fit into a batch of this size."""
         positions = self.positions
-        last = len(self.positions) - 1
+        last = len(self.positions) - 1  # the index of the end of the last whole record
         size = HEADER_SIZE
-        if size + len(self.body) <= size_max:
+        if size + len(self.body) <= size_max:  # the whole batch fits
             return len(offsets)
         for count, offset in enumerate(offsets):
             number = min(bisect_left(self.offsets, offset), last)  # a record that is cut off has no size
@@ -120,8 +122,8 @@ class Split:
         numbers: Sequence[int] = range(first, first + len(offsets))
         are_neighbors = list(self.offsets[first : first + len(offsets)]) == offsets
         if not are_neighbors:  # find each record by itself, and drop the offsets that the batch lacks
-            places = [(bisect_left(self.offsets, offset), offset) for offset in offsets]
-            numbers = [number for number, offset in places if offset in self.offsets[number : number + 1]]
+            candidates = [(bisect_left(self.offsets, offset), offset) for offset in offsets]
+            numbers = [number for number, offset in candidates if offset in self.offsets[number : number + 1]]
             offsets = [self.offsets[number] for number in numbers]
         if malformed := self._malformed(numbers):
             numbers = [number for number in numbers if self.offsets[number] not in malformed]
@@ -144,7 +146,7 @@ class Split:
             record_count=len(offsets),
             base_timestamp_ms=header.base_timestamp_ms,
             max_timestamp_ms=header.max_timestamp_ms,
-            attributes=header.attributes & LOG_APPEND_TIME,
+            attributes=header.attributes & LOG_APPEND_TIME,  # the part is neither compressed nor in a transaction
         )
         return Part(batch, offsets, malformed)
 
@@ -159,6 +161,7 @@ class Split:
             raise MalformedRecord(self._fault(number)) from None
 
         # Decoding accepts a wrong offset and an overflowing timestamp. If either is possible, `_fault` checks it.
+        # With `LOG_APPEND_TIME`, the decoded time is the batch's, and says nothing about the record's own.
         has_sound_time = not self.header.attributes & LOG_APPEND_TIME and abs(record.timestamp_ms) < _TIME_END
         is_plainly_sound = has_sound_time and record.offset == self.offsets[number]
         if not is_plainly_sound and (fault := self._fault(number)):
@@ -221,7 +224,7 @@ class Split:
         if abs(self.header.base_timestamp_ms) < _TIME_END // 2:  # otherwise even a short delta may overflow
             try:
                 doubtful = self._unusual(numbers)
-            except IndexError:
+            except IndexError:  # a record reaches beyond the body, and `_fault` will find it
                 doubtful = numbers
 
         faults = {}
@@ -231,6 +234,7 @@ class Split:
         if faults:
             return faults
 
+        # `sound_count` covers the start of the batch, so only records that continue it without a break can extend it.
         is_run = numbers[-1] - numbers[0] + 1 == len(numbers)
         if is_run and numbers[0] <= self.sound_count:
             self.sound_count = numbers[-1] + 1
@@ -249,9 +253,10 @@ class Split:
         unusual = []
         for number in numbers:
             at = positions[number]
-            signs = body[at]  # the first byte of the length, which is odd if the length is negative
-            high = body[at + 1] if signs > 0x7F else 0  # all second bytes together; above 0x7F if any has a third
-            at += 3 if signs > 0x7F else 2  # the length and the attributes
+            length_byte = body[at]  # the first byte of the length, which is odd if the length is negative
+            # The second bytes of all varints are combined here. The result is above 0x7F if any has a third.
+            high = body[at + 1] if length_byte > 0x7F else 0
+            at += 3 if length_byte > 0x7F else 2  # the length and the attributes
             if body[at] > 0x7F:  # the timestamp's delta
                 at += 1
                 high |= body[at]
@@ -269,7 +274,7 @@ class Split:
                     size += body[at] - 1 << 7
                 at += 1 if size & 1 else 1 + (size >> 1)  # an odd size stands for null
             is_whole = at + 1 == positions[number + 1] and not body[at]  # only the count of headers is left: 0
-            if not is_whole or signs & 1 or high > 0x7F or delta != 2 * (offsets[number] - base):
+            if not is_whole or length_byte & 1 or high > 0x7F or delta != 2 * (offsets[number] - base):
                 unusual.append(number)
         return unusual
 
@@ -306,6 +311,8 @@ def _positions(body: bytes, count: int) -> array[int]:
         return record_positions(body, count)
     except MalformedRecord:
         positions = array("I", [0])
+
+    # The quick way has failed. Follow the records' lengths for as long as they stay within the body.
     with suppress(MalformedRecord, IndexError):
         while len(positions) <= count:
             size, start = varint_at(body, positions[-1])

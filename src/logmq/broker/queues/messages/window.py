@@ -3,7 +3,8 @@
 Records are never decoded here: a part of a batch is a slice of its bytes with a new header.
 
 A plain topic stores *frames*, which have only a value and whose offsets count bytes. Other topics store record batches.
-*Inline* work is done on the event loop, instead of on a thread.
+*Inline* work is done on the event loop, instead of on a thread. To *split* a batch is to decompress it and find its
+records, and a record is *sound* if it can be decoded (split.py).
 """
 
 import asyncio
@@ -54,6 +55,7 @@ class Positions:
         self._by_header: dict[BatchHeader, array[int]] = {}
         """A header has the offset, the size and the checksum of its batch. The least recently used one comes first."""
         self._count = 0
+        """How many positions they have together."""
 
     def get(self, header: BatchHeader) -> array[int] | None:
         """The record positions of a batch, if they are known."""
@@ -92,10 +94,12 @@ class Window:
     ) -> None:
         """Find where the frames or batches of a chunk begin, without decoding their records."""
         self._positions = positions
+        """The cache of record positions that all windows of a reader share."""
         self.chunk = chunk
         self.compaction_version = compaction_version
         """The log's compaction version before the chunk was read; None if it is unknown."""
         self.size = len(chunk.data)
+        """The bytes that the window holds. This grows when it keeps payloads or a split batch."""
         self.is_plain = chunk.is_plain(topic)
         self.headers: list[tuple[int, BatchHeader]] = []
         """The position in the chunk and the header of each batch. A plain topic has none."""
@@ -109,12 +113,13 @@ class Window:
         self._payloads: dict[int, bytes] | None = None
         """The payloads of the frames by their offsets, once a worker has needed one."""
         self._split: Split | None = None
-        """Only the last one, since a batch can expand a thousandfold."""
+        """The batch that was split last. Only one is kept, since a batch can expand a thousandfold."""
         self._sound: dict[int, _SoundBatch] = {}
         """The batches that were checked and can be handed out whole again, by their first offsets."""
         self._sound_counts: dict[int, int] = {}
         """The `Split.sound_count` of batches, by their first offsets, so that a second read checks no record again."""
         self._expands: bool | None = None
+        """The value of `expands`, once that is known."""
 
     @property
     def message_count(self) -> int:
@@ -188,12 +193,13 @@ class Window:
         Whenever `select_inline` stops at a large batch, that batch is split on a thread and kept for the next call.
         """
         while offsets := self.select_inline(offsets, into):
+            # The large batch is the one with the first of the remaining offsets.
             position, header = self.headers[bisect_right(self.offsets, offsets[0]) - 1]
             batch = self.chunk.data[position : position + header.size]
             try:
                 split = await asyncio.to_thread(_split, header, batch, DECOMPRESSED_SIZE_MAX, self._known(header))
             except (MalformedRecord, CannotDecompress) as error:
-                count = bisect_left(offsets, header.next_offset)
+                count = bisect_left(offsets, header.next_offset)  # how many of them are in this batch
                 into.add_malformed(offsets[:count], error)
                 offsets = offsets[count:]
             else:
@@ -209,33 +215,34 @@ class Window:
             self._select_frames(offsets, into)
             return []
 
-        position = 0
-        while position < len(offsets) and not into.is_full:
+        done_count = 0  # how many of `offsets` are found or missing
+        while done_count < len(offsets) and not into.is_full:
             # A batch that was checked before, and of which all messages are wanted, is added as it is.
-            first = offsets[position]
+            first = offsets[done_count]
             sound = self._sound.get(first)
             if sound is not None and into.size + sound.size <= into.size_max:
-                stop = position + sound.record_count
+                stop = done_count + sound.record_count
+                # The offsets ascend, so if the batch's last one is at this index, all between are wanted too.
                 if stop <= len(offsets) and offsets[stop - 1] == first + sound.record_count - 1:
-                    into.add(self.chunk.data[sound.start : sound.end], offsets[position:stop], sound.size)
-                    position = stop
+                    into.add(self.chunk.data[sound.start : sound.end], offsets[done_count:stop], sound.size)
+                    done_count = stop
                     continue
 
             # Otherwise the wanted records are cut out of the batch.
-            number = bisect_right(self.offsets, first) - 1
-            stop = position
+            number = bisect_right(self.offsets, first) - 1  # the last batch that starts at or before it
+            stop = done_count
             if number >= 0:
                 _, header = self.headers[number]
-                stop = bisect_left(offsets, header.next_offset, position)
-            if stop == position:  # no batch has this offset
+                stop = bisect_left(offsets, header.next_offset, done_count)
+            if stop == done_count:  # no batch has this offset
                 into.missing.append(first)
-                position += 1
+                done_count += 1
                 continue
 
-            count = self._select_records(number, offsets[position:stop], into)
+            count = self._select_records(number, offsets[done_count:stop], into)
             if count is None:
-                return offsets[position:]
-            position += count
+                return offsets[done_count:]
+            done_count += count
         return []
 
     def _select_frames(self, offsets: list[int], into: Selection) -> None:
@@ -255,11 +262,11 @@ class Window:
         if found and into.size + size > into.size_max:  # keep only as many as fit
             record_sizes = [len(one) + _RECORD_OVERHEAD_SIZE for one in payloads]
             sizes = list(accumulate(record_sizes, initial=HEADER_SIZE))  # of a batch with 0, 1, 2, ... messages
-            count_min = 1 if into.fits(sizes[1]) else 0
+            count_min = 1 if into.fits(sizes[1]) else 0  # with `needs_one`, a first message always fits
             count = max(count_min, bisect_right(sizes, into.size_max - into.size) - 1)
             if count < len(found):
                 into.is_full = True
-                offsets = offsets[: bisect_left(offsets, found[count])]
+                offsets = offsets[: bisect_left(offsets, found[count])]  # the rest is left out, and is not missing
             found = found[:count]
             payloads = payloads[:count]
             size = sizes[count]
@@ -288,7 +295,7 @@ class Window:
                 return len(offsets)
             if split is None:
                 return None
-        if into.add_keys(split, offsets):
+        if into.add_keys(split, offsets):  # the selection wants only keys, and has got them
             return len(offsets)
 
         count = split.count_within(offsets, size_left)
@@ -309,6 +316,7 @@ class Window:
         self._sound_counts[header.base_offset] = split.sound_count
 
         if part.offsets:
+            # Sizes count without compression. Only a batch that is handed out as it is stored can be compressed.
             part_size = HEADER_SIZE + len(split.body) if part.batch is stored else len(part.batch)
             into.add(part.batch, part.offsets, part_size)
             if header.attributes & TRANSACTIONAL:

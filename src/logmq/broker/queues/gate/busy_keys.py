@@ -1,4 +1,7 @@
-"""Finds the keys for which the most jobs of a queue wait. The lines may change while they are being walked."""
+"""Finds the keys for which the most jobs of a queue wait. The lines may change while they are being walked.
+
+A key's *backlog* is the number of the queue's jobs that wait for the key, for one of its places, or for its rate.
+"""
 
 import asyncio
 from collections import Counter
@@ -64,7 +67,7 @@ async def _busy_keys(keys_and_places: KeysAndPlaces, queue: Queue) -> AsyncItera
                 oldest_due_ms = min(key.oldest_due_ms, at_rate.oldest_due_ms)
                 yield at_rate._replace(backlog=at_rate.backlog + key.backlog, oldest_due_ms=oldest_due_ms)
 
-    for key in paced.values():
+    for key in paced.values():  # those without a job in line
         yield key
 
 
@@ -86,6 +89,7 @@ async def _keys_in(lines: Lines, waits_for: KeyWait, sources: Sources, queue: Qu
                 key = None
             if key is None:
                 first = JobId(partitions[waiter.source_number], waiter.offset)
+                # The zeros are replaced when the key is complete.
                 key = BusyKey(waiter.key, waits_for, backlog=0, oldest_due_ms=0, first=first)
                 backlog = 0
                 oldest_due_ms = waiter.due_ms
@@ -104,7 +108,7 @@ async def _paced_keys(queue: Queue) -> dict[int, BusyKey]:
     for index, jobs in list(queue.state.partitions.items()):
         async for offset, ready_ms, _ in in_turns(list(jobs.paced.entries()), JOBS_PER_STEP):
             key = jobs.limit_keys.key_of(offset)
-            if key is None:
+            if key is None:  # the job has ended during the walk
                 continue
             job = (ready_ms, JobId(index, offset))
             oldest[key] = min(oldest.get(key, job), job)

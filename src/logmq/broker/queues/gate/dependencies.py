@@ -40,9 +40,11 @@ class Child(Struct, eq=False):
 
     job: Job
     even_if_failed: bool
+    """Whether it runs however its parents end. Otherwise it ends like the first parent that is not done."""
     since_ms: int
     """When it began to wait."""
     parent_count: int
+    """How many different parents it has, including those that have ended."""
     parents: set[str] = set()
     """The parents that it watches, which have not ended."""
     unwatched_count: int = 0
@@ -54,6 +56,7 @@ class Child(Struct, eq=False):
     has_confirmed_trees: bool = False
     """Whether those trees were checked again after its other parents had ended."""
     is_removed: bool = False
+    """Set once its job has stopped waiting, so that verdicts and steps that are still under way pass it over."""
 
     def note_passed(self, verdict: Verdict) -> None:
         """Note that a parent no longer holds the child back. A failed parent is remembered, as it may be retried."""
@@ -86,6 +89,7 @@ class Dependencies:
         `on_due` is called when there is work that no change of a queue has caused.
         """
         self.watch = ParentWatch[Child](self._note_stand_in, on_due, trees.outbox_checks, clock)
+        """Learns how single parents end. Its `verdicts` also takes those on trees and cycles, for `apply_verdicts`."""
         self.tree_children: dict[str, dict[Child, None]] = {}
         """By root, the children that wait for the end of a tree."""
         self.member_count = 0
@@ -96,6 +100,7 @@ class Dependencies:
         """The jobs that wait for parents, by source and offset."""
         self.passed: list[Child] = []
         """For the caller to `release`: those whose parents have all ended."""
+
         self._queues = queues
         self._trees = trees
         self._examine = examine
@@ -122,6 +127,7 @@ class Dependencies:
         if known is not None:
             if known.parents or not known.unwatched_count:  # it is still watching, or has no parents left to watch
                 return
+            # Its watched parent has ended, so it goes on with the earlier parents, and keeps what it has learned.
             child.since_ms = known.since_ms
             child.failed_parents = known.failed_parents
             child.ended_trees = known.ended_trees
@@ -147,20 +153,21 @@ class Dependencies:
                 return
 
             step = dict.fromkeys(uuids[start : start + _PARENTS_PER_TURN])  # without repeats
-            some = [uuid for uuid in step if uuid not in child.parents]
-            child.parents.update(some)
-            self._watched_count += len(some)
+            new_parents = [uuid for uuid in step if uuid not in child.parents]
+            child.parents.update(new_parents)
+            self._watched_count += len(new_parents)
 
             roots = []
             if self._trees.is_in_use:
-                roots = [uuid for uuid in some if self._means_tree(child, uuid)]
+                roots = [uuid for uuid in new_parents if self._means_tree(child, uuid)]
             for root in roots:
                 self._watch_tree(child, root)
-            single_jobs = filterfalse(set(roots).__contains__, some)
+            single_jobs = filterfalse(set(roots).__contains__, new_parents)
             deadline_ms = self.watch.add(child, single_jobs, child.since_ms)
             self.may_have_new_cycles = True
 
         deadlines = self._deadlines.setdefault(child.job.source, DueList())
+        # All steps return the same deadline. The 0 is the entry's attempts, which are unused.
         deadlines.update(Columns([child.job.offset], [deadline_ms], [0]))
 
     def _means_tree(self, child: Child, uuid: str) -> bool:
@@ -264,7 +271,7 @@ class Dependencies:
     def due_ms(self) -> int:
         """Return the time at which there is next a lookup, a verdict, a deadline or a passed child to deal with."""
         if self.passed:
-            return 0
+            return 0  # at once
         return min(self.watch.due_ms(), *[deadlines.wake_ms() for deadlines in self._deadlines.values()], NEVER)
 
     async def check_deadlines(self) -> None:
@@ -275,6 +282,7 @@ class Dependencies:
                     if (child := self.children[source].get(offset)) is None:
                         continue
                     self._break_cycles(child)
+                    # Only a child with missing parents needs another deadline.
                     if self.watch.look_again(child.parents):
                         deadlines.update(Columns([offset], [now_ms + _DEADLINE_RECHECK_MS], [0]))
                         await asyncio.sleep(0)
@@ -305,6 +313,7 @@ class Dependencies:
         if all(uuid == job.uuid for uuid in watch.uuids_at(job.source, job.offset)):  # no other call was merged into it
             return
 
+        # Walk through all jobs that wait for the child. One that does the work of the child's parent closes a cycle.
         descendants = [child]  # grows during the loop
         seen = {child}
         for one in descendants:
@@ -334,7 +343,7 @@ class Dependencies:
         If the parent is not done, the child ends in the same way, unless it has `even_if_failed`. Otherwise the child
         waits for its other parents, or is added to `passed` if none is left.
         """
-        if child.is_removed or uuid not in child.parents:
+        if child.is_removed or uuid not in child.parents:  # it has stopped waiting since the verdict was queued
             return
         if self._means_tree(child, uuid):
             if not verdict.is_of_tree or self._trees.endings.ended_ms(uuid) is None:  # the tree may still be open
@@ -413,7 +422,7 @@ class Dependencies:
             return None
         verdict = verdict_on_found(uuid, parent)
         is_of_other_tree = verdict.is_of_root and uuid != child.job.tree
-        return None if is_of_other_tree else verdict
+        return None if is_of_other_tree else verdict  # its tree is forgotten, which `_apply` deals with
 
 
 def _empty_in_turns(maps: list[dict[Any, Any]]) -> None:

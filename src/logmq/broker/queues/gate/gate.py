@@ -2,6 +2,9 @@
 
 All queues of a group have one coordinator and one log, so this needs no locks and no agreement between brokers. This
 module listens to the queues, and passes their news on to the steps of conditions.py, which rounds.py runs.
+
+To *examine* a job is to read its conditions from its message, and to check them. The gate keeps only what it can
+rebuild from the queues' states, so it *restarts* after a change that concerns many jobs, such as a purge or a seek.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -38,6 +41,7 @@ class Gate(QueueGate):
         """The places and the rate that apply to each job with a limit."""
         self.rates = KeyRates(self.numbers, context.clock)
         """When each key of a limit may start its next job."""
+
         self._all_queues = queues
         self._trees = trees
         self._clock = context.clock
@@ -50,9 +54,11 @@ class Gate(QueueGate):
 
         # Both get the steps through a function, since a restart replaces the steps.
         self._unblocking = Unblocking(group, lambda: self._steps, self._partitions, context)
+        """Lends out the keys and places of jobs that cannot start, and searches for deadlocks."""
         self._rounds = Rounds(
             group, lambda: self._steps, queues, trees=trees, context=context, on_round=self._unblocking.start_lending
         )
+        """Runs the steps in the background, after each `start`."""
 
     @cached_property
     def _steps(self) -> GateSteps:
@@ -107,6 +113,7 @@ class Gate(QueueGate):
         owner.after(MessagesRead, partial(self._note_read, queue))
         owner.after(Requeued, partial(self._note_requeued, queue))
         owner.after(Buried, partial(self._note_revived, queue))
+        # A job's keys are looked up while its facts still exist, and passed on once it has gone.
         owner.before(Finished, partial(self._note_end, queue))
         owner.before(Failed, partial(self._note_end, queue))
         owner.after(Finished, self._pass_keys_on)
@@ -266,6 +273,7 @@ class Gate(QueueGate):
             return
         self._unblocking.look_for_deadlocks()
         partitions = queue.state.partitions.values()
+        # Ready jobs with limits have places, which jobs in other queues could use.
         if not queue.is_served and any(jobs.limit_keys.count and jobs.ready.count for jobs in partitions):
             self._steps.keys_and_places.review_unserved(queue)
             self._rounds.start()

@@ -1,6 +1,8 @@
 """Tells the tools which jobs are at the gate, and what each of them waits for.
 
 A job there is *delayed* if it waits only for its due time. Any other is *waiting*: for a parent, a key or a place.
+The gate's `keys_and_places` has the cleared jobs: `delayed` those that are not due, `exclusion` those with exclusive
+keys, and `limits` those with limits.
 """
 
 import asyncio
@@ -37,13 +39,14 @@ class GatedJobs(GatedJobsView):
         """In words, the parents, the holder of an exclusive key or the place for which a gated job waits, if any."""
         steps = self._steps()
         source = Source(queue, id.partition)
+        # A job that is not cleared and watches no parent has yet to be examined.
         if not source.jobs.cleared.get(id.offset):
             return steps.dependencies.waits_for(source, id.offset) or _UNEXAMINED
         if steps.keys_and_places.limits.is_in_line(source, id.offset):
             return self._with_pause("a place in its limit", source, id.offset)
 
         holder = self._holder_before(source, id.offset)
-        if holder is None:
+        if holder is None:  # as for a job that is only delayed
             return ""
         holder_source, holder_offset = holder
         return _same_key(JobId(holder_source.partition, holder_offset))
@@ -73,7 +76,7 @@ class GatedJobs(GatedJobsView):
         return ""
 
     def _with_pause(self, place: str, source: Source, offset: int) -> str:
-        """Add the pause of a job's key, if it has one, to the words for the place that the job waits for."""
+        """Add to the words for the place that a job waits for that the key of its limit is paused, if it is."""
         pause = self._rates.pauses.describe(source.jobs, offset)
         return f"{place}, and {pause}" if pause else place
 
@@ -114,7 +117,7 @@ class GatedJobs(GatedJobsView):
             delayed = set(self._delayed_in(source).offsets_in(first, end))
             gated = source.jobs.gated.between(first, end).entries()
             found += [(offset, due_ms, attempts) for offset, due_ms, attempts in gated if offset not in delayed]
-            if len(found) < count_max and len(offsets) == JOBS_PER_STEP:
+            if len(found) < count_max and len(offsets) == JOBS_PER_STEP:  # another step may follow
                 await asyncio.sleep(0)
         return found[:count_max]
 
@@ -128,6 +131,7 @@ class GatedJobs(GatedJobsView):
         if not _has_cleared_jobs(queue):
             return None
         keys_and_places = self._steps().keys_and_places
+        # Each of these times is NEVER if its list or its lines have no job.
         times_ms = [jobs.paced.lowest_value() for jobs in queue.state.partitions.values()]
         for source in keys_and_places.sources.of_queue(queue):
             times_ms.append(keys_and_places.exclusion.lines.oldest_due_ms(source.number))

@@ -9,6 +9,7 @@ A parent is looked up once, when its first child arrives. What happens next depe
 
 A parent that is in no queue is *missing*. After `JOB_PARENT_WAIT_MS`, a child *gives it up*, and takes it for failed.
 A missing parent may be the root of a tree, which is given up only after a check has shown that no outbox has it.
+While such a check is open, its `obstacle` says in words what it waits for. None means that no outbox has the root.
 """
 
 from collections import deque
@@ -45,7 +46,7 @@ class ParentWatch[C: Hashable]:
         outbox_checks: OutboxChecks,
         clock: Clock,
     ) -> None:
-        """`on_found` gets the place and the uuid of each parent that turns out to be unfinished.
+        """`on_found` gets the source, the offset and the uuid of each parent that turns out to be unfinished.
 
         `on_due` is called when a lookup has become due because of a check of the outboxes.
         """
@@ -55,10 +56,12 @@ class ParentWatch[C: Hashable]:
         """The parents that were in no queue when they were last looked up."""
         self.damage: dict[str, str] = {}
         """For each parent that may be in an unreadable range, a description of that range."""
+
         self._on_found = on_found
         self._on_due = on_due
         self._outbox_checks = outbox_checks
         self._clock = clock
+
         self._in_outboxes: dict[str, OutboxCheck] = {}
         """For the missing parents that a child is about to give up, the question whether an outbox has them."""
         self._children: dict[str, dict[C, int]] = {}
@@ -68,6 +71,7 @@ class ParentWatch[C: Hashable]:
         self._unchecked = deque[str]()
         """The uuids of the parents that have to be looked up."""
         self._damage_due_ms = NEVER
+        """When the parents in `damage` are looked up again."""
 
     def add(self, child: C, uuids: Iterable[str], since_ms: int) -> int:
         """Let a job wait for these parents. Returns when to call `look_again` for those that are still missing."""
@@ -97,7 +101,7 @@ class ParentWatch[C: Hashable]:
     def _end_outbox_check(self, uuid: str) -> None:
         """Stop asking whether an outbox has a parent."""
         if (check := self._in_outboxes.pop(uuid, None)) is not None:
-            check.is_withdrawn = True
+            check.is_withdrawn = True  # `OutboxChecks` then drops the question
 
     def close(self) -> None:
         """Stop asking about outboxes."""
@@ -197,10 +201,10 @@ class ParentWatch[C: Hashable]:
         # Only a check that ended before this lookup counts, or the parent could be between its outbox and its queue.
         in_no_outbox = {uuid for uuid in wanted if (check := self._in_outboxes.get(uuid)) and check.obstacle is None}
         parents = await find_parents(queues, wanted)
-        for _ in step:
+        for _ in step:  # only now, so that they stay due if the lookup fails
             self._unchecked.popleft()
 
-        for uuid in filter(self._children.__contains__, wanted):
+        for uuid in filter(self._children.__contains__, wanted):  # some may have lost their children meanwhile
             self.missing.pop(uuid, None)
             self.damage.pop(uuid, None)
             if parents.is_in_doubt(uuid):  # its message or record may be in a damaged range

@@ -2,7 +2,8 @@
 
     member --runs after--> ... --runs after--> a job outside the tree --runs after--> the tree
 
-The way may also lead through the members of other trees.
+The way may also lead through the members of other trees. A `Child` is a job that still waits for parents, and its
+`job.tree` is the root of the tree of which it is a member, if any.
 """
 
 from collections import Counter, defaultdict
@@ -33,9 +34,10 @@ async def break_tree_cycles(dependencies: Dependencies, turns: Turns) -> None:
         async for child in turns.over(reached):
             if child.is_removed or child not in in_cycles:
                 continue
-            if child.job.tree == root:
+            if child.job.tree == root:  # a member of the very tree that it waits for
                 _fail(child, root)
                 continue
+            # Go on to the jobs that wait for this child, or for the child's own tree.
             waiting = [*_children_of(dependencies, child), *dependencies.tree_children.get(child.job.tree or "", ())]
             new = [other for other in dict.fromkeys(waiting) if other not in seen]
             reached += new
@@ -55,21 +57,22 @@ async def _nodes_in_cycles(dependencies: Dependencies, turns: Turns) -> set[_Nod
             needed[other].append(node)
             pending.append(other)
 
+    # The first pass drops the nodes that no cycle holds up. The second drops those that hold up no cycle.
     behind_cycles = await _unsorted(set(held_up), held_up, turns)
     return await _unsorted(behind_cycles, needed, turns)
 
 
 async def _unsorted(nodes: set[_Node], graph: _Graph, turns: Turns) -> set[_Node]:
     """The nodes that a topological sort leaves over, since an edge from a cycle leads to them, directly or not."""
-    counts = Counter[_Node]()
+    incoming_counts = Counter[_Node]()
     async for node in turns.over(nodes):
-        counts.update(graph[node])
+        incoming_counts.update(graph[node])
 
-    free = [node for node in nodes if not counts[node]]  # grows during the loop
+    free = [node for node in nodes if not incoming_counts[node]]  # grows during the loop
     async for node in turns.over(free):
         async for other in turns.over(graph[node]):
-            counts[other] -= 1
-            if not counts[other] and other in nodes:
+            incoming_counts[other] -= 1
+            if not incoming_counts[other] and other in nodes:
                 free.append(other)
     return nodes.difference(free)
 
@@ -85,7 +88,7 @@ def _held_up_by(dependencies: Dependencies, node: _Node) -> list[_Node]:
 
 
 def _children_of(dependencies: Dependencies, child: Child) -> Iterator[Child]:
-    """The jobs that run after a job."""
+    """The jobs that run after a job, whether they name its own uuid or that of a duplicate whose work it does."""
     job = child.job
     for uuid in (job.uuid or "", *dependencies.watch.uuids_at(job.source, job.offset)):
         yield from dependencies.watch.children_of(uuid)

@@ -9,4 +9,12 @@ member_counts.py   keeps their numbers in little memory
 unqueued.py        finds the members that were sent to a deleted queue
 cancelling.py      cancels the members of cancelled trees
 expiry.py          forgets trees that have ended
+
+A tree is named by its `root`, the uuid of its root job. It is *open* until a check finds that it has ended, and a late
+or retried member opens it again. An *outbox* is a table in an application's database, in which new jobs wait until a
+relay sends them to the broker. A queue's *load* is when this broker has read the queue's stored state.
+
+Each part has a `number` in its queue. A partition's `members` lists its members that are not buried, each with that
+number as its value. A part is *lone* while it has only an unfinished root. `state.trees.part_of` finds all parts, and
+`state.trees.by_root` has those that are not lone.
 """

@@ -35,6 +35,7 @@ class Cancelling:
         """Cancel those of the members at these ascending offsets that are unfinished, and not cancelled already."""
         jobs = queue.state.partitions[index]
         unfinished = [offset for offset in jobs.members.get_many(offsets).offsets if offset not in jobs.failed]
+        # A cancelled job that is running stays in its queue until its worker has stopped it.
         running = sorted(jobs.running.keys() & unfinished)
         already_cancelled = set(jobs.cancellations.get_many(running).offsets)
         new = [offset for offset in unfinished if offset not in already_cancelled]
@@ -59,6 +60,7 @@ class Cancelling:
         that has not begun then needs no search. The rest follow in the order of offsets.
         """
         trees = queue.state.trees
+
         parts = list(filter(None, map(trees.part_of, sorted(roots))))
         numbers = {part.number for part in parts}
         for index, jobs in list(queue.state.partitions.items()):

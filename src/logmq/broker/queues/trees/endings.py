@@ -39,6 +39,7 @@ class _Quiet(Struct, eq=False):
     """One period in which a tree has no unfinished member. Each change of the members starts a new one."""
 
     outbox_check: OutboxCheck | None = None
+    """The question of step 2; None if the tree has used no outbox."""
 
     @property
     def obstacle(self) -> str | None:
@@ -63,8 +64,6 @@ class Endings:
         on_ended: Callable[[list[str]], None],
     ) -> None:
         """`queues` returns none until all are loaded. `on_ended` gets the roots of trees that have passed a check."""
-        self._unsure: set[str] = set()
-        """The trees that may have had runs of which a crash has left no trace, so that any outbox may have members."""
         self._outbox_checks = outbox_checks
         self._unread = unread
         self._unqueued = unqueued
@@ -73,14 +72,21 @@ class Endings:
         self._clock = context.clock
         self._on_ended = on_ended
         self._expiry = expiry
+
+        # All these have trees by their roots.
+        self._unsure: set[str] = set()
+        """The trees that may have had runs of which a crash has left no trace, so that any outbox may have members."""
         self._quiet: dict[str, _Quiet] = {}
+        """The trees that have passed step 1, and have not ended yet."""
         self._due: dict[str, None] = {}
         """The quiet trees for which step 3 is next."""
         self._in_check: list[str] = []
+        """The trees that `_run` has taken from `_due`, and is checking now."""
         self._held: set[str] = set()
         """The trees that are due again when their unread members are gone."""
         self._in_doubt: dict[str, None] = {}
         """The trees that are due again at the next `tidy` that knows of no damage."""
+
         problems = context.logs.store.metrics.problems
         self._checking = BackgroundWork(f"checking whether trees of group {group} have ended", self._run, problems)
 
@@ -101,7 +107,7 @@ class Endings:
         self._in_doubt.pop(root, None)
         quiet = self._quiet.pop(root, None)
         if quiet is not None and quiet.outbox_check is not None:
-            quiet.outbox_check.is_withdrawn = True
+            quiet.outbox_check.is_withdrawn = True  # its answer would not cover the latest runs
 
         parts = self._ledger.parts_of(root).values()
         if not parts or any(part.unfinished for part in parts):  # the tree is unknown or active
@@ -140,7 +146,7 @@ class Endings:
 
     def tidy(self) -> None:
         """Search the backlogs while there are open trees, and check the trees in doubt again. Call it every second."""
-        if not self._unread.damage:
+        if not self._unread.damage:  # the last search could read all unread messages
             self._due |= self._in_doubt
             self._in_doubt = {}
         if self._due or self._held or self._in_doubt or self._ledger.has_members:
@@ -245,6 +251,7 @@ class Endings:
         """
         lost = self._unqueued.lost
         for root in filter(lost.__contains__, roots):
+            # `ended_ms` is None for an unknown tree too, which has no part that could store the mark.
             if self._ledger.parts_of(root) and self._ledger.ended_ms(root) is None:
                 self._ledger.mark_incomplete(root)
                 lost.remove(root)

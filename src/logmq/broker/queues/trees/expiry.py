@@ -48,7 +48,7 @@ class Expiry:
         `is_needed` takes the root of a tree and the time of its end, and returns whether its counts have to be kept.
         """
         turns = Turns(1)  # other clients get a turn after each step
-        while self._ends and self._ledger.queues:
+        while self._ends and self._ledger.queues:  # without a queue, there is no retention to go by
             if self._ends[0].retained_from_ms > now_ms - self._retention_ms():
                 return
             self._expire_some(now_ms, is_needed)
@@ -69,12 +69,13 @@ class Expiry:
 
     def _expire_some(self, now_ms: int, is_needed: Callable[[str, int], bool]) -> None:
         """Forget up to `_TREES_PER_STEP` expired trees. A tree that has to be kept loses only its deduplication ids."""
-        before_ms = now_ms - self._retention_ms()
-        due: dict[tuple[int, str], None] = {}
-        while self._ends and self._ends[0].retained_from_ms <= before_ms and len(due) < _TREES_PER_STEP:
+        expired_ms = now_ms - self._retention_ms()
+        due: dict[tuple[int, str], None] = {}  # the time of each end with its root, without repeats
+        while self._ends and self._ends[0].retained_from_ms <= expired_ms and len(due) < _TREES_PER_STEP:
             end = heappop(self._ends)
             due[end.ended_ms, end.root] = None
 
+        # By queue, the roots of the trees that lose only their deduplication ids, and of those that lose everything.
         ids_of = defaultdict[Queue, list[str]](list)
         parts_of = defaultdict[Queue, list[str]](list)
         for ended_ms, root in due:
@@ -84,7 +85,7 @@ class Expiry:
             has_failed = any(part.failed for part in parts.values())  # when the last of them goes, the tree ends anew
             is_kept = has_failed or is_needed(root, ended_ms)
             if is_kept and not has_failed:  # date its retention so that it expires again after a pause
-                heappush(self._ends, _End(before_ms + self._pause_ms(ended_ms, now_ms), ended_ms, root))
+                heappush(self._ends, _End(expired_ms + self._pause_ms(ended_ms, now_ms), ended_ms, root))
             for queue in parts:
                 if not is_kept:
                     parts_of[queue].append(root)

@@ -27,9 +27,9 @@ class Ledger:
     def add(self, queue: Queue) -> None:
         """Enter a queue that was loaded with parts, or is about to get its first."""
         load_ends = {}
-        if queue.state.trees.has_parts:
+        if queue.state.trees.has_parts:  # it was loaded with them, so what it has read predates the load
             load_ends = {index: jobs.cursor for index, jobs in queue.state.partitions.items()}
-        self.queues[queue] = {**load_ends, **queue.unread_ends}
+        self.queues[queue] = {**load_ends, **queue.unread_ends}  # messages that were unread then predate it too
 
     def parts_of(self, root: str) -> dict[Queue, TreePart]:
         """The parts of a tree by their queues; empty if the tree is unknown."""
@@ -71,7 +71,7 @@ class Ledger:
     def ended_ms(self, root: str) -> int | None:
         """When a tree was last found to have ended; None if its members have changed since, or it is unknown."""
         times_ms = [part.ended_ms for part in self.parts_of(root).values()]
-        if None in times_ms:
+        if None in times_ms:  # a tree has ended only if all its parts say so
             return None
         return max(filter(None, times_ms), default=None)
 
@@ -82,6 +82,7 @@ class Ledger:
         if self.may_lack_members(root):
             return "failed"
         parts = self.parts_of(root).values()
+        # `discarded` counts the members that have failed in a queue without dead letters.
         if any(part.failed or part.discarded or part.cancelled or part.expired for part in parts):
             return "failed"
         return "done"
@@ -94,6 +95,7 @@ class Ledger:
             pending=sum([part.unfinished for part in parts.values()]) - running + unread_count,
             running=running,
             done=sum([part.done for part in parts.values()]),
+            # Discarded members have failed in a queue without dead letters.
             failed=sum([part.failed + part.discarded for part in parts.values()]),
             cancelled=sum([part.cancelled for part in parts.values()]),
             expired=sum([part.expired for part in parts.values()]),
@@ -106,7 +108,7 @@ class Ledger:
         _store(queue, [replace(_part_in(queue, root), **fields)])
 
     def end(self, roots: Iterable[str], now_ms: int) -> None:
-        """Store that these trees have ended."""
+        """Store that these trees have ended. Their outboxes have been checked, so the parts no longer name them."""
         by_queue: dict[Queue, list[TreePart]] = {}
         for root in roots:
             for queue, part in self.parts_of(root).items():

@@ -28,10 +28,11 @@ class MemberCounts:
 
     def __init__(self) -> None:
         self._table = PackedTable(key_size=PACKED_ROOT.size, value_size=_NUMBER.size)
+        """By packed root, the number of members. A tree without members has no entry."""
 
     def of(self, root: str) -> int:
         """How many members a tree has."""
-        packed_root = pack_root(root) if self._table else None
+        packed_root = pack_root(root) if self._table else None  # an empty table saves the packing
         return 0 if packed_root is None else self._count_of(packed_root)
 
     def add(self, packed: bytes) -> None:
@@ -51,4 +52,5 @@ class MemberCounts:
         return emptied
 
     def _count_of(self, packed_root: bytes) -> int:
+        """How many members the tree with this packed root has; 0 if it has no entry."""
         return int.from_bytes(self._table.get(packed_root) or b"", "little")

@@ -30,6 +30,7 @@ class OutboxCheck(Struct, eq=False):
 
     question: TreeQuestion
     asked_s: float
+    """When it was first asked, on the monotonic clock."""
     on_clear: Callable[[], None]
     obstacle: str | None = "a look at its outboxes"
     """What the tree waits for, in words. None once a check has shown no member."""
@@ -56,6 +57,7 @@ class OutboxChecks:
         self._due: list[_Due] = []
         """A heap, by the time at which each is asked next."""
         self._has_news = asyncio.Event()
+        """Set by a new question, which ends the pause of `_run`."""
         problems = context.logs.store.metrics.problems
         self._asking = BackgroundWork(
             f"looking for members of trees in the outboxes of group {group}", self._run, problems
@@ -67,8 +69,8 @@ class OutboxChecks:
         Only checks that relays begin after this call count. The result shows what the tree waits for meanwhile.
         """
         now_s = self._context.clock.monotonic()
-        # With a new ticket.
-        check = OutboxCheck(TreeQuestion(root, RANDOM.getrandbits(53), sorted(outboxes)), now_s, on_clear)
+        ticket = RANDOM.getrandbits(53)  # tells this question from earlier ones about the tree
+        check = OutboxCheck(TreeQuestion(root, ticket, sorted(outboxes)), now_s, on_clear)
         self._repeat(check, now_s)
         self._has_news.set()
         self._asking.start()

@@ -28,6 +28,7 @@ from logmq.wire.trees import ALL_OUTBOXES, TreeCounts, TreeReport
 _CHECK_TIME_MAX_S = OUTBOX_REPORT_INTERVAL_S + 1
 """How long a question about an unknown tree waits for the relays of the group's outboxes."""
 _UNKNOWN_PAUSE_S = 0.05
+"""Between two searches for such a tree."""
 
 
 class Trees:
@@ -65,12 +66,14 @@ class Trees:
         )
         self.since_ms = NEVER
         """Since when the group has had trees without a break; 0 if they were loaded, and NEVER if it has none."""
+
         self._group = group
         self._queues = queues
         self._context = context
         self._on_ended = on_ended
         self._cancelling = Cancelling(group, context.logs.store.metrics.problems, tell_workers)
         self._waiters = KeyedWaiters[str, None]()
+        """By root, the requests that wait for the end of a tree."""
 
     def close(self) -> None:
         """Stop the background work, and wake the requests that wait for trees."""
@@ -93,6 +96,7 @@ class Trees:
         for queue in queues:
             self.follow(queue)
             parts = queue.state.trees.by_root.values()
+            # Deleted queues have counted the members before these ends, and left their counts to these parts.
             self._unqueued.skip({end for part in parts for end in part.inherited_ends})
 
         self.since_ms = 0
@@ -109,7 +113,7 @@ class Trees:
         if queue in self.ledger.queues:
             return
         self.ledger.add(queue)
-        queue.state.trees.news.clear()
+        queue.state.trees.news.clear()  # left by earlier changes, such as those that the load has replayed
         for kind in (MessagesRead, Finished, Failed, Requeued, Buried, Purged, Sought):
             queue.owner.after(kind, partial(self._note_news, queue))
         queue.owner.after(MessagesRead, partial(self._cancel_arrivals, queue))
@@ -122,10 +126,11 @@ class Trees:
             return
         trees.news = {}
 
-        if isinstance(change, MessagesRead) and (end := queue.unread_ends.get(change.partition)):
+        # `unread_ends` has where each partition with unread messages ended when the queue was loaded.
+        if isinstance(change, MessagesRead) and (load_end := queue.unread_ends.get(change.partition)):
             # Members that were unread when the queue was loaded may have run before, without a trace. For a lone root,
             # `Ledger.is_older_than_load` tells that without any memory.
-            older = [root for root, offsets in change.new_members.items() if offsets and offsets[0] < end]
+            older = [root for root, offsets in change.new_members.items() if offsets and offsets[0] < load_end]
             self.endings.doubt_outboxes([root for root in older if root in trees.by_root])
 
         for root, were_retried in news.items():
@@ -167,6 +172,7 @@ class Trees:
         self.follow(queue)
         if root not in queue.state.trees.by_root:  # the tree has ended, so its root is not lone
             self.ledger.change(queue, root, ended_ms=ended_ms)
+        # The fact `last_steps` lists such jobs, each with the number of that part as its value.
         packed = pack_run([id.offset], queue.state.trees.by_root[root].number)
         queue.apply(FactsSet(queue.state.number, id.partition, {"last_steps": packed}))
 
@@ -228,6 +234,7 @@ class Trees:
         crash lets a tree end as done without those members.
         """
         ends = self._unread.ends_of(queue)
+        # The members before these ends are counted here, so the search in topics without queues must not find them.
         self._unqueued.skip(ends)
         unread = self._unread.forget(queue)
         self.ledger.queues.pop(queue, None)
@@ -237,7 +244,7 @@ class Trees:
         self.follow(other)
         for root in self.ledger.take_over(other, deleted=queue, unread=unread, ends=ends):
             if self.ledger.ended_ms(root) is None:
-                self.endings.doubt_outboxes([root])
+                self.endings.doubt_outboxes([root])  # runs of the deleted queue's jobs may still write to any outbox
                 self._note_changed(root)
 
     # -- what the tools ask --------------------------------------------------------------------------------------------
@@ -261,6 +268,7 @@ class Trees:
         endings = self.endings
         ended_ms = endings.ended_ms(root)
         has_ended = ended_ms is not None
+        # Without its root, a tree must not be reported as done.
         if has_ended and not self.ledger.has_root(root) and self.ledger.outcome_of(root) == "done":
             raise UnknownJob(f"group {self._group} has no tree {root}: some jobs name it, but it is not a known root")
 
@@ -291,7 +299,7 @@ class Trees:
 
         Returns None if the tree is known now, and otherwise what it waits for.
         """
-        check = self.outbox_checks.ask(root, [ALL_OUTBOXES], lambda: None)
+        check = self.outbox_checks.ask(root, [ALL_OUTBOXES], lambda: None)  # the loop polls it, and needs no callback
         deadline_s = check.asked_s + _CHECK_TIME_MAX_S
         try:
             while self._context.clock.monotonic() < deadline_s:

@@ -19,6 +19,7 @@ from logmq.config.groups import is_task_queue
 from logmq.model import Format, TopicMetadata
 
 _PATIENCE_S = 30.0
+"""How long members wait for a queue before they count as lost."""
 
 
 class _Waiting(NamedTuple):
@@ -41,6 +42,7 @@ class UnqueuedMembers:
         self._ends: dict[tuple[int, int], int] = {}
         """By topic id and partition, the offset from which the messages have yet to be searched."""
         self._task_topics: set[str] = set()
+        """The names of the topics of the group's tasks, with or without a queue."""
         self._topics_version = -1
         """The version of the broker's topics from which those names are."""
 
@@ -63,10 +65,10 @@ class UnqueuedMembers:
             self._topics_version = topics.version
             self._task_topics = {name for name in topics.names() if is_task_queue(self._group, name)}
 
-        names = self._task_topics.difference([queue.state.topic for queue in queues])
-        if not names:
+        without_queue = self._task_topics.difference([queue.state.topic for queue in queues])
+        if not without_queue:
             self.lost.clear()
-        for topic in list(map(topics.get, sorted(names))):
+        for topic in list(map(topics.get, sorted(without_queue))):
             if topic.format is not Format.PLAIN:  # a plain topic has no headers, and so no members
                 await self._search_topic(topic)
 
@@ -95,7 +97,7 @@ class UnqueuedMembers:
             start = self._ends.get((topic.id, partition.index), 0)
             span = Range(start, logs.records.bounds(partition).high_watermark)
             async for stretch in read_stretches(self._context.reader, lambda: topic, partition.index, span):
-                if stretch.window is not None:
+                if stretch.window is not None:  # otherwise these messages are deleted or damaged
                     self._note_members(topic, await members_in(stretch.window, stretch.span))
                 self.skip([PartitionEnd(topic.id, partition.index, stretch.span.end)])
 

@@ -2,6 +2,9 @@
 
 A backlog is searched as bytes, and only once. For each chunk that has members, their numbers by tree stay in memory
 until the queue has read the chunk. So a long backlog holds open only the trees that are in it. Nothing is stored.
+
+A *stretch* is what one read has found. Its `window` has the messages, or is None if they are deleted or damaged. A
+*chunk* is what the search has made of one stretch.
 """
 
 import asyncio
@@ -53,6 +56,7 @@ class _Search:
         self.chunks: dict[Range, Chunk] = {}
         """By span, the searched chunks that have members."""
         self.damaged: list[Chunk] = []
+        """The chunks that could not be read. Each search tries them again."""
 
 
 class _Backlog:
@@ -73,6 +77,7 @@ class UnreadMembers:
         self._on_gone = on_gone
         self._backlogs = defaultdict[Queue, _Backlog](_Backlog)
         self._lock = asyncio.Lock()
+        """Held during a search, so that no two searches count the same range."""
 
     def count_of(self, root: str) -> int:
         """How many unread members a tree has. Members that were read since the last search still count."""
@@ -97,6 +102,7 @@ class UnreadMembers:
             for (queue, index), partition in partitions.items():
                 await self._search_partition(queue, index, logs.records.bounds(partition).high_watermark)
             searches = [search for backlog in self._backlogs.values() for search in backlog.searches.values()]
+            # Any one of the reasons will do.
             self.damage = max([chunk.damage for search in searches for chunk in search.damaged], default="")
 
     async def count_before(self, queue: Queue, ends: Mapping[int, int]) -> Counter[str]:
@@ -108,10 +114,10 @@ class UnreadMembers:
             if chunk.span.end <= ends[index]:
                 counts.update(unpack_counts(chunk.members))
             else:  # at most a part of the chunk counts, so that part is searched again
-                part = Range(chunk.span.start, ends[index])
-                async for stretch in read_stretches(queue.context.reader, queue.topic, index, part):
-                    first = await _chunk_of(stretch)
-                    counts.update(unpack_counts(first.members))
+                before_end = Range(chunk.span.start, ends[index])
+                async for stretch in read_stretches(queue.context.reader, queue.topic, index, before_end):
+                    counted = await _chunk_of(stretch)
+                    counts.update(unpack_counts(counted.members))
         return counts
 
     def ends_of(self, queue: Queue) -> list[PartitionEnd]:
@@ -121,6 +127,7 @@ class UnreadMembers:
             search = self._searches_in(queue).get(index)
             searched = 0
             if search is not None:
+                # The search is complete only up to its first pending range.
                 searched = min([search.end, *[span.start for span in search.pending]])
             ends.append(PartitionEnd(queue.state.topic_id, index, max(jobs.cursor, searched)))
         return ends
@@ -164,7 +171,7 @@ class UnreadMembers:
             async for stretch in read_stretches(reader, queue.topic, index, span, first_wanted=first_unread):
                 chunk = await _chunk_of(stretch)
                 queue.topic()  # it may have been replaced while it was read
-                search.pending[0] = Range(chunk.span.end, span.end)
+                search.pending[0] = Range(chunk.span.end, span.end)  # after an error, the next search goes on from here
                 if chunk.damage:
                     search.damaged.append(chunk)
                 elif chunk.members:

@@ -62,7 +62,9 @@ async def read_job(served: ServedQueue, id: JobId) -> tuple[BatchRecord | None, 
     # The queue does not hold this job, so the job is finished or unread, or the offset is not that of a job.
     is_finished = state_of(served, id) is None
     message = await message_of(served, id)
+    # Whether neither retention nor damage explains a missing message.
     is_readable = offset >= bounds.log_start_offset and served.damage.around(index, offset) is None
+    # In a batch topic, a finished job may have lost its message to compaction.
     if message is None and is_readable and (topic.format is Format.PLAIN or not is_finished):
         raise _unknown(queue, id)  # no message starts at this offset
     if message is not None and topic.format is Format.BATCH and await _is_hidden(queue, id, bounds):
@@ -78,7 +80,7 @@ async def with_message(served: ServedQueue, job: JobReport) -> JobReport:
 
 
 async def _with_holder(served: ServedQueue, job: JobReport) -> JobReport:
-    """If a job waits for its exclusive key, name the job that holds it by its uuid. Raises: Unavailable."""
+    """If a job waits for a place or for its exclusive key, name the limit or the key's holder. Raises: Unavailable."""
     if not job.waits_for:
         return job
     waits_for = await served.queue.gate.jobs.explain(served.queue, job.id)
@@ -132,6 +134,7 @@ async def _is_hidden(queue: Queue, id: JobId, bounds: Bounds) -> bool:
     # The read leaves out aborted batches, unless it is uncommitted. Only such a read gets past an open transaction.
     uncommitted = queue.settings.reads_uncommitted or id.offset >= bounds.last_stable_offset
     try:
+        # The size 1 asks for just one batch. A control batch has the marker of a transaction.
         window = await queue.context.reader.read(queue.topic(), id.partition, id.offset, 1, uncommitted=uncommitted)
     except OffsetOutOfRange:  # retention has deleted it since it was read, so the job is finished
         return False

@@ -66,6 +66,7 @@ class Trace:
 
 
 type _Step = Callable[[ServedQueue, set[str]], Awaitable[dict[str, Trace]]]
+"""One way to find jobs in a queue. It takes uuids, and returns the traces of the jobs that it has found."""
 
 
 class UuidLookup:
@@ -79,6 +80,7 @@ class UuidLookup:
         self._with_results = with_results
         self._with_outdated = with_outdated
         self._move_counts = {served: served.results.move_count for served in queues}
+        """How often each queue had moved records to its results topic when the lookup began."""
 
     # -- from uuids to ids ---------------------------------------------------------------------------------------------
 
@@ -94,6 +96,7 @@ class UuidLookup:
                 if is_last_with_uuid:
                     found[uuid] = trace
                     lacking.remove(uuid)
+                # Of the jobs that may have a successor, the one that was handed on last counts.
                 elif uuid not in found or (trace.handed_on_ms or 0) >= (found[uuid].handed_on_ms or 0):
                     found[uuid] = trace  # unless a later step finds its successor
         # Before a job counts as unknown, make sure that no queue has forgotten it by moving away.
@@ -130,7 +133,7 @@ class UuidLookup:
             if is_final(served.queue, end):
                 # A job with a final record is finished, which is the state None.
                 trace.checked_state = None
-            elif end.version != served.queue.state.version:
+            elif end.version != served.queue.state.version:  # its id may stand for another job by now
                 trace.is_displaced = await _is_displaced(served, end)
             if self._with_outdated or not trace.is_displaced:
                 found[uuid] = trace
@@ -154,16 +157,15 @@ class UuidLookup:
 
     async def _by_message(self, served: ServedQueue, uuids: set[str]) -> dict[str, Trace]:
         """Find jobs without a record by their messages."""
-        places = await served.uuids.find_unrecorded(uuids, self.damage)
-        return {uuid: Trace(served, id, uuid, task) for uuid, (id, task) in places.items()}
+        unrecorded = await served.uuids.find_unrecorded(uuids, self.damage)
+        return {uuid: Trace(served, id, uuid, task) for uuid, (id, task) in unrecorded.items()}
 
     async def _by_letter(self, served: ServedQueue, uuids: set[str]) -> dict[str, Trace]:
         """Find jobs that have failed, now or earlier. Such a job may have outlived both its message and its record."""
         buried = await served.uuids.buried.find(uuids)
         found = {uuid: Trace(served, id, uuid) for uuid, id in buried.items()}
 
-        # A job that was buried and has just finished is in no list of letters any more, but its unmoved record has
-        # them.
+        # A buried job that has just finished is in no list of letters, but its unmoved record still names its letter.
         unmoved = [one.end for one in served.queue.state.unmoved_results.values() if one.end and one.end.letters]
         formerly_failed = [JobId(end.partition, offset) for end in unmoved for offset in end.offsets]
         for id, end in (await unmoved_ends(served, formerly_failed)).items():
@@ -238,5 +240,6 @@ async def _is_displaced(served: ServedQueue, end: StoredEnd) -> bool:
         return True
     message = await message_of(served, end.id)
     is_unread = not served.queue.state.partitions[end.id.partition].has_read(end.id.offset)
+    # The loss has taken the job's message, and no other job has got its id yet.
     is_lost = message is None and is_unread and not has_ended(served, end.id)
     return is_lost or not served.results.belongs_to(end, message)

@@ -69,12 +69,12 @@ def _unmoved_before_seek(state: QueueState) -> dict[JobId, JobResult]:
 
     They are the oldest unmoved records, so the search ends at the first key with the current version.
     """
-    version = b"@%d" % state.version
+    version = b"@%d" % state.version  # a key begins with `<partition>-<offset>@<version>`
     earlier = {}
     for result in state.unmoved_results.values():
         if version in result.key:
             break
-        if result.end:
+        if result.end:  # None if the queue keeps no records
             for offset in result.end.offsets:
                 earlier[JobId(result.end.partition, offset)] = result
     return earlier
@@ -83,11 +83,14 @@ def _unmoved_before_seek(state: QueueState) -> dict[JobId, JobResult]:
 async def _completed(served: ServedQueue, id: JobId, unmoved: JobResult) -> StoredEnd | None:
     """The record that a move will store for one of the jobs of `unmoved`."""
     assert unmoved.end is not None
+    # Jobs that were cancelled together share one record, so cut it down to this job.
     unmoved = replace(unmoved, end=replace(unmoved.end, offsets=[id.offset]))
+    # The record takes its task and uuid from the job's message. That of a duplicate also needs its original's.
     messages = {one: Enqueued.of(await message_of(served, JobId(*one))) for one in jobs_of(unmoved)}
     return next(iter(ends_of(unmoved, messages)), None)
 
 
 async def message_of(served: ServedQueue, id: JobId) -> BatchRecord | None:
     """The message of a job; None if that cannot be read any more. Raises: Unavailable."""
+    # This reads the queue's own topic. The job's dead letter stands in only if the message is gone.
     return (await served.dead_letters.messages(id.partition, [id.offset])).get(id.offset)

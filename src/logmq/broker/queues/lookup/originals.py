@@ -34,7 +34,7 @@ class Reference(NamedTuple):
         """
         try:
             return located.get(self.name) or Trace(self.served, JobId.parse(self.name), None)
-        except InvalidJobId:
+        except InvalidJobId:  # the name is a uuid, and no queue knows it
             return None
 
 
@@ -68,11 +68,11 @@ async def find_originals(
         for reference, trace in traces.items():
             trace.served.queue.topic()  # a queue that was closed meanwhile has forgotten its jobs
             job = trace.report()
-            if job.ended is None or job.ended.duplicate_of is None:
+            if job.ended is None or job.ended.duplicate_of is None:  # no duplicate, so it does the work itself
                 found[reference] = Original(trace, job)
                 continue
             following = Reference(trace.served, job.ended.duplicate_of)
-            if following not in referrers:
+            if following not in referrers:  # each is followed once, even in a cycle
                 wanted.append(following)
             referrers.setdefault(following, []).append(reference)
 
@@ -123,6 +123,7 @@ async def _is_kept(queues: Sequence[ServedQueue], served: ServedQueue, end: Stor
     """Whether an expired record of a queue still counts."""
     if end.duplicate_of is not None:
         return await known_original(queues, Reference(served, end.duplicate_of)) is not None
+    # Otherwise it counts only as the last record of a root whose tree the queue still knows.
     return end.record is not None and not end.has_next_attempt and end.record.uuid in served.queue.state.trees.by_root
 
 

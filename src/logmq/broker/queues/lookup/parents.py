@@ -74,7 +74,7 @@ async def find_parents(queues: Sequence[ServedQueue], uuids: Collection[str], *,
         if not names:
             return Parents(found, lookup.damage)
 
-        located = await lookup.locate(set(filter(as_uuid, names.values())))
+        located = await lookup.locate(set(filter(as_uuid, names.values())))  # the other names are ids
         for uuid, name in names.items():
             original = Reference(chains[uuid][-1].served, name).trace(located)
             if original is not None:
@@ -106,7 +106,7 @@ async def parents_of(served: ServedQueue, id: JobId) -> list[str]:
     with suppress(InvalidJobHeader):
         # The due time 0 affects only the job's expiry, which is not needed here.
         return read_conditions(message.headers, 0).parents()
-    return []
+    return []  # a job with an invalid header fails without waiting for any parent
 
 
 async def report_parents(queues: Sequence[ServedQueue], uuids: list[str], *, with_results: bool) -> list[ParentReport]:

@@ -32,6 +32,7 @@ def _why_delayed(queue: Queue, job: JobReport) -> str:
         return f"it waits for {job.waits_for}"
     assert job.time_ms is not None
     delayed = f"it is delayed until {utc_text(job.time_ms)}"
+    # Empty unless the key of the job's limit is paused.
     pause = queue.gate.rates.pauses.describe(queue.state.partitions[job.id.partition], job.id.offset)
     if job.snooze_reason or pause:
         return f"{delayed}; {job.snooze_reason or pause}"
@@ -49,7 +50,7 @@ def _lasting_obstacles(queue: Queue, job: JobReport, task: str | None) -> list[s
         obstacles.append(f"no worker of its queue has the task {task!r}")
     elif not fit:
         obstacles.append(job.snooze_reason or "no worker of its queue can run it")
-    elif all(worker.problem for worker in fit):
+    elif all(worker.problem for worker in fit):  # a worker says there why it takes no jobs
         obstacles.append(f"no worker for it takes jobs: one reports that {fit[0].problem}")
     return obstacles
 
@@ -74,6 +75,7 @@ def _rate_obstacle(queue: Queue, job: JobReport) -> str:
     """Say which rate holds a job back. That is the rate of the job that has started last, which may not be its own."""
     index, offset = job.id
     jobs = queue.state.partitions[index]
+    # A rate is kept as the seconds between two starts, where 0 means no rate.
     own_s = queue.gate.numbers.interval_s(jobs, offset)
     interval_s = queue.gate.rates.last_interval_s(jobs.limit_keys.key_of(offset) or NO_KEY) or own_s
 
@@ -91,5 +93,7 @@ def _rate_obstacle(queue: Queue, job: JobReport) -> str:
 
 def _can_run(queue: Queue, worker: WorkerProfile, id: JobId, task: str | None) -> bool:
     """Whether a worker has a job's task, and for a parked job also the code that other workers have lacked."""
-    key = queue.parking.find(id)
-    return worker.can_run(task) if key is None else queue.parking.can_run(worker, id.partition, key)
+    parking_key = queue.parking.find(id)
+    if parking_key is None:  # the job is not parked
+        return worker.can_run(task)
+    return queue.parking.can_run(worker, id.partition, parking_key)

@@ -60,7 +60,7 @@ def report_of(
         return _with_runs(queue, _running_report(queue, id, message))
 
     partition = queue.state.partitions[id.partition]
-    if id.offset < partition.cursor:
+    if id.offset < partition.cursor:  # it waits in one of the lists, unless it is in a gap
         for jobs in partition.waiting:
             entry = jobs.get(id.offset)
             if entry is not None:
@@ -101,8 +101,9 @@ def waiting_report(
 def _with_runs(queue: Queue, job: JobReport) -> JobReport:
     """Add a job's bookmark, and the numbers of its snoozes and interruptions, to its report."""
     jobs = queue.state.partitions[job.id.partition]
-    if not (jobs.returns.count or jobs.bookmarks.size):
+    if not (jobs.returns.count or jobs.bookmarks.size):  # usually no job of the partition has any
         return job
+    # A job's returns are its runs that have used no attempt.
     returns = jobs.returns.of(job.id.offset)
     bookmark = jobs.bookmarks.json_of(job.id.offset)
     return replace(job, bookmark=bookmark, snoozes=returns.snoozes, interruptions=returns.interruptions)
@@ -110,13 +111,13 @@ def _with_runs(queue: Queue, job: JobReport) -> JobReport:
 
 def _snooze_reason(queue: Queue, id: JobId) -> str:
     """The reason for which a job is snoozing, or "". For a parked job, it says which code the workers lack."""
-    key = queue.parking.find(id)
-    if key is None:
+    parking_key = queue.parking.find(id)
+    if parking_key is None:
         return queue.state.snooze_reasons.get(id, "")
     # With a shape, a worker had the task but has refused the arguments. Otherwise the task itself is missing.
-    if key.shape:
-        return queue.parking.refusals.reason_for(id, key)
-    return waiting_for_code(missing_task(key.task))
+    if parking_key.shape:
+        return queue.parking.refusals.reason_for(id, parking_key)
+    return waiting_for_code(missing_task(parking_key.task))
 
 
 def _running_report(queue: Queue, id: JobId, message: BatchRecord | None) -> JobReport:
@@ -130,6 +131,7 @@ def _running_report(queue: Queue, id: JobId, message: BatchRecord | None) -> Job
         lock.started_ms,
         message,
         error=queue.state.errors.get(id, ""),
+        # `workers` is filled only if several workers share the lock.
         worker=lock.workers.get(id.offset, lock.worker),
         lock_expires_ms=clock.now_ms() + round((lock.expires_s - clock.monotonic()) * 1000),
         is_cancelled=id in queue.cancelled,

@@ -61,6 +61,7 @@ _TIME_HEADER = HEADER_PREFIX + "timestamp"
 """Only a dead letter that is a copy of its message has it."""
 
 _PROBLEM = "dead letters"
+"""The key in the queue's `problems` while moves fail."""
 _QUOTA_PAUSE_S = 0.5
 """How often a queue checks the letters that wait for a quota."""
 
@@ -85,18 +86,24 @@ class DeadLetters:
         self.lookup = LetterLookup(queue)
         self.lock = asyncio.Lock()
         """Held during a move, and by whoever else changes failed jobs."""
+
         self._queue = queue
         self._damage = damage
+        """The ranges of the queue's own topic that are known to be unreadable."""
         self._state = queue.state
         self._context = queue.context
         self._logs = queue.context.logs
+
         self._moving = queue.background_work("moving dead letters", self._run)
         self._waiting: list[asyncio.Future[None]] = []
+        """The callers of `wait` whose jobs the next round of `_run` moves."""
         self._producer = OutboxProducer(self._context.new_producer_id)
+        """Gives each move a producer id and an epoch that no other batch has."""
         self._starts: dict[Destination, int] = {}
         """Where each dead-letter partition began when it was last checked."""
         self._has_usual_name = False
         """Whether the usual name of the automatic topic is known to be this queue's."""
+
         queue.owner.after(Failed, lambda _: self._start())
         queue.owner.after(MessagesRead, self._note_malformed)
         self._start()
@@ -176,7 +183,7 @@ class DeadLetters:
         self._queue.problems.pop(_PROBLEM, None)
         self._release(self._waiting)
         self._waiting = []
-        self._queue.outcomes.payers.clear()
+        self._queue.outcomes.payers.clear()  # no failed job is left whose letter a user's quota would pay for
 
     # -- moving --------------------------------------------------------------------------------------------------------
 
@@ -194,26 +201,26 @@ class DeadLetters:
         if (name := self.topic_name()) is None:
             for (index, _), offsets in self._failed().items():
                 self._queue.outcomes.finish(index, offsets)
-            self._queue.wake()
+            self._queue.wake()  # it hands out nothing while too many jobs have failed
             return False
 
         target = await self._open_target(name)
         await store_ownership(self._queue, name)
 
-        refusal = None
+        refusal = None  # the error for a letter that has to stay behind; the others are still moved
         is_throttled = False
         for (index, user), offsets in self._failed().items():
             destination = Destination(name, target.id, index % target.partition_count)
-            position = 0
-            while position < len(offsets) and not self._is_over_quota(user):
-                letters = await self._letters(index, offsets[position : position + DEAD_LETTERS_AT_ONCE])
-                position += len(letters)
+            handled_count = 0
+            while handled_count < len(offsets) and not self._is_over_quota(user):
+                letters = await self._letters(index, offsets[handled_count : handled_count + DEAD_LETTERS_AT_ONCE])
+                handled_count += len(letters)
                 fitting, first_refusal = self._fitting(index, letters, target)
                 refusal = first_refusal or refusal
                 if fitting:
                     await self._move(index, fitting, destination)
                     self._charge(user, sum(map(size_of, fitting.values())))
-            if position < len(offsets):
+            if handled_count < len(offsets):
                 is_throttled = True
 
         if refusal is not None:
@@ -317,15 +324,16 @@ class DeadLetters:
         """
         if not self._queue.settings.copies_dead_letters:
             record = None
-        facts = {"delivery.count": failure.attempts, "message": failure.reason}
+        details = {"delivery.count": failure.attempts, "message": failure.reason}
         if record is not None:
-            facts["timestamp"] = record.timestamp_ms
+            details["timestamp"] = record.timestamp_ms
         added = job_headers(self._state, JobId(index, offset))
-        added += tuple([header(name, fact) for name, fact in facts.items()])
+        added += tuple([header(name, fact) for name, fact in details.items()])
 
         # The letter's own offset and time are 0 here, since `_append_of` sets them.
         if record is None:
             return BatchRecord(0, 0, None, None, added)
+        # `original_of` removes the headers of an earlier letter, in case the message is itself a dead letter.
         return BatchRecord(0, 0, record.key, record.value, original_of(record, offset).headers + added)
 
     async def _move(self, index: int, letters: dict[int, BatchRecord], destination: Destination) -> None:
@@ -343,6 +351,7 @@ class DeadLetters:
         """
         letters: dict[int, BatchRecord] = {}
         topic = await self.lookup.topic_of(move.destination)
+        # A topic that was rediscovered from its files has a new id, but may still have the batch.
         if topic is not None and topic.format is Format.BATCH and may_have_had_id(topic, move.destination.topic_id):
             move = replace(move, destination=move.destination._replace(topic_id=topic.id))
             while len(letters) < len(move.offsets):
@@ -356,13 +365,14 @@ class DeadLetters:
         """Once the move is durable, append its letters to their topic (step 2), and note their offsets (step 3)."""
         await self._queue.log.flush()
         append = _append_of(move, letters, self._context.clock.now_ms())
-        (place,) = all_stored(await self._logs.records.append([append]))
+        (appended,) = all_stored(await self._logs.records.append([append]))
 
         failed = self._state.partitions[move.partition].failed
         attempts = [failed[offset].attempts for offset in move.offsets]
-        jobs = Columns(move.offsets, range(place.first_offset, place.next_offset), attempts)
-        self._queue.apply(Buried(self._state.number, move.partition, move.destination, jobs.pack()))
+        buried = Columns(move.offsets, range(appended.first_offset, appended.next_offset), attempts)
+        self._queue.apply(Buried(self._state.number, move.partition, move.destination, buried.pack()))
 
+        # Forget whose quotas were to pay for these letters.
         if payers := self._queue.outcomes.payers:
             for offset in move.offsets:
                 payers.pop(JobId(move.partition, offset), None)
@@ -470,7 +480,7 @@ class DeadLetters:
         in_use = {one for jobs in partitions.values() for one, letters in jobs.buried.items() if letters.count}
         for destination in sorted([one for one in in_use if not one.is_lost]):
             start = await self._start_of(destination)
-            if start > self._starts.get(destination, 0):
+            if start > self._starts.get(destination, 0):  # more letters have been deleted since the last check
                 await self.lookup.find_copies(destination)  # some of the deleted letters may have copies
                 for index in list(partitions):
                     await self._forget_before(index, destination, start)

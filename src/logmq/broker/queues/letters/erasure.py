@@ -40,6 +40,7 @@ from logmq.storage.engine import Append
 from logmq.wire.jobs import JobId
 
 _PAUSE_S = 60.0
+"""The shortest time between the starts of two rounds."""
 _READ_RATE = 100_000
 _COPY_RATE = 5_000
 """After a round, the pause grows by a second for so many bytes read, and for so many bytes copied. That limits the
@@ -67,6 +68,7 @@ class LetterErasure:
         self._logs = queue.context.logs
         self._lock = lock
         self._erasing = queue.background_work("erasing dead letters", self._run)
+
         self._buried_count = 0
         """How many letters have been stored since the queue was loaded."""
         self._settled_count: int | None = None
@@ -122,7 +124,7 @@ class LetterErasure:
 
         name = automatic_letter_topic(group, source, is_unique=entry.has_unique_name)
         topic = self._logs.topics.by_name.get(name)
-        if topic is None or may_delete(topic):
+        if topic is None or may_delete(topic):  # by retention or compaction
             return None
         is_shared = bool(registry.of_topic(name)) or registry.owners_of(name) != [group]
         return None if is_shared else Destination(name, topic.id, 0)
@@ -176,7 +178,7 @@ class LetterErasure:
                 await self._copy([one for one in page.records if self._must_stay(one, destination)], destination)
                 if not self._may_trim(destination):  # that may have changed during the read and the copy
                     return False
-                await self._queue.log.flush()
+                await self._queue.log.flush()  # step 3: no crash may bring back a job that refers to a trimmed letter
                 offset = await self._logs.records.trim(partition, page.next_offset)
         return True
 
@@ -185,7 +187,7 @@ class LetterErasure:
         partition = TopicPartition(destination.topic, destination.partition)
         log_end = self._logs.records.bounds(partition).high_watermark
         lists = all_letter_lists(self._state)
-        needed_count = sum([letters.count for place, letters in lists if place == destination])
+        needed_count = sum([letters.count for list_destination, letters in lists if list_destination == destination])
         # At most so many letters can go, so the search stops once it has found that many.
         candidate_count = log_end - start - needed_count
 
@@ -233,8 +235,8 @@ class LetterErasure:
         All do, except for the letters of jobs that have ended, or that have a later letter in the same log.
         """
         id = self._known_job(letter)
-        place = None if id is None else place_of(id, self._state)
-        has_successor = place is not None and place.destination == destination and place.offset > letter.offset
+        current = None if id is None else place_of(id, self._state)  # where the letter is that its job refers to
+        has_successor = current is not None and current.destination == destination and current.offset > letter.offset
         return not (has_successor or self._can_go(letter))
 
     def _may_trim(self, destination: Destination) -> bool:
@@ -247,7 +249,7 @@ class LetterErasure:
         # `_destination` names partition 0.
         if self._destination() != destination._replace(partition=0) or state.move is not None:
             return False
-        if any(place.is_lost for place, _ in all_letter_lists(state)):
+        if any(list_destination.is_lost for list_destination, _ in all_letter_lists(state)):
             return False
         has_unmoved = any(one.end and one.end.letters for one in state.unmoved_results.values())
         return not has_unmoved and _DOUBTS.isdisjoint(self._queue.problems)
@@ -263,6 +265,7 @@ class LetterErasure:
         append = Append(partition, data, starts=(0,), offsets=(0,), offset_count=len(letters), timestamp_ms=latest_ms)
         (copies,) = all_stored(await self._logs.records.append([append]))
 
+        # By the partition and the offset of each job that refers to one of these letters, the offset of the copy.
         moved = defaultdict[int, dict[int, int]](dict)
         for offset, letter in enumerate(letters, copies.first_offset):
             id = job_of(letter, self._state)

@@ -6,7 +6,7 @@ nobody has deleted it, is moved to the `lost` counterpart of its destination. It
 letter is looked for again whenever the queue is loaded.
 
 A job is *sent back* if it is retried after its letter was stored. `index` is the partition of a job, not that of its
-letter.
+letter. The *place* of a letter is where it is stored, and has nothing to do with the places of limits.
 """
 
 import asyncio
@@ -55,10 +55,10 @@ def job_headers(state: QueueState, id: JobId) -> tuple[tuple[str, bytes], ...]:
 
 def job_of(letter: BatchRecord, state: QueueState) -> JobId | None:
     """The job that a message names in its headers; None if the message is not a dead letter of this queue."""
-    facts = dict(letter.headers)
+    headers = dict(letter.headers)
     try:
-        partition = int(facts.get(HEADER_PREFIX + "partition") or b"")
-        offset = int(facts.get(HEADER_PREFIX + "offset") or b"")
+        partition = int(headers.get(HEADER_PREFIX + "partition") or b"")
+        offset = int(headers.get(HEADER_PREFIX + "offset") or b"")
     except ValueError:  # a header is missing, or is no number
         return None
     id = JobId(partition, offset)
@@ -104,9 +104,9 @@ class LetterLookup:
         """The letters of those of these jobs that are buried, as far as they can be read. The offsets must ascend."""
         found: dict[int, BatchRecord] = {}
         for destination, letters in list(self._state.partitions[index].buried.items()):
-            places = {offset: letter_offset for offset, letter_offset, _ in letters.get_many(offsets).entries()}
-            if places:
-                found |= await self.read(index, destination, places)
+            letter_offsets = {offset: letter_offset for offset, letter_offset, _ in letters.get_many(offsets).entries()}
+            if letter_offsets:
+                found |= await self.read(index, destination, letter_offsets)
         return found
 
     def is_lost(self, id: JobId) -> bool:
@@ -133,16 +133,16 @@ class LetterLookup:
                 continue
             if doubtful := await self._doubtful(destination, letters):
                 jobs.relocate_letters(doubtful, destination, destination.lost())
-                self._queue.log.rewrite()  # new letters may get these offsets
+                self._queue.log.rewrite()  # store the marks with a snapshot, since new letters may get these offsets
 
     async def _search_lost(self, index: int, jobs: PartitionState) -> None:
         """Try to read the lost letters of a partition's jobs, and store a snapshot if any of them are back."""
         for destination, letters in letter_lists(jobs):
             if not destination.is_lost:
                 continue
-            places = [(offset, letter_offset) for offset, letter_offset, _ in letters.entries()]
-            for start in range(0, len(places), _LETTERS_AT_ONCE):
-                some = dict(places[start : start + _LETTERS_AT_ONCE])
+            letter_offsets = [(offset, letter_offset) for offset, letter_offset, _ in letters.entries()]
+            for start in range(0, len(letter_offsets), _LETTERS_AT_ONCE):
+                some = dict(letter_offsets[start : start + _LETTERS_AT_ONCE])
                 if await self.read(index, destination, some):
                     self._queue.log.rewrite()
                 await asyncio.sleep(0)
@@ -156,10 +156,15 @@ class LetterLookup:
         partition = TopicPartition(destination.topic, destination.partition)
         is_same = topic is not None and topic.id == destination.topic_id
         end = self._logs.records.bounds(partition).high_watermark if is_same else 0
+        # These are the ranges that the broker has found unreadable when it started.
         damaged = [range(*offsets) for one, *offsets in self._logs.store.recovery.unreadable if one == partition]
         if not damaged and letters.highest_value() < end:
             return []
-        return [offset for offset, at, _ in letters.entries() if at >= end or any(at in one for one in damaged)]
+        return [
+            offset
+            for offset, letter_offset, _ in letters.entries()
+            if letter_offset >= end or any(letter_offset in one for one in damaged)
+        ]
 
     async def read(self, index: int, destination: Destination, places: Mapping[int, int]) -> dict[int, BatchRecord]:
         """Read the letters of some jobs of a partition, and note which of them are lost, and which are back.
@@ -189,7 +194,7 @@ class LetterLookup:
                 lost.append(offset)  # another message has its offset, or it is damaged; otherwise it was deleted
 
         jobs = self._state.partitions[index]
-        if destination.is_lost:
+        if destination.is_lost:  # the letters that were found are back
             jobs.relocate_letters(list(found), destination, destination._replace(topic_id=topic.id))
         else:
             jobs.relocate_letters(lost, destination, destination.lost())
@@ -213,7 +218,7 @@ class LetterLookup:
     async def find_copies(self, destination: Destination) -> None:
         """Find the copies that erasure.py has made of trimmed letters, and let their jobs refer to those copies.
 
-        The queue's state normally has the places of the copies. They have to be searched for only if damage has cost
+        The queue's state normally has the offsets of the copies. They have to be searched for only if damage has cost
         the state its last rows, so that jobs refer to letters before the start of the log.
         """
         topic = await self.topic_of(destination)
@@ -223,7 +228,7 @@ class LetterLookup:
         partition = TopicPartition(destination.topic, destination.partition)
         bounds = self._logs.records.bounds(partition)
         lists = all_letter_lists(self._state)
-        lowest = min([letters.lowest_value() for place, letters in lists if place == destination], default=NEVER)
+        lowest = min([letters.lowest_value() for one, letters in lists if one == destination], default=NEVER)
         # erasure.py makes no copies in a topic with retention or compaction.
         if may_delete(topic) or lowest >= bounds.log_start_offset:
             return
@@ -237,7 +242,7 @@ class LetterLookup:
 
     def _refer_to_copies(self, letters: Iterable[BatchRecord], destination: Destination, start: int) -> None:
         """Let each job whose letter was before the offset `start` refer to its copy among these letters."""
-        copies = defaultdict[int, dict[int, int]](dict)
+        copies = defaultdict[int, dict[int, int]](dict)  # by the partition and the offset of a job, its copy's offset
         for letter in letters:
             if (id := job_of(letter, self._state)) is None:
                 continue

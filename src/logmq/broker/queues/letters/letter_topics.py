@@ -77,13 +77,13 @@ async def _owner_of(logs: TopicLogs, letters: TopicMetadata) -> tuple[str, str] 
     await logs.refresh_bounds([partition])
     with suppress(Damaged, UnreadableBatch):
         start = logs.records.bounds(partition).log_start_offset
-        page = await find_records(logs, partition, start, 1, KIB)
+        page = await find_records(logs, partition, start, 1, KIB)  # only the first message
         if not page.records:
             return None
 
-        facts = dict(page.records[0].headers)
-        group = facts.get(HEADER_PREFIX + "group")
-        topic = facts.get(HEADER_PREFIX + "topic")
+        headers = dict(page.records[0].headers)
+        group = headers.get(HEADER_PREFIX + "group")
+        topic = headers.get(HEADER_PREFIX + "topic")
         if group and topic:
             return group.decode(errors="replace"), topic.decode(errors="replace")
     return None
@@ -144,9 +144,9 @@ async def _has_only_letters_of(logs: TopicLogs, letters: TopicMetadata, topic: s
             while (chunk := await read(logs, partition, offset, READ_SIZE, uncommitted=True)).data:
                 for position, batch in batches.headers(chunk.data):
                     body = body_of(batch, chunk.data[position : position + batch.size], SHOWN_BATCH_SIZE_MAX)
-                    if body.count(mark) < batch.record_count:
+                    if body.count(mark) < batch.record_count:  # some message lacks the header
                         return False
-                    if batch.compression:
+                    if batch.compression:  # decompressing takes long, so other clients get a turn
                         await asyncio.sleep(0)
                 offset = chunk.next_offset
                 await asyncio.sleep(0)

@@ -20,4 +20,10 @@ A job's *result* is the value that it has returned. A *record* says how an attem
 
 Celery may acknowledge a job before running it, and *report* the run afterwards. The record of such an acknowledgement
 has the outcome `acknowledged`, and is *provisional* until the report replaces it.
+
+In the state, `unmoved_results` has a `JobResult` for each key, the oldest first. Its `value` is the result, and its
+`end` is what the queue knows for the record, or None if the queue keeps no records. `ends_of` completes it to one
+`StoredEnd` for each of its jobs. An end is *final* if no later end of its job can replace it.
+
+The *summary* is the part of a queue's state that has its counts of attempts and its kinds of failures.
 """

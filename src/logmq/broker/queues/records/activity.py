@@ -4,7 +4,10 @@ Each attempt is counted in one cell of the queue's summary: that of its minute d
 its half hour. Charts, rates, totals and metrics are all sums of such cells.
 
 A cell's *slot* says what the cell counts: a task, a release of the workers' code and, for failed attempts, a *chain* of
-exceptions. An *advancing* job is one that has saved progress in its current attempt or in the one before.
+exceptions. Neither word has to do with the slots of workers or with key order. An *interval* is a minute or a half
+hour, and `summary.intervals` has the cells by the start of their interval and by their slot.
+
+An *advancing* job is one that has saved progress in its current attempt or in the one before.
 """
 
 import asyncio
@@ -34,6 +37,7 @@ DAY_MS = 24 * HOUR_MS
 
 _RECENT_MS = 5 * MINUTE_MS
 _RATE_SPAN_MIN_MS = 10_000
+"""A rate is taken over at least this time, so that the first few attempts do not give a huge one."""
 _SAMPLE_COUNT = 20
 _FAILURES_MIN = 5
 """A task is judged by its newest minutes that add up to the sample, and fails only with at least so many failures."""
@@ -80,9 +84,14 @@ class Activity:
         self._summary = queue.state.summary
         self._clock = queue.context.clock
         self._loaded_ms = self._clock.now_ms()
+
         self._names: set[str] = set()
+        """The names under which tasks have been counted since the load."""
         self._name_counts = queue.context.task_name_counts
+        """Shared by all queues of the broker: how many such names each has."""
+
         self._since_load: dict[str, Cell] = {}
+        """By task, the sum of the attempts that have ended since the queue was loaded."""
         self._before_load = defaultdict[str, list[Cell]](list)
         """The counts from before the load, by task. Scripts subtract readings, so the sums never fall."""
 
@@ -111,6 +120,7 @@ class Activity:
         """
         hour_ago_ms = self._clock.now_ms() - HOUR_MS
         handler = self._summary.handler
+        # The ends by the start of their interval, their task, their release and their chain.
         alike = defaultdict[tuple[int, str, str | None, str | None], list[StoredEnd]](list)
         for end, chain_id in zip(ends, chain_ids, strict=True):
             record = end.record
@@ -173,7 +183,7 @@ class Activity:
         its chain. At the limit, the slot also loses its task and its release.
         """
         intervals = self._summary.intervals
-        count = sum(map(len, intervals.values())) - freed_count
+        cell_count = sum(map(len, intervals.values())) - freed_count
         merged: dict[tuple[int, Slot], Cell] = {}
 
         def known(start_ms: int, slot: Slot) -> Cell | None:
@@ -182,13 +192,13 @@ class Activity:
 
         for start_ms, own_slot, cell in cells:
             slot = own_slot
-            if count >= _CHAINS_SHARE * QUEUE_ACTIVITY_CELLS_MAX and known(start_ms, slot) is None:
+            if cell_count >= _CHAINS_SHARE * QUEUE_ACTIVITY_CELLS_MAX and known(start_ms, slot) is None:
                 slot = slot._replace(chain_id=None)
-            if count >= QUEUE_ACTIVITY_CELLS_MAX and known(start_ms, slot) is None:
+            if cell_count >= QUEUE_ACTIVITY_CELLS_MAX and known(start_ms, slot) is None:
                 slot = Slot(OTHER_TASKS, None, None)
             earlier = known(start_ms, slot)
             if earlier is None:
-                count += 1
+                cell_count += 1
             merged[start_ms, slot] = cell.plus(earlier)
         return [(start_ms, slot, cell) for (start_ms, slot), cell in merged.items()]
 
@@ -200,6 +210,7 @@ class Activity:
         for start_ms in sorted(intervals):
             half_hour_ms = start_ms - start_ms % HALF_HOUR_MS
             has_expired = half_hour_ms + HALF_HOUR_MS <= day_ago_ms
+            # The first minute of a half hour has the same start, so its cells are already where they belong.
             is_old_minute = start_ms != half_hour_ms and start_ms + MINUTE_MS < hour_ago_ms
             if has_expired or is_old_minute:
                 await self._move_cells(start_ms, None if has_expired else half_hour_ms)
@@ -290,6 +301,7 @@ class Activity:
         `minutes` are the task's recent minutes, the newest first. Without this check, a rare task might never have
         enough successes to outweigh the retries that led to them.
         """
+        # This fact lists the jobs that are retrying now, of any task.
         if any(jobs.retrying_kinds.count for jobs in self._queue.state.partitions.values()):
             return False
         newest = minutes[0]
@@ -316,7 +328,7 @@ class Activity:
         now_ms = self._clock.now_ms()
         # The rates are for the last five minutes, or for less if the queue has not been counting for that long.
         since_ms = min([max(self._loaded_ms, now_ms - _RECENT_MS), *[one.first_ms for one in recent]])
-        minutes = max(_RATE_SPAN_MIN_MS, now_ms - since_ms) / MINUTE_MS
+        span_minutes = max(_RATE_SPAN_MIN_MS, now_ms - since_ms) / MINUTE_MS
         failure_count = sum([one.failure_count for one in recent])
         # A long run may be reported as failed when its acknowledgement is no longer recent.
         attempt_count = max(failure_count, sum([one.attempt_count for one in recent]))
@@ -326,8 +338,8 @@ class Activity:
             running_s=total.running.sum_ms / 1000,
             waiting_counts=list(total.waiting.counts),
             waiting_s=total.waiting.sum_ms / 1000,
-            per_minute=attempt_count / minutes,
-            failures_per_minute=failure_count / minutes,
+            per_minute=attempt_count / span_minutes,
+            failures_per_minute=failure_count / span_minutes,
             running_max_s=total.running.max_ms / 1000,
             waiting_max_s=total.waiting.max_ms / 1000,
             snooze_count=total.snooze_count,
@@ -381,6 +393,7 @@ def _cell_of(all_ends: list[StoredEnd], *, has_waits: bool) -> Cell:
     ends = all_ends
     failed_batch_count = 0
     reported = []
+    # The last bytes of a key mark the special records, as storing/stored_ends.py shows.
     keys = b"".join(map(attrgetter("key"), all_ends))  # usually no key has a mark, and this saves looking at each
     # The mark of a failed batch ends with `PREFETCHED` too.
     if PREFETCHED in keys:

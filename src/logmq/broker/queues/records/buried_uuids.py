@@ -32,6 +32,7 @@ class _Index:
 
     def __init__(self, version: int) -> None:
         self.version = version
+        """The version of the queue for which its offsets hold."""
         self.rows = KeyLines(_ROW_WIDTH)
         """The two halves of a uuid, a partition and an offset. The rows of finished jobs stay."""
         self.row_count = 0
@@ -58,8 +59,11 @@ class BuriedUuids:
         self._state = queue.state
         self._letters = letters
         self._index: _Index | None = None
+        """None until it is needed, and after it has been dropped as outdated."""
         self._reading = asyncio.Lock()
+        """Held while letters are read into the index."""
         self._lookup_count = 0
+        """How many lookups wait for the index to be complete."""
         self._indexing = queue.background_work("indexing failed jobs", self._catch_up)
         queue.owner.after(Buried, self._note_buried)
 
@@ -119,7 +123,7 @@ class BuriedUuids:
     def _job_with(self, uuid: str, index: _Index) -> JobId | None:
         """The job with this uuid that still has a dead letter, if any. Finished jobs may have rows with it too."""
         halves = _halves(uuid)
-        start = halves
+        start = halves  # sorts before all rows with this uuid
         while (row := index.rows.first_from(start)) is not None:
             high, low, partition, offset = row
             if (high, low) != halves:
@@ -164,10 +168,11 @@ class BuriedUuids:
         # The entries are copied first, since jobs may move between the lists during a read.
         wanted = [(destination, jobs.get_many(offsets)) for destination, jobs in lists]
         for destination, jobs in wanted:
-            places = dict(zip(jobs.offsets, jobs.values, strict=True))
-            letters = await self._letters.read(partition, destination, places)
+            letter_offsets = dict(zip(jobs.offsets, jobs.values, strict=True))
+            letters = await self._letters.read(partition, destination, letter_offsets)
             for offset, letter in letters.items():
                 if (uuid := identity_of(letter).uuid) is not None:
+                    # `add` says whether the row is new.
                     index.row_count += index.rows.add((*_halves(uuid), partition, offset))
         # Work in the background pauses between its steps, unless a lookup is waiting for it.
         await asyncio.sleep(0 if self._lookup_count else _PAUSE_S)

@@ -7,6 +7,8 @@ its record.
 A failure's *cause* is its task, exception and place in the code. Its *chain* also has the exceptions that led to that
 exception. A *kind* is one chain in one release of the workers' code, and each job stores only the number of its kind. A
 job's *fate* is `retrying`, `dead` if the queue holds the job as failed, or `finished` if the job has left the queue.
+A partition has a list for each fate, such as `dead_kinds`, in which the value of a job is the time of its failure.
+`failure_kinds` has those three lists by their fates.
 """
 
 import asyncio
@@ -55,6 +57,7 @@ class Tally(NamedTuple):
 
     kind: Kind
     size: int
+    """How many jobs."""
     fate: Fate
     first_ms: int
     last_ms: int
@@ -69,10 +72,12 @@ class FailedJobs:
         """Held by whoever adds earlier records, or calls `match_queue` or `tidy`."""
         self.has_matched_queue = False
         """Whether `match_queue` has come to its end since the queue was loaded."""
+
         self._queue = queue
         self._dead_letters = dead_letters
         self._partitions = queue.state.partitions
         self._kinds = queue.state.summary.kinds
+        """The stored kinds by their numbers. They change only through `update_summary`."""
         self._examples: dict[int, JobId] = {}
         """By the number of a kind, a job that had it at the last search. That spares `tidy` further searches."""
         self._index_kinds()
@@ -109,11 +114,12 @@ class FailedJobs:
             record = end.record
             if record is None or record.outcome not in {"failed", "retried"}:
                 continue
-            if end.is_reported and is_snooze(record):
+            if end.is_reported and is_snooze(record):  # a run that has only put itself off is no failure
                 continue
 
             known_ms = self._last_failure_ms(end.id) if are_earlier else None
             is_replaced = known_ms is not None and known_ms > end.time_ms
+            # A lost prefetch or a failed batch has used no attempt, so its job keeps the kind that it has.
             fate = None if is_replaced or end.is_lost_prefetch else self._fate_after(end)
             failures[position] = _Failure(end.id, fate, end.time_ms, record.task, record.error or "", record.release)
 
@@ -175,7 +181,7 @@ class FailedJobs:
 
         used_share = self._used_share(task, release)
         if chain.links and used_share >= _CHAINS_SHARE:
-            chain = chain_of(cause, "")
+            chain = chain_of(cause, "")  # a chain with nothing but the cause
         if used_share < 1 or (chain.id, release) in self._numbers:
             return cause, chain, release
 
@@ -211,7 +217,7 @@ class FailedJobs:
         time_min_ms = 0 if self.has_matched_queue else 1
         for index, state in list(self._partitions.items()):
             known = state.dead_kinds
-            if known.count == state.failed_count and known.lowest_value() >= time_min_ms:
+            if known.count == state.failed_count and known.lowest_value() >= time_min_ms:  # each failed job has a kind
                 continue
             start = 0
             while start < NEVER:
@@ -231,6 +237,7 @@ class FailedJobs:
         # Note each job's present failure, to tell after the reads whether the job has moved on.
         before = [self._failure_of(index, offset) for offset in offsets]
         letters = await self._dead_letters.lookup.letters_of_buried(index, offsets)
+        # A letter without a value has no copy of its message, so that message is read instead.
         tasks = {offset: identity_of(letter).task for offset, letter in letters.items() if letter.value}
         async for offset, message in self._dead_letters.each_message(index, sorted({*offsets} - tasks.keys())):
             tasks[offset] = identity_of(message).task
@@ -314,8 +321,8 @@ class FailedJobs:
 
     def _delete_old_kinds(self, unused: set[int]) -> None:
         """Delete those of these unused kinds that are old or take up too much of a limit, the oldest first."""
-        changed: dict[int, Kind | None] = {}
-        first_ms: dict[str, int] = {}
+        changed: dict[int, Kind | None] = {}  # by number; None deletes a kind
+        first_ms: dict[str, int] = {}  # by chain, the first failure among its deleted kinds
         for number in sorted(unused, key=lambda number: self._kinds[number].last_ms):
             kind = self._kinds[number]
             if self._may_delete(kind):  # each deletion makes room, so this may no longer hold

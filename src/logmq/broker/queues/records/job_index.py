@@ -37,6 +37,7 @@ _HASH = struct.Struct("<I")
 _OFFSET = struct.Struct("<q")
 _ROW_SIZE = 2 * _HASH.size + _OFFSET.size
 _EVERYTHING = KeyRanges(Range(0, NEVER))
+"""The ranges of a block that may have any key."""
 _BLOCKS_PER_TURN = 50
 _MESSAGES_PER_TURN = 500
 
@@ -47,8 +48,9 @@ class IndexedLog(NamedTuple):
     topic: TopicMetadata
     partition: int
     number: int
+    """Names the log in the queue's state: a partition of the queue's topic, or `RESULTS_LOG`."""
     generation: int
-    """These two are the `log` and the `generation` of its `Block`s."""
+    """Changes when the offsets of the log may stand for other messages. Blocks of other generations do not count."""
     keys_of: Callable[[BatchRecord], JobKeys]
     store_table: Callable[[bytes, bytes], Awaitable[int]] | None = None
     """Appends a key and a table to the partition, and returns the offset."""
@@ -80,8 +82,12 @@ class _OpenBlock:
     def __init__(self, start: int) -> None:
         self.start = start
         self.count = 0
+
+        # The keys themselves, for `ranges`.
         self._uuids: list[str] = []
         self._ids: list[JobId] = []
+
+        # The three columns of the table.
         self._uuid_hashes = bytearray()
         self._id_hashes = bytearray()
         self._offsets = bytearray()
@@ -144,13 +150,18 @@ class JobIndex:
         self.log = log
         self.is_replaced = False
         """Set once another index has the log. Work that is under way must then leave the queue's blocks alone."""
+
         self._queue = queue
         self._logs = queue.context.logs
         self._cache = queue.context.index_tables
+        """The tables of recently used blocks, shared by all queues of the broker."""
         self._partition = TopicPartition(log.topic.name, log.partition)
+
         self._following = asyncio.Lock()
+        """Held while `catch_up` reads the log and moves the cursor."""
         blocks = self._blocks()
         self._cursor = blocks[-1].end if blocks else 0
+        """The offset up to which the log is indexed, and so the end of the open block."""
         self._open = _OpenBlock(self._cursor)
 
     def _blocks(self) -> list[Block]:
@@ -186,6 +197,7 @@ class JobIndex:
         async with self._following:
             await self._logs.refresh_bounds([self._partition])
             bounds = self._logs.records.bounds(self._partition)
+            # With a sync interval, `add` may have indexed messages that are acknowledged, but not visible yet.
             end = max(bounds.high_watermark, self._logs.acknowledged_end(self._partition))
             self._fit_to(bounds.log_start_offset, end)
             start = max(start, bounds.log_start_offset)
@@ -303,6 +315,7 @@ class JobIndex:
             except Damaged as error:
                 damage = error
                 continue
+            # Other keys may have the same hash.
             matching = [one for one in found if one is not None and key in self.log.keys_of(one)]
             if matching:
                 yield matching
@@ -351,7 +364,7 @@ class JobIndex:
                 messages = selection.records()
                 for message in filter(None, messages.values()):
                     yield message
-                del offsets[: len(messages)]
+                del offsets[: len(messages)]  # the read may have covered only the first of `some`
                 await asyncio.sleep(0)
 
     async def _table_of(self, block: Block) -> bytes:
@@ -378,14 +391,14 @@ class JobIndex:
         offset = block.start
         while offset < block.end:
             following = await self._read_into(rebuilt, offset, block.end)
-            if following <= offset:
+            if following <= offset:  # the log has nothing more to read
                 break
             offset = following
         return rebuilt.table()
 
     async def _message_at(self, offset: int) -> BatchRecord | None:
         """The message at an offset; None if it has been deleted. Raises: Damaged, Unavailable."""
-        await self._logs.make_visible(self._partition, offset)
+        await self._logs.make_visible(self._partition, offset)  # with a sync interval, it may not be synced yet
         try:
             # The size 1 asks for just the batch that has this offset.
             chunk = await read(self._logs, self._partition, offset, 1)

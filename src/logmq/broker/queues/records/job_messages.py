@@ -2,6 +2,8 @@
 
 The row that ends a job has only what the queue knows without the message. The rest is added later, when one read serves
 many jobs.
+
+An `Enqueued` is what a record takes from one message. A `Place` is a partition and an offset, and equals the `JobId`.
 """
 
 import asyncio
@@ -125,4 +127,4 @@ class JobMessages:
             step = unmoved[start : start + _COPIES_PER_TURN]
             some = [one for one in step if not jobs_of(one) <= copies.keys()]  # those that lack a copy
             messages = await self.read(some)
-            copies.update((id, messages.get(id)) for id in jobs_of(*some))
+            copies.update((id, messages.get(id)) for id in jobs_of(*some))  # None for a message that cannot be read

@@ -7,6 +7,8 @@ range: a uuid of another version or from a wrong clock, or a job that ends late.
     range    [-------------------------------------------------)
     gaps      [-------)        [-----------------) [----------)
 
+A *gap* here is a range of ranks that no key of the block has.
+
 The gaps are stored as their starts and ends in ascending order, each as 8 bytes, little-endian. They are optional, so
 a release that knows only the range reads more blocks, but finds the same messages. This module does no I/O.
 """
@@ -38,7 +40,9 @@ class KeyRanges(NamedTuple):
     """Where the ranks of a block's uuids are, or those of its ids."""
 
     outer: Range
+    """From the lowest rank to just after the highest."""
     gaps: bytes = b""
+    """The parts of that range without a rank, in their stored form."""
 
     @classmethod
     def of(cls, keys: Iterable[str | JobId]) -> KeyRanges:
@@ -56,7 +60,7 @@ class KeyRanges(NamedTuple):
             return
 
         start = self.outer.start
-        gap_after_all = (self.outer.end, self.outer.end)
+        gap_after_all = (self.outer.end, self.outer.end)  # so that the loop also covers the range after the last gap
         for gap_start, gap_end in chain(_GAP.iter_unpack(self.gaps), [gap_after_all]):
             if bisect_left(ranks, start) < bisect_left(ranks, gap_start):
                 yield Range(start, gap_start)

@@ -50,8 +50,10 @@ from logmq.storage.engine import Append
 _GATHER_S = 0.1
 """How long results wait for others, so that moving them adds few commits."""
 _MOVE_WAIT_S = 0.3
+"""The longest wait of `wait_for_move`."""
 _MOVE_SIZE = 2 * MIB
 _MOVE_COUNT = 6_000
+"""One move takes about so many bytes, or so many jobs, at most."""
 _TURNS_PER_PHASE = 12
 """A worker's request takes several turns of the loop, and waits for the move in each. So a move works in small steps,
 which grow with its size so that it keeps up with busy workers."""
@@ -69,11 +71,13 @@ class ResultMover:
         self._messages = messages
 
         self.move_count = 0
+        """How many moves have ended since the queue was loaded."""
         self.lock = asyncio.Lock()
         """Held during a move, and by whoever has to work between two moves."""
         self.listeners: list[Callable[[list[str]], object]] = []
         """Called with the uuids of the records that a move has appended to the topic."""
         self.duplicates = DuplicateRange(queue.state.duplicates_start)
+        """The offsets of the topic that may have records of duplicates. Each move stores the start of that range."""
         self.summaries = Summaries(queue, dead_letters, topic, self._oldest())
 
         self._moving = queue.background_work("moving results", self._run)
@@ -94,6 +98,7 @@ class ResultMover:
         newest = next(reversed(self._state.unmoved_results.values()), None)
         with suppress(TimeoutError):
             async with asyncio.timeout(_MOVE_WAIT_S):
+                # Results are moved in order, so it is enough to wait for the newest.
                 while newest is not None and self._state.unmoved_results.get(newest.key) is newest:
                     self._has_moved = self._has_moved or asyncio.Event()
                     await self._has_moved.wait()
@@ -137,10 +142,11 @@ class ResultMover:
         """
         chosen = self._oldest()
         has_more = len(chosen) < len(self._state.unmoved_results)
-        await self.summaries.note_gap()
+        await self.summaries.note_gap()  # marks the records that an old release has stored without counting them
         await self._queue.log.flush()  # a result that a crash could undo must not replace that of a later attempt
 
         batches = await self._batches_of(chosen)
+        # The queue of an event handler may only count its records, but results are always stored.
         kept = _with_results(batches) if self._topic.only_counts else batches
         stored = await self._append(kept) if kept else None
         counts = await self.summaries.add(batches, stored)
@@ -170,21 +176,22 @@ class ResultMover:
         partition = TopicPartition(topic.name, 0)
         batches_per_turn = ceil(len(batches) / _TURNS_PER_PHASE)
         appends = [_append_of(partition, batch) async for batch in in_turns(batches, batches_per_turn)]
+        # Only the first call counts. It has to precede the first append since the load.
         self.duplicates.note_first_end(await self.summaries.find_end())
         await wait_for_capacity(self._logs.records)
-        places = all_stored(await self._logs.records.append(appends))
+        appended = all_stored(await self._logs.records.append(appends))
 
         index = self._topic.index_of(topic)
         uuids: list[str] = []
-        for batch, append, place in zip(batches, appends, places, strict=True):
+        for batch, append, stored in zip(batches, appends, appended, strict=True):
             has_duplicates = DUPLICATE_MARKER in bytes(append.data)
-            self.duplicates.note_batch(place.first_offset, len(batch), has_duplicates=has_duplicates)
+            self.duplicates.note_batch(stored.first_offset, len(batch), has_duplicates=has_duplicates)
             keys = list(map(StoredEnd.keys, batch))
-            index.add(place.first_offset, keys)
+            index.add(stored.first_offset, keys)
             uuids += [uuid for uuid, _ in keys if uuid]
 
         call_each(self.listeners, uuids)
-        return Range(places[0].first_offset, places[-1].first_offset + len(batches[-1]))
+        return Range(appended[0].first_offset, appended[-1].first_offset + len(batches[-1]))
 
     def _oldest(self) -> list[JobResult]:
         """The oldest results that have not been moved, as many as one move takes."""
@@ -212,6 +219,7 @@ class ResultMover:
             messages = await self._messages.read(some)
             expects_reports = any(map(attrgetter("expects_report"), messages.values()))
             for result in some:
+                # Jobs that were cancelled together share one result, so each counts with its share of the size.
                 end_size = result.size if result.end is None else result.size // len(result.end.offsets)
                 for end in ends_of(result, messages):
                     if not self._topic.is_wanted(end):
@@ -231,8 +239,8 @@ class ResultMover:
         keys = [result.key for result in results]
         self._messages.forget_reported(keys)
         self._queue.apply(ResultsMoved(self._state.number, keys, self.duplicates.start, counts))
-        self._share.hold(self._state.unmoved_size)
-        self._queue.wake()
+        self._share.hold(self._state.unmoved_size)  # shrinks the reserved memory to what is still unmoved
+        self._queue.wake()  # it hands out nothing while too much is unmoved
 
     def _give_up_records(self) -> None:
         """After a failed move, drop the oldest records without results if too much is unmoved, and report that.
@@ -244,7 +252,7 @@ class ResultMover:
         for result in self._state.unmoved_results.values():
             if excess <= 0:
                 break
-            if result.value is None:
+            if result.value is None:  # only a record, without a result
                 dropped.append(result)
                 excess -= result.size
         if dropped:

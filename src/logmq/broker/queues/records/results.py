@@ -57,7 +57,9 @@ class Results:
         self._messages = JobMessages(queue, dead_letters, self._topic)
         self._mover = ResultMover(queue, dead_letters, self._topic, self._messages)
         self.duplicates = self._mover.duplicates
+        """The range of offsets in the topic that may have records of duplicates. It is shared with the mover."""
         self.summaries = self._mover.summaries
+        """What the records add up to: the activity of tasks, and the causes of failures."""
 
     def close(self) -> None:
         """Stop counting the queue's activity, and release the memory that was reserved for unmoved results."""
@@ -156,7 +158,7 @@ class Results:
         """
         unmoved = self._state.unmoved_results
         key_with_result, key_without_result = self._state.end_keys(id)
-        if id in self._queue.cancelled:
+        if id in self._queue.cancelled:  # a shared record has the key of just one of its jobs
             for one in reversed(unmoved.values()):
                 end = one.end
                 if end is not None and end.partition == id.partition and id.offset in end.offsets:
@@ -213,7 +215,7 @@ class Results:
                 end = one.end
                 if end.record is not None and await self._is_current(end):
                     found.append((end.record.enqueued_ms or 0, end.id))
-                    if not end.may_have_next_job:
+                    if not end.may_have_next_job:  # this job was not retried as a new one, so it is the last
                         break
         if not found:
             return None

@@ -50,6 +50,7 @@ class ResultsTopic:
         self._state = queue.state
         self._logs = queue.context.logs
         self._index: JobIndex | None = None
+        """None until `index_of` is first called."""
 
     # -- writing -------------------------------------------------------------------------------------------------------
 
@@ -64,7 +65,7 @@ class ResultsTopic:
             "retention.bytes": "none",
             "max.message.bytes": str(JOB_RESULT_SIZE_MAX + BATCH_SIZE),
         }
-        with suppress(TopicExists):
+        with suppress(TopicExists):  # it may have been created meanwhile
             await topics.create(self.name, format=Format.BATCH, partition_count=1, overrides=settings)
         return await topics.find(self.name)
 
@@ -81,8 +82,8 @@ class ResultsTopic:
             timestamp_ms=time_ms,
             is_outcome=True,
         )
-        (place,) = all_stored(await self._logs.records.append([append]))
-        return place.first_offset
+        (appended,) = all_stored(await self._logs.records.append([append]))
+        return appended.first_offset
 
     async def _store_table(self, key: bytes, table: bytes) -> int:
         """Append a table of the index to the results topic, and return its offset."""
@@ -144,7 +145,7 @@ class ResultsTopic:
             if end is None or end.record is None:
                 continue
             uuid = end.record.uuid
-            if uuid is None or uuid not in uuids:
+            if uuid is None or uuid not in uuids:  # the index compares only hashes
                 continue
 
             if uuid not in found or end.replaces(found[uuid].end, self._state.version):

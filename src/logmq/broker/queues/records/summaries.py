@@ -3,6 +3,9 @@
 A results topic may have records that were stored without being counted, by releases up to 0.7. Those are *gaps* in the
 summary's coverage, and are read when somebody first asks. That takes two passes: the one for failed jobs decodes only
 those, and so is much quicker than the one that counts them all and stores how far it has come.
+
+The *coverage* has those gaps, and the `end` of the topic up to which all other records are counted. It is *outdated*
+if such a release may have stored more records since. These gaps are in the results topic, not in the queue's topic.
 """
 
 import asyncio
@@ -31,6 +34,7 @@ from logmq.records.records import BatchRecord, MalformedRecord, decode_record, r
 from logmq.runtime.turns import in_turns
 
 _FAILED = b'"outcome":"failed"'
+"""The bytes by which the record of a failed job is found without decoding it."""
 _RECORDS_PER_TURN = 200
 _REPEAT_DISTANCE = 10_000
 """A move that was repeated after a crash has fewer records than this."""
@@ -48,18 +52,23 @@ class Summaries:
         """`next_move` has the results of the queue's next move, which a crash may have left in the topic already."""
         self.activity = Activity(queue)
         self.failed = FailedJobs(queue, dead_letters)
+
         self._queue = queue
         self._logs = queue.context.logs
         self._topic = topic
         self._partition = TopicPartition(topic.name, 0)
-        self._end: int | None = None
         self._summary = queue.state.summary
+
+        self._end: int | None = None
+        """The result of `find_end`, once it is known."""
         self._failures_end = 0
         """How far the gaps have been read for failed jobs."""
         self._next_move = {_identity(id, one.time_ms, one.key) for one in next_move for id in jobs_of(one)}
+        """The identities of the records that the first move counts, so that counting the gaps skips them."""
         self._seen: list[set[int]] = []
         """The identities of the last records that were counted, in two generations."""
         self._tidied_ms = queue.context.clock.now_ms()
+        """When `tidy` has last done its work."""
 
     @property
     def is_counting(self) -> bool:
@@ -92,7 +101,7 @@ class Summaries:
         if not self._summary.coverage.is_outdated:
             return
         end = await self.find_end()
-        if (coverage := self._summary.coverage).is_outdated:
+        if (coverage := self._summary.coverage).is_outdated:  # unless another call has noted the gap meanwhile
             gaps = [gap for gap in (*coverage.gaps, Range(coverage.end, end)) if gap.start < gap.end <= end]
             self._queue.update_summary(SummaryUpdate(coverage=Coverage(end, tuple(gaps))))
 
@@ -115,6 +124,7 @@ class Summaries:
     async def tidy(self, interval_ms: int = MINUTE_MS) -> None:
         """Drop what no longer counts, once in an interval. Call this between two moves."""
         now_ms = self._queue.context.clock.now_ms()
+        # The date may have been set back.
         if abs(now_ms - self._tidied_ms) >= interval_ms and not self.failed.lock.locked():
             self._tidied_ms = now_ms
             async with self.failed.lock:
@@ -149,7 +159,7 @@ class Summaries:
                 # Failures come first. Counting skips the records older than a day, and then removes their gap.
                 await self.read_failures()
                 await self._count_gaps(deadline_s)
-        if not self.is_counting:
+        if not self.is_counting:  # only the counting of gaps needs these
             self._next_move = set()
             self._seen = []
 
@@ -178,7 +188,7 @@ class Summaries:
             if identity not in newer and identity not in older and identity not in self._next_move:
                 newer.add(identity)
                 new.append(end)
-        if len(newer) > _REPEAT_DISTANCE:
+        if len(newer) > _REPEAT_DISTANCE:  # forget the older generation, which bounds the memory
             self._seen = [newer, set()]
 
         chain_ids = self.failed.add(new, are_earlier=True)
@@ -203,7 +213,7 @@ class Summaries:
                 offset = max(offset, await self._logs.records.find_timestamp(self._partition, start_ms))
             while offset < end:
                 data, next_offset = await self._read_chunk(offset)
-                if next_offset <= offset:
+                if next_offset <= offset:  # the topic has nothing more to read
                     break
                 for ends, reached in _steps_in(data, Range(offset, end), marker):
                     yield [one for one in ends if one.time_ms > start_ms], reached

@@ -51,9 +51,12 @@ class TaskNames:
         """For each task, its newest unfinished or failed jobs."""
         self._overflowed: set[str] = set()
         """The tasks that have had more such jobs than are remembered."""
+
         self._queue = queue
         self._dead_letters = dead_letters
         self._version = queue.state.version
+        """The version of the queue for which the remembered offsets hold."""
+
         self._cursors: dict[int, int] = {}
         """For each partition, the offset before which all jobs have been examined."""
         self._ends: dict[int, int] = {}
@@ -61,13 +64,14 @@ class TaskNames:
         self._left_count = 0
         """How many more jobs the current round may examine."""
         self._lock = asyncio.Lock()
+        """Held by whoever works on the round."""
         self._last_ends: dict[int, int] = {}
         """Where the partitions ended when the latest round began."""
         self._reading = queue.background_work("reading the tasks of jobs", self._read_for_a_moment)
 
     async def queued_jobs(self) -> dict[str, QueuedJobs]:
         """All tasks that were found, each with the count of its jobs that are ready or delayed."""
-        has_read_all = not (self._ends or self.is_cut_short)
+        has_read_all = not (self._ends or self.is_cut_short)  # the latest round has ended, and has skipped nothing
         counts = {}
         async for task, ids in in_turns(list(self._jobs.items()), _TASKS_PER_TURN):
             number = sum([self._state_of(id) in {JobState.READY, JobState.DELAYED} for id in ids])
@@ -97,7 +101,7 @@ class TaskNames:
     async def _read_for_a_moment(self) -> None:
         """Examine the next jobs. The queues of a broker take turns and pause, so that other clients do not suffer."""
         context = self._queue.context
-        async with context.background_reading:
+        async with context.background_reading:  # one lock for all queues, which is also held during the pause
             start_s = context.clock.monotonic()
             with suppress(LogMQError):  # takes report a partition that cannot be read
                 await self.read_until(start_s + _BACKGROUND_TIME_S)
@@ -113,7 +117,7 @@ class TaskNames:
         clock = self._queue.context.clock
         async with self._lock:
             await self._forget_finished()
-            if not self._ends:
+            if not self._ends:  # no round is under way
                 await self._begin_round()
             for index, end in list(self._ends.items()):
                 while await self._read_some(index, end):
@@ -209,7 +213,7 @@ class TaskNames:
 
         bounds = queue.context.logs.records.bounds(TopicPartition(queue.topic().name, index))
         first_readable = max(start, bounds.log_start_offset)
-        gaps = [*jobs.gaps, Range(jobs.cursor, end)]
-        unread = [range(max(gap.start, first_readable), min(gap.end, end)) for gap in gaps]
+        unread_spans = [*jobs.gaps, Range(jobs.cursor, end)]
+        unread = [range(max(gap.start, first_readable), min(gap.end, end)) for gap in unread_spans]
         first_unread = [offsets[:_JOBS_PER_TURN] for offsets in unread]
         return nsmallest(_JOBS_PER_TURN, set(chain(*known, *first_unread)))

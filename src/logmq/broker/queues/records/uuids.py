@@ -27,7 +27,7 @@ _BACKLOG_AGE_S = 20.0
 
 
 def _keys_of(message: BatchRecord) -> JobKeys:
-    """The keys by which a job's message is indexed: only its uuid, since its id is its place."""
+    """The keys by which a job's message is indexed: only its uuid, since its offset gives its id."""
     return identity_of(message).uuid, None
 
 
@@ -39,10 +39,12 @@ class Uuids:
         self._queue = queue
         self._results = results
         self._indexes: dict[int, JobIndex] = {}
+        """By partition of the queue's topic. Each is made when it is first needed."""
         self._indexing = queue.background_work("indexing jobs", self._catch_up)
         self._behind: list[tuple[JobIndex, int]] = []
         """The indexes that the background work completes, each with the offset at which to start."""
         self._backlog_since_s: float | None = None
+        """Since when an index of the queue's topic has been far behind; None if none is."""
 
     async def find_unrecorded(
         self, uuids: Collection[str], damage: list[Damaged]
@@ -108,8 +110,10 @@ class Uuids:
         The list is empty until some index has been behind for `_BACKLOG_AGE_S`. Each call notes since when that is so.
         """
         starts = self._starts().items()
-        logs = [(self._index_of(partition), start) for partition, start in starts if self._is_long(partition, start)]
-        behind = [(index, start) for index, start in logs if index.lag(start) > _LAG_MAX]
+        long_logs = [
+            (self._index_of(partition), start) for partition, start in starts if self._is_long(partition, start)
+        ]
+        behind = [(index, start) for index, start in long_logs if index.lag(start) > _LAG_MAX]
         now_s = self._queue.context.clock.monotonic()
         if not behind:
             self._backlog_since_s = None

@@ -21,5 +21,6 @@ Until a queue is served, it has no listeners, and the modules here write to the 
 
 *Meta* is the broker's store of metadata. Its *registry* has an *entry* for each queue, apart from the queue's state in
 the state log. `logs.alone` is True on a single broker. A bare call of `Queue.topic` is a check: it raises if the queue
-was closed, or its topic replaced.
+was closed, or its topic replaced. `Queue.advance` expires locks and makes due jobs ready, so that what follows sees the
+present state. `Queue.wake` lets a waiting worker look for jobs.
 """

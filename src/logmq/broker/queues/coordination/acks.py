@@ -30,7 +30,7 @@ class Acks:
         # While tasks keep arriving, acknowledgements can share the commit of the next task, which saves a commit.
         if acks and not (failing or any(errors)):
             last = acks[-1]
-            senders = self._directory.queues[group, last.topic].senders
+            senders = self._directory.queues[group, last.topic].senders  # the producers of the queue's tasks
             if senders.will_commit_soon(last):
                 await senders.share_commit(last.partition)
                 return errors
@@ -53,8 +53,8 @@ class Acks:
         if len(acks) == 1:
             return [self._apply(group, worker, acks[0], failing)]
         errors: list[LogMQError | None] = []
-        for _, run in groupby(acks, key=LOCK_AND_OUTCOME):
-            alike = list(run)
+        for _, neighbors in groupby(acks, key=LOCK_AND_OUTCOME):
+            alike = list(neighbors)
             if self._apply_together(group, worker, alike):
                 errors += [None] * len(alike)
             else:
@@ -73,6 +73,7 @@ class Acks:
         results = {ack.offsets[0]: ack.json for ack in alike if ack.json is not None}
         if 0 < len(results) < len(alike):  # only some have results
             return False
+        # Finishing or returning jobs makes no dead letters, so `failing` stays empty.
         return self._apply(group, worker, merged, failing=[], results=results) is None
 
     def _apply(
@@ -108,7 +109,7 @@ def _merged(alike: list[Ack]) -> Ack | None:
         return None
 
     offsets: list[int] = []
-    ran_ms: list[int] = []
+    ran_ms: list[int] = []  # how long each job has run, if its worker says so
     for ack in alike:
         # A saved bookmark (`builds_on`) and differing outboxes have to be handled job by job.
         if ack.builds_on or ack.outboxes != alike[0].outboxes:

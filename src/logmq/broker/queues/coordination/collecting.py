@@ -34,6 +34,7 @@ async def take_ready(
     handout = Handout(request, logs.transit)
     needs_commit = not logs.alone  # in a cluster, only a commit proves that no other broker has taken the queue over
     try:
+        # Only a cluster has leaders to ask, and only a worker with room for jobs needs their answers.
         if len(queues) > 1 and not logs.alone and (request.count_max or request.prefetch):
             await _refresh_empty(queues, handout, logs)
         needs_commit |= await _collect(queues, handout, take_jobs)
@@ -60,14 +61,14 @@ async def take_ready(
         handout.deliver()  # also after `give_back`, since it releases the handout's memory
 
     for served in queues:
-        served.queue.wake()
+        served.queue.wake()  # jobs may be left over for the next waiting worker
     return None if is_too_late else handout.taken
 
 
 async def _refresh_empty(queues: list[ServedQueue], handout: Handout, logs: TopicLogs) -> None:
     """Look for new messages of the queues without ready jobs, with one call for each leader, not for each queue."""
-    empty = [served for served in queues if not served.queue.ready_count(None)]
-    handout.refreshed = set(empty)
+    empty = [served for served in queues if not served.queue.ready_count(None)]  # None: in all partitions
+    handout.refreshed = set(empty)  # these need not ask their leaders again
     with handout.noting_failure():
         try:
             await logs.refresh_bounds([one for served in empty for one in served.queue.topic().partitions()])
@@ -101,8 +102,8 @@ async def _collect(
 
 async def _wait_until_stored(handout: Handout, log: StateLog) -> None:
     """Wait for the commit that has the handout's locks. Raises: the error of that commit."""
-    handout.note_size()
-    if handout.commit is None:
+    handout.note_size()  # during the wait, it reserves only the memory that its messages take
+    if handout.commit is None:  # no commit that is under way has all these locks
         await log.flush()
         return
 

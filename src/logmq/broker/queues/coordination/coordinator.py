@@ -28,6 +28,7 @@ class QueueCoordinator:
         """The log must be loaded."""
         self.log = log
         self._context = context
+        # Brokers of the last release cannot read a snapshot that is interleaved with changes.
         membership = context.logs.cluster.membership
         log.may_interleave = lambda: not membership.has_previous_protocol
 

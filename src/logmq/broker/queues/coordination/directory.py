@@ -71,7 +71,7 @@ class Directory:
     def group(self, name: str) -> QueueGroup:
         """What the queues of a group share. The group must have a queue, or be about to get one."""
         if name not in self.groups:
-            on_cancel = partial(self.cancellation_waiters.wake, [name])
+            on_cancel = partial(self.cancellation_waiters.wake, [name])  # wakes the group's workers
             self.groups[name] = QueueGroup(name, partial(self._loaded_of_group, name), self._context, on_cancel)
         return self.groups[name]
 
@@ -99,7 +99,7 @@ class Directory:
         self.queues[group, queue.state.topic] = served
         self._by_group.pop(group, None)
         self.roster.add(served)
-        self.group(group).gate.follow(served)
+        self.group(group).gate.follow(served)  # the gate listens to the queue's changes
         self.duplicate_keepers[served] = DuplicateKeeper(served, partial(self.of_group, group))
         return served
 
@@ -111,7 +111,7 @@ class Directory:
         self._by_group.pop(state.group, None)
         self.roster.remove(served)
 
-        self.group(state.group).drop_parent_keeper()
+        self.group(state.group).drop_parent_keeper()  # it was made for a set of queues that had this one
         if not self._registry.of_group(state.group):
             self.groups.pop(state.group).stop()
 
@@ -121,4 +121,5 @@ class Directory:
             served.close(NotCoordinator(name))
         for group in self.groups.values():
             group.stop()
+        # These workers then find the state log closed, and get NotCoordinator.
         self.cancellation_waiters.wake(list(self.cancellation_waiters.by_key))

@@ -37,6 +37,7 @@ _GRACE_MS = 5_000
 """Records stay so much longer, for a child that arrives just before the original of its parent expires."""
 _RECORDS_PER_STEP = 500
 _PROBLEM = "duplicates"
+"""The kind of problem that the queue reports while passes fail."""
 
 
 class _Batch(NamedTuple):
@@ -60,18 +61,25 @@ class DuplicateKeeper:
         self._queues = queues
         self._results = served.results
         self._range = served.results.duplicates
+        """The offsets that may have records of duplicates. `results` extends the end, and a pass moves the start."""
         self._partition = TopicPartition(results_topic(queue.state.group, queue.state.topic), 0)
         self._expired_before_ms = 0
         """What was stored before this time has expired, and no child needs it."""
         self._next_pass_ms = 0
+        """No pass starts before this time."""
         self._passing = queue.background_work("copying the records of duplicates", self._pass)
 
     def tidy(self, needed_from_ms: int) -> None:
         """Start a pass if one is due. The records before `needed_from_ms` have expired, and no child needs them."""
-        if self._range.is_empty or self._passing.is_running or needed_from_ms <= 0 or not self._queue.may_hold:
+        if self._range.is_empty or self._passing.is_running:
             return
+        # No record can be released yet, or the queue may not keep records beyond their retention.
+        if needed_from_ms <= 0 or not self._queue.may_hold:
+            return
+
         now_ms = self._queue.context.clock.now_ms()
         if now_ms >= self._next_pass_ms:
+            # The release point moves only once in `release_step_ms`, so more passes would free nothing sooner.
             self._next_pass_ms = now_ms + max(_INTERVAL_MIN_MS, self._results.release_step_ms)
             self._expired_before_ms = needed_from_ms - _GRACE_MS
             self._passing.start()
@@ -96,7 +104,7 @@ class DuplicateKeeper:
         async with aclosing(self._batches(start)) as stored:
             async for header, duplicates, follows_damage in stored:
                 if (duplicates or follows_damage) and header.max_timestamp_ms >= self._expired_before_ms:
-                    break
+                    break  # this batch has not expired, so the range has to begin here
                 expired |= duplicates
                 passed = header.next_offset
                 if passed >= self._range.end:
@@ -123,7 +131,7 @@ class DuplicateKeeper:
             await asyncio.sleep(0)
             try:
                 chunk = await read(self._queue.context.logs, self._partition, offset, READ_SIZE)
-            except OffsetOutOfRange as error:
+            except OffsetOutOfRange as error:  # retention has deleted the records at this offset
                 next_offset = error.log_start_offset
             except Damaged as error:
                 next_offset = error.next_offset
@@ -142,8 +150,9 @@ class DuplicateKeeper:
         """Copy those of these duplicates whose originals are still known, or all if damage may hide an original."""
         # By the offset of each duplicate's record, a reference to its original.
         references = {at: Reference(self._served, end.duplicate_of) for at, end in ends.items() if end.duplicate_of}
-        damage: list[Damaged] = []
+        damage: list[Damaged] = []  # `find_originals` adds what it cannot read
         originals = await find_originals(self._queues(), references.values(), damage)
+        # An original is known while its queue holds it, and until its own record expires.
         known = {reference for reference, original in originals.items() if original.outlives(self._expired_before_ms)}
 
         needed = {offset: ends[offset] for offset, one in references.items() if damage or one in known}

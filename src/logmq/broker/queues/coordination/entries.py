@@ -45,6 +45,7 @@ class Entries:
     ) -> QueueState:
         """Add the state of a new queue to the log. `starts` has the queue's first offset in each partition."""
         number = self._log.next_number()
+        # `upgraded_ms` is 0, since no job of a new queue is from an earlier release.
         self._log.change(Created(number, group, topic, topic_id, version, upgraded_ms=0))
         for index, offset in starts.items():
             self._log.change(Sought(number, index, offset, version))
@@ -58,6 +59,7 @@ class Entries:
         `kafka_only` says that only Kafka clients have used the queue, and `awaits_topic` that the files of its topic
         are missing. `is_limited` limits the queue's holds on retention, and counts only for a new entry.
         """
+        # The two zeros of a new entry, its topic id and its version, are replaced below.
         old = self._registry.of_group(state.group).get(state.topic) or Registration(0, 0, is_limited=is_limited)
         starts = {index: jobs.start_offset() for index, jobs in state.partitions.items()}
         copied_version = 0 if state.settings is None else state.settings.version
@@ -67,7 +69,7 @@ class Entries:
             version=state.version,
             kafka_only=kafka_only,
             is_paused=state.is_paused,
-            starts={index: start for index, start in starts.items() if start},
+            starts={index: start for index, start in starts.items() if start},  # a missing partition starts at 0
             settings_version=max(old.settings_version, copied_version),
         )
         await self._registry.set(state.group, state.topic, entry)
@@ -86,7 +88,7 @@ class Entries:
         group = served.queue.state.group
         topic = served.queue.state.topic
         entry = self._registry.of_group(group).get(topic)
-        if entry is None or announced <= entry.secret_parameters:
+        if entry is None or announced <= entry.secret_parameters:  # the queue is being deleted, or all are known
             return
 
         async with self.changing:
@@ -129,7 +131,7 @@ class Entries:
         if not self._logs.alone:  # only a single broker can lose Meta and keep the state log
             return None
         old = state.settings
-        values = dict(self._context.group_settings.own(state.group))
+        values = dict(self._context.group_settings.own(state.group))  # only those that were set for this group
         if old is not None and old.values == values and old.kafka_only == kafka_only:
             return None
 

@@ -83,8 +83,9 @@ class JobChanges:
     async def _holding_letters(self, queues: list[ServedQueue]) -> AsyncIterator[None]:
         """Keep retention from deleting the dead letters of these queues during the block."""
         for served in queues:
-            served.release_points.retry_count += 1
+            served.release_points.retry_count += 1  # while this is above 0, the queue releases no failed job's letter
         try:
+            # Store that each queue owns its dead-letter topics, and have their leaders fetch the lower release points.
             for served in queues:
                 await self._entries.update(served)
                 await self._context.renew_holds(list(served.dead_letters.needed(with_failed=True)))
@@ -105,7 +106,7 @@ class JobChanges:
             queues = [served for served in self._queues_of(group) if served.queue.state.trees.part_of(root)]
             async with self._holding_letters(queues):
                 for served in queues:
-                    await served.dead_letters.forget_deleted()
+                    await served.dead_letters.forget_deleted()  # a job whose letter was deleted is finished
                 return await retry_tree(queues, root)
 
         # A tree has no queue of its own, so the group's first queue remembers the request.
@@ -150,6 +151,7 @@ class JobChanges:
         if self._log.is_closed:
             raise NotCoordinator(group)
         jobs = [job for served in self._directory.of_group(group) for job in served.queue.cancelled.held_by(worker)]
+        # A sum does not depend on the order of the jobs. The remainder fits into a signed 64-bit number.
         return Cancellations(jobs, sum([hash((job.token, job.offset)) for job in jobs]) % (1 << 63))
 
     async def _once(self, served: ServedQueue, request_id: str, change: Callable[[], Awaitable[int]]) -> int:
@@ -159,7 +161,8 @@ class JobChanges:
         """
         state = served.queue.state
         async with served.requests_lock:  # a repeated request may arrive while the first is in progress
-            if (count := state.results.get(request_id)) is None:
+            count = state.results.get(request_id)  # these results are the answers to recent requests
+            if count is None:
                 count = await change()
                 if request_id:
                     served.queue.apply(RequestsAnswered(state.number, {request_id: count}))

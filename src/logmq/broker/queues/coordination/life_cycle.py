@@ -76,7 +76,7 @@ class LifeCycle:
     async def _open(self, group: str, name: str, *, is_kafka: bool) -> ServedQueue:
         """Create a queue, or bring the entry of an existing queue up to date."""
         await self._logs.topics.find(name)
-        await self.forget_if_stale(group, name)
+        await self.forget_if_stale(group, name)  # a deleted topic of this name may have left its queue behind
         async with self._entries.changing:
             served = self._directory.queues.get((group, name))
             if served is None:
@@ -99,11 +99,11 @@ class LifeCycle:
             await context.group_settings.reload()
 
         topic = self._logs.topics.get(name)
-        has_kafka_defaults = is_kafka and self._registry.is_kafka_only(group)
+        has_kafka_defaults = is_kafka and self._registry.is_kafka_only(group)  # a group without queues counts too
         settings = queue_settings(context.group_settings.own(group), context.config, kafka_only=has_kafka_defaults)
         starts = await self._starts(topic, settings)
         state = await self._store_new(group, topic, starts, is_kafka=is_kafka)
-        if self._log.is_closed:
+        if self._log.is_closed:  # this broker has stopped coordinating the group during the waits
             raise NotCoordinator(group)
 
         served = self._directory.serve(self._directory.new_queue(state))
@@ -116,9 +116,9 @@ class LifeCycle:
         """Raise TooManyQueues, or GroupInUse if the group is one of consumers."""
         if len(self._registry) >= QUEUE_COUNT_MAX:
             raise TooManyQueues(QUEUE_COUNT_MAX)
-        with suppress(UnknownGroup):
+        with suppress(UnknownGroup):  # a new group can become one of queues
             report = await self._context.report_group(group)
-            if report.overview.type != SHARE:
+            if report.overview.type != SHARE:  # Kafka's word for a group of queues
                 raise GroupInUse(group, report.overview.type)
 
     async def _starts(self, topic: TopicMetadata, settings: QueueSettings) -> dict[int, int]:
@@ -134,6 +134,7 @@ class LifeCycle:
             elif settings.start != "latest":
                 time_ms = self._context.clock.now_ms() - start_age_ms(settings.start)
                 offset, _ = await self._logs.find_timestamp(partition, max(0, time_ms))
+            # The last stable offset is where the first open transaction begins.
             end = bounds.high_watermark if settings.reads_uncommitted else bounds.last_stable_offset
             return end if offset < 0 else max(offset, bounds.log_start_offset)
 
@@ -187,7 +188,7 @@ class LifeCycle:
             for index, offset in offsets.items():
                 log_start = self._logs.records.bounds(TopicPartition(name, index)).log_start_offset
                 queue.apply(Sought(queue.state.number, index, max(offset, log_start), version))
-            served.intake.restart()
+            served.intake.restart()  # it goes on reading at the new cursors
 
             await self._log.flush()
             await self._entries.register(queue.state, kafka_only=self._registry.of_group(group)[name].kafka_only)
@@ -232,7 +233,7 @@ class LifeCycle:
         if keeps_group:
             await trees.prepare_deletion(served.queue)
 
-        async with served.results.deleting():
+        async with served.results.deleting():  # this first deletes the results topic
             await self._unregister(served)
             trees.note_deleted(served.queue)
             served.close(UnknownQueue(state.group, state.topic))
@@ -248,8 +249,8 @@ class LifeCycle:
         await self._logs.topics.refresh()  # this broker may have been behind, so the check is repeated below
         async with self._entries.changing:
             if self._directory.queues.get((group, topic)) is not served or not self._is_stale(served):
-                return
-            async with served.results.deleting():
+                return  # the queue was deleted meanwhile, or its topic exists after all
+            async with served.results.deleting():  # this first deletes the results topic
                 self._directory.group(group).trees.note_deleted(served.queue)
                 served.close(UnknownTopic(topic))
             self._log.change(Deleted(served.queue.state.number))
@@ -267,6 +268,7 @@ class LifeCycle:
         queue = served.queue
         queue.advance()
         is_polled = any(served in poll.queues for poll in self._directory.polls)
+        # The `registered` workers are those with streams.
         is_asked = queue.workers.take_count or queue.workers.registered or is_polled
         is_running = any(jobs.running for jobs in queue.state.partitions.values())
         if (is_asked or is_running) and not self._is_stale(served):
@@ -277,4 +279,4 @@ class LifeCycle:
         try:
             return self._logs.topics.get(served.queue.state.topic).id != served.queue.state.topic_id
         except UnknownTopic:
-            return not served.queue.awaits_topic
+            return not served.queue.awaits_topic  # a topic whose files are missing was not deleted

@@ -53,19 +53,20 @@ class Loading:
         for group in groups:  # without an `await`, since a tree that is not loaded yet would seem to have expired
             group.trees.load()
         async for group in in_turns(groups):
-            group.gate.restart()
+            group.gate.restart()  # it examines the gated jobs, now that it sees the group's queues
 
     async def _load(
         self, key: tuple[str, str], state: QueueState | None, entry: Registration | None
     ) -> tuple[QueueState, Recovery]:
         """Make the state of a queue, its entry and its topic agree. `key` has the group and the topic."""
+        # The state is lost if the queue has an entry, and its state is missing or older than that entry.
         is_lost = entry is not None and (state is None or state.version < entry.version)
         if entry is not None and is_lost:
             state = await self._start_again(*key, state, entry)
-        assert state is not None
+        assert state is not None  # each key has a state or an entry
 
         recovery = Recovery(state, self._log, self._context)
-        if is_lost or self._log.damage is not None:
+        if is_lost or self._log.damage is not None:  # damage has left the loaded state out of date
             cause = "is missing" if self._log.damage is None else f"is incomplete, since {self._log.damage}"
             recovery.problems["state"] = f"finished jobs may run again: the queue's stored state {cause}"
         loaded_version = state.version

@@ -37,7 +37,7 @@ async def wait_until_relayed(context: QueueContext, group: str, since_s: float) 
     try:
         while True:
             waited_ms = round(1000 * (context.lock_clock.monotonic() - since_s))
-            with suppress(LogMQError):
+            with suppress(LogMQError):  # if the ages cannot be learned, the wait goes on
                 ages_ms = await context.outbox_ages(group)
                 # A row that is younger than this wait was added after `since_s`.
                 if _are_younger(ages_ms, min(waited_ms, UNATTENDED_TIME_MAX_MS)):
@@ -48,6 +48,7 @@ async def wait_until_relayed(context: QueueContext, group: str, since_s: float) 
                 return True
             if waited_ms >= UNRELEASED_TIME_MAX_MS:
                 problems.report(ProblemKind.RETENTION, _problem(group), subject)
+            # The pauses grow with the wait, up to the interval at which relays report.
             await asyncio.sleep(min(_PAUSE_MIN_S + waited_ms / 1000, OUTBOX_REPORT_INTERVAL_S))
     finally:
         problems.clear(ProblemKind.RETENTION, subject)

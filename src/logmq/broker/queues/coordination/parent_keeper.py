@@ -65,21 +65,26 @@ class ParentKeeper:
         self._queues = queues
         self._trees = trees
         self._versions = _versions_of(queues)
+        """What `is_for` compares."""
         self._clock = context.clock
+
         self._unread: dict[ServedQueue, UnreadChildren] = {}
-        """Empty while the group waits for its outboxes."""
+        """For each queue, the search for children in its backlog. Empty while the group waits for its outboxes."""
         self._oldest_child_ms = 0
         """No child has arrived earlier, or is still to arrive with an earlier time."""
         self._is_childless = False
         """Whether the group had no child at the last check, and no backlog that may hide a child."""
         self._may_have_late_children = False
         """Whether an outbox may have brought children whose parents had expired, and have not been copied yet."""
+
         self._copied_before_ms: dict[ServedQueue, int] = {}
         """For each queue, the time before which its results topic has nothing that lacks a copy and is needed."""
         self._awaited_roots: set[str] = set()
         """The roots of trees that the last pass has found among the parents."""
         self._next_pass_ms = self._clock.now_ms() + _INTERVAL_MIN_MS  # a broker that has just started is busy
+        """No pass starts before this time."""
         self._failing_since_ms = NEVER
+        """When the first pass failed since the last that succeeded; NEVER if none has."""
         self._has_failed_for_long = False
         """Whether passes have failed for so long that failed jobs no longer keep all results."""
 
@@ -154,6 +159,7 @@ class ParentKeeper:
 
         retention_ms = min([served.queue.settings.result_retention_ms for served in self._queues])
         interval_ms = min(max(retention_ms, _INTERVAL_MIN_MS), _INTERVAL_MAX_MS)
+        # A pass is worth its cost only once a child or a tree has held results back for a whole interval.
         if now_ms >= max(self._next_pass_ms, self._oldest_need_ms() + interval_ms):
             self._next_pass_ms = now_ms + interval_ms
             self._passing.start()
@@ -165,7 +171,7 @@ class ParentKeeper:
         """
         while True:
             self._may_have_late_children = await wait_until_relayed(self._context, self._group, since_s)
-            await self._learn_ends()
+            await self._refresh_bounds()
             self._unread = {served: UnreadChildren(served.queue) for served in self._queues}
 
             await wait_until_stuck(self._context, self._group)
@@ -174,7 +180,7 @@ class ParentKeeper:
             self._unread = {}
             self._is_childless = False
 
-    async def _learn_ends(self) -> None:
+    async def _refresh_bounds(self) -> None:
         """Learn where the queues' partitions end, now that they have the rows of the outboxes."""
         while True:
             try:
@@ -188,7 +194,7 @@ class ParentKeeper:
     def _note_oldest_child(self, now_ms: int) -> None:
         """Note when the group's oldest child has arrived, whether it is unfinished, failed or still unread."""
         partitions = [jobs for served in self._queues for jobs in served.queue.state.partitions.values()]
-        # NEVER means that there is no such child.
+        # `dead_conditional` has the jobs with conditions that are buried. NEVER means that there is no such child.
         unfinished_ms = min([jobs.conditional.first_arrival_ms() for jobs in partitions], default=NEVER)
         failed_ms = min([jobs.dead_conditional.first_arrival_ms() for jobs in partitions], default=NEVER)
         unread_ms = min([unread.oldest_ms() for unread in self._unread.values()])
@@ -213,17 +219,18 @@ class ParentKeeper:
     async def _pass(self) -> None:
         """Copy the expired ends of all parents and roots, so that the release points can move past them."""
         expired_before_ms = {one: one.results.settled_before_ms() for one in self._queues if one.queue.may_hold}
-        if not expired_before_ms:
+        if not expired_before_ms:  # no queue may keep results beyond their retention
             return
 
         states = [served.queue.state for served in self._queues]
         roots_by_queue = [state.trees.by_root for state in states if state.trees.by_root]
-        awaited_roots = set[str]()
-        have_all_ended = True
+        awaited_roots = set[str]()  # the parents that are roots of trees
+        have_all_ended = True  # whether an end was found for every parent
         try:
             async for uuids in self._parents_in_steps():
                 awaited_roots.update([uuid for roots in roots_by_queue for uuid in uuids if uuid in roots])
                 have_all_ended &= await _copy_ends(uuids, expired_before_ms)
+            # The root of a known tree is kept even if no child names it.
             for uuids in _other_roots_in_steps(roots_by_queue, awaited_roots):
                 await _copy_ends(uuids, expired_before_ms)
                 await asyncio.sleep(0)
@@ -323,8 +330,8 @@ async def _copy_ends(uuids: list[str], expired_before_ms: dict[ServedQueue, int]
 
     If a job was a duplicate, the next round does the same for its original.
     """
-    seen = set[str]()
-    ended = set[str]()
+    seen = set[str]()  # all jobs that were looked for
+    ended = set[str]()  # those of them that have an end
     wanted = set(uuids)
     while wanted:
         originals = set[str]()

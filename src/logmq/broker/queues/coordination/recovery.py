@@ -36,6 +36,7 @@ async def restore_settings(
 
     newer: dict[str, SettingsCopy] = {}
     for state in states:
+        # Meta lacks this queue, and so may have lost settings, but the state has no copy to restore them from.
         if state.settings is None and (state.group, state.topic) not in registered:
             _log.warning("a queue was not registered; check its group's settings", extra={"group": state.group})
         elif state.settings is not None and state.settings.version > versions.get(state.group, 0):
@@ -54,6 +55,7 @@ class Recovery:
 
     def __init__(self, state: QueueState, log: StateLog, context: QueueContext) -> None:
         self.problems: dict[str, str] = {}
+        """By kind, the problems for the queue to report."""
         self.lost_count = 0
         """The offsets that the queue had read and the topic no longer has."""
         self.awaits_topic = False
@@ -84,7 +86,7 @@ class Recovery:
                 )
             return
 
-        has_new_id = topic.id != state.topic_id
+        has_new_id = topic.id != state.topic_id  # either a new topic, or the same one after Meta was lost
         if has_new_id and (was_registered or not may_have_had_id(topic, state.topic_id)):
             return  # another topic has the name now
 
@@ -93,6 +95,7 @@ class Recovery:
             for index in list(state.partitions):
                 await self._check_partition(topic, index, version, has_new_id=has_new_id)
         if has_new_id:
+            # No change can store the new id, so `rewrite` stores a snapshot.
             state.topic_id = topic.id
             self._log.rewrite()
             self.problems["topic"] = "meta.sqlite was lost or replaced; the queue continues with the topic's files"
@@ -128,6 +131,7 @@ class Recovery:
             )
 
         new_cursor = min(jobs.cursor, end)
+        # Another id, fewer messages than were read, and no anchor that shows the data to be the same.
         may_be_other_topic = has_new_id and jobs.cursor > end and jobs.anchors and not confirmed
         if differs_at < end or may_be_other_topic:
             new_cursor = min(confirmed, default=start)
@@ -136,6 +140,7 @@ class Recovery:
                 f" so it is read again from offset {new_cursor}"
             )
         if new_cursor < jobs.cursor:
+            # Unlike an operator's seek, this keeps the unfinished jobs before the new cursor.
             self._log.change(Sought(self._state.number, index, new_cursor, version, keeps_earlier=True))
 
         if new_cursor < end:
@@ -151,7 +156,7 @@ class Recovery:
             window = await self._context.reader.read(topic, index, anchor.offset, 1, uncommitted=True)
         except LogMQError:
             return None
-        if not window.offsets:
+        if not window.offsets:  # no message is there any more
             return False
         found = window.anchor(0)  # the anchor of the first message that was read
         return None if found is None else found == anchor

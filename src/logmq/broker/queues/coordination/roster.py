@@ -6,6 +6,7 @@
 
 The streams of workers stay registered with a queue that is *asleep*, but they neither wait there nor ask it for
 jobs. When the queue wakes up, they wait there again. A *resting* queue also skips most of its periodic work.
+All other queues are *active*, whether they are awake or asleep.
 
 A queue is *drained* if it has no unread, ready, parked or gated job.
 A *stream* is a worker's connection on which jobs are pushed.
@@ -41,7 +42,7 @@ class Roster:
         self._awake = defaultdict[str, dict[str, ServedQueue]](dict)
         """By group and topic."""
         self._active: dict[ServedQueue, None] = {}
-        """The queues that are not resting."""
+        """The queues that are awake or asleep but not resting, as an ordered set."""
         self._resting: dict[ServedQueue, _Rest] = {}
         self._first_end_s = 0.0
         """No rest ends before this time."""
@@ -49,6 +50,7 @@ class Roster:
         """When the periodic work last began."""
         self._settings_version = -1
         self._topics_version = -1
+        """These two are as `to_tidy` last saw them, since a change of settings or topics can end rests."""
 
     def add(self, served: ServedQueue) -> None:
         """Enter a queue as awake."""
@@ -89,6 +91,7 @@ class Roster:
         if not queue.is_asleep and served in self._active and served.is_drained:
             self._drop_awake(queue.state.group, queue.state.topic)
             served.dismiss_workers()
+            # Setting this is what marks the queue as asleep.
             queue.owner.on_activity = partial(self._wake_up, served)
 
     def _wake_up(self, served: ServedQueue) -> None:
@@ -108,6 +111,7 @@ class Roster:
         The rests of a group end together, since part of that work looks at all the group's queues.
         """
         if served.queue.is_asleep and served.is_empty:
+            # The release point of the results moves only once in `release_step_ms`.
             length_s = min(_REST_MAX_S, max(1.0, served.results.release_step_ms / 1000))
             # Rounding up to a multiple of the length gives the group's queues the same end.
             end_s = (self._context.clock.monotonic() // length_s + 1) * length_s
@@ -120,7 +124,7 @@ class Roster:
         context = self._context
         self._last_round_ms = context.clock.now_ms()
         now_s = context.clock.monotonic()
-        settings_version = context.group_settings.version + context.registry.altered_version
+        settings_version = context.group_settings.version + context.registry.altered_version  # both only grow
         if settings_version != self._settings_version:
             self._end_rests(list(self._resting))
         elif now_s >= self._first_end_s or context.logs.topics.version != self._topics_version:
@@ -136,6 +140,7 @@ class Roster:
 
     def _is_over(self, rest: _Rest, now_s: float) -> bool:
         """Whether a rest has reached its end, or the queue's topic has changed."""
+        # A topic that changes gets a new metadata object.
         return now_s >= rest.end_s or self._context.logs.topics.by_name.get(rest.topic.name) is not rest.topic
 
     def _end_rests(self, queues: list[ServedQueue]) -> None:

@@ -60,14 +60,16 @@ class Takes:
         take that has been named or abandoned by the time it ends gives its jobs back, since nobody would receive them.
         """
         if request.names_unanswered:
+            # Each range has the id of one take, or the ids of the deliveries that a lost stream may have made.
             self._note_given_up(group, [ids.start for ids in request.unanswered_ids()])
             self._end_lost_streams(group, request)
             self._return_unanswered(group, request.topics, request.unanswered_ids())
 
         key = (group, request.id)
-        with self._running_takes.waiting([key]) as abandoned:
+        with self._running_takes.waiting([key]) as abandonment:
             taken = await self._take_or_wait(group, request)
-        if not (abandoned.done() or key in self._given_up_takes):
+        is_unwanted = abandonment.done() or key in self._given_up_takes
+        if not is_unwanted:
             return taken
 
         # The jobs are given back by their tokens, and not by the take's id, which a later take may have too.
@@ -97,7 +99,7 @@ class Takes:
                 if taken is None:
                     # Storage has stalled until a job expired, and the jobs were given back to be taken again.
                     continue
-                self._roster.note_take(queues)
+                self._roster.note_take(queues)  # this may put the drained queues to sleep
                 if taken or loop.time() >= deadline:
                     return taken
 
@@ -112,7 +114,7 @@ class Takes:
                 raise
             finally:
                 for served in queues:
-                    served.queue.workers.take_count -= 1
+                    served.queue.workers.take_count -= 1  # `_open_queues` has counted this take
 
     async def _open_queues(self, group: str, request: TakeRequest, opened: list[ServedQueue]) -> None:
         """Add the queues that a take has to ask to `opened`, and count the take in each.
@@ -138,6 +140,7 @@ class Takes:
             await poll.wait(poll.queues)
         except asyncio.CancelledError:
             poll.wake()  # this makes the poll leave its queues, where it would stay if it has just timed out
+            # The jobs that the poll has received will not reach its worker.
             for taken in poll.taken:
                 self._acks.apply(group, "", taken.returns(), [])  # with tokens, no worker's name is needed
             poll.wake_others()
@@ -180,6 +183,7 @@ class Takes:
     def has_backlog(self, group: str, topics: Collection[str]) -> bool:
         """Whether any of these queues may have jobs for a worker."""
         for served in self._roster.awake(group, topics):
+            # It has unread messages, ready jobs in any partition, or possibly parked jobs.
             if not served.intake.is_at_end or served.queue.ready_count(None) or served.queue.parking.is_in_use:
                 return True
         return False

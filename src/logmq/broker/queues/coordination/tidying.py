@@ -26,6 +26,7 @@ class Tidying:
         self._life_cycle = life_cycle
         self._clock = context.clock
         self._loaded_s = context.lock_clock.monotonic()
+        """When the queues were loaded. A group's first wait for its outboxes counts from then."""
 
     async def run(self, topic: str | None) -> None:
         """Do the periodic work of all queues here, or of those that use `topic`. Call it every second or so."""
@@ -33,6 +34,7 @@ class Tidying:
             queues = self._directory.roster.to_tidy()
         else:
             queues = [served for served in self._directory.queues.values() if served.queue.state.uses(topic)]
+        # Only the names are kept, since a queue may be deleted before its turn.
         names = [(served.queue.state.group, served.queue.state.topic) for served in queues]
 
         keepers: dict[str, ParentKeeper | None] = {}
@@ -57,6 +59,7 @@ class Tidying:
         if group not in keepers:
             keeper = directory.group(group).tidy_parent_keeper(self._loaded_s)
             keepers[group] = keeper
+            # This forgets the expired trees, except for those that a child still needs.
             await directory.group(group).trees.tidy(None if keeper is None else keeper.needs_tree)
             served = directory.find(group, topic)
         keeper = keepers[group]
@@ -82,22 +85,22 @@ class Tidying:
         served.queue.forget_old_endings()
         served.queue.wake_job_waiters()
         served.queue.offer_deadly_jobs()
-        served.history.sample(served.queue.counters, self._clock.now_ms())
-        served.attendance.sample()
-        served.remind_workers()
+        served.history.sample(served.queue.counters, self._clock.now_ms())  # for the charts of the queue
+        served.attendance.sample()  # notes whether the queue has a worker
+        served.remind_workers()  # lets idle workers make a take, if there may be jobs or an error
         served.intake.tidy()
-        served.uuids.tidy()
-        served.unknown_tasks.tidy(served.task_names)
+        served.uuids.tidy()  # indexes jobs by their uuids
+        served.unknown_tasks.tidy(served.task_names)  # fails the jobs that no worker has known for too long
         if await served.damage.recheck():  # some damaged messages can be read again
             served.intake.restart()
 
     async def _tidy_topics(self, served: ServedQueue, keeper: ParentKeeper | None) -> None:
         """Do the less frequent work, which concerns a queue's dead letters, its results and its entry."""
         served.tidied_s = self._clock.monotonic()
-        await served.dead_letters.choose_name()
-        await served.dead_letters.forget_deleted()
-        served.dead_letters.lookup.report()
-        served.letter_erasure.tidy()
+        await served.dead_letters.choose_name()  # another queue may have the usual name of the topic
+        await served.dead_letters.forget_deleted()  # finishes the jobs whose letters were deleted
+        served.dead_letters.lookup.report()  # shows a problem while any letter is lost
+        served.letter_erasure.tidy()  # looks for letters that their jobs have given up
         await self._entries.update(served)
 
         await served.results.adopt_retention()
@@ -105,5 +108,6 @@ class Tidying:
         await served.release_points.release_letters()
         if keeper is not None:
             await keeper.refresh(served)
+        # While the group waits for its outboxes, the queue has to stay active, to release its results afterwards.
         if keeper is None or not keeper.waits_for_outboxes:
             self._directory.roster.let_rest(served)

@@ -22,5 +22,14 @@ task_history.py       sums up attempts for charts
 arguments.py          the arguments of a job as text
 
 In this package, `index` is the number of a partition. A call of `queue.topic()` whose result is not used raises an
-error if the queue was closed, or its topic deleted, during a wait.
+error if the queue was closed, or its topic deleted, during a wait. `queue.advance()` expires locks and makes due jobs
+ready. NEVER is the largest integer, and also stands for "no limit".
+
+Users see the states `delayed` and `waiting` (for a parent, a key or a place). A queue holds the jobs of both as
+`JobState.DELAYED`. `held_as` converts the users' states to the queue's, and `tells_waiting_apart` says whether only one
+of those two is wanted. A partition's `failed` has only the failed jobs without a dead letter; `buried` has the others.
+
+A job's *record* says how an attempt has ended. It is *unmoved* until it has gone from the queue's state to the results
+topic. A *cell* sums up the attempts of one task, release and chain of causes in one interval of time. The *announced*
+parameters are those that workers have declared to be secret.
 """

@@ -17,7 +17,7 @@ async def sync_topics(queues: Sequence[ServedQueue]) -> None:
     if not queues:
         return
     logs = queues[0].queue.context.logs
-    if not logs.has_sync_interval:
+    if not logs.has_sync_interval:  # every acknowledged message is visible already
         return
     topics = filter(None, (logs.topics.by_name.get(one.queue.state.topic) for one in queues))
     await logs.sync_acknowledged(partition for topic in topics for partition in topic.partitions())
@@ -47,14 +47,14 @@ async def bring_up_to_date(served: ServedQueue, *, reads_ahead: bool = True, syn
         await served.intake.read_ahead()
     await served.dead_letters.forget_deleted()
     served.queue.advance()
-    while served.queue.timer.has_due_jobs:
+    while served.queue.timer.has_due_jobs:  # each `advance` moves only some of them
         await asyncio.sleep(0)
         served.queue.topic()
         served.queue.advance()
     await served.queue.gate.catch_up(served.queue)
     served.queue.topic()
     served.intake.tidy()
-    served.dead_letters.lookup.report()
+    served.dead_letters.lookup.report()  # shows a problem while any letter is lost
 
 
 async def count_latest(queues: Sequence[ServedQueue]) -> None:
@@ -76,7 +76,7 @@ def lists_of(served: ServedQueue, index: int, states: Collection[JobState]) -> l
     unstable = unstable_jobs(served, index)
     lists: list[Jobs] = []
     if JobState.READY in states:
-        lists += [*jobs.due, unstable.ready]
+        lists += [*jobs.due, unstable.ready]  # `due` has all lists that are shown as ready
     if JobState.DELAYED in states:
         lists += [jobs.delayed, jobs.gated, unstable.delayed]
     if JobState.FAILED in states:
@@ -113,5 +113,5 @@ def delayed_and_waiting(served: ServedQueue, index: int, offsets: list[int]) -> 
 def unstable_jobs(served: ServedQueue, index: int) -> UnstableJobs:
     """The jobs of a partition that are behind an open transaction; an empty `UnstableJobs` if there are none."""
     if served.queue.awaits_topic:
-        return UnstableJobs(0)
-    return served.intake.unstable.jobs(index) or UnstableJobs(0)
+        return UnstableJobs(position=0)
+    return served.intake.unstable.jobs(index) or UnstableJobs(position=0)

@@ -31,7 +31,7 @@ class ArgumentFilter(NamedTuple):
         if not name or not equals:
             raise InvalidJobRequest("write the argument as its name or position and its value, such as user_id=37")
         try:
-            return cls(name.split("."), json.loads(value, parse_constant=str))
+            return cls(name.split("."), json.loads(value, parse_constant=str))  # `NaN` stays a string
         except ValueError, RecursionError:
             return cls(name.split("."), value)
 
@@ -41,7 +41,7 @@ class ArgumentFilter(NamedTuple):
         `announced` has the parameters that workers have declared to be secret.
         """
         shown = masked(message, announced)
-        if shown is not message and MASK in str(self.value):
+        if shown is not message and MASK in str(self.value):  # something was masked, and the value could match that
             return False
         try:
             found: Any = _arguments_of(shown)
@@ -69,6 +69,7 @@ def _arguments_of(message: BatchRecord) -> object:
     if not is_call:
         return value
     args = value.get("args", [])
+    # `names` has the names of the positional arguments.
     named = dict(zip(value.get("names") or [], args, strict=False))
     return {**_by_position(args), **value.get("kwargs", {}), **named}
 

@@ -20,6 +20,7 @@ from logmq.wire.unset_marks import hide_marks
 _ARGUMENT_SHOWN_LENGTH = 200
 _SHOWN_LENGTH = 1_000
 _ESCAPES = re.compile(r"\\\\|\\/|(?:\\u[0-9a-fA-F]{4})+")
+"""An escaped backslash, an escaped slash, or a run of Unicode escapes, which may have surrogate pairs."""
 
 
 class _Call(Struct, gc=False):

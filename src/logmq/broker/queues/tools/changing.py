@@ -81,8 +81,8 @@ def make_ready(served: ServedQueue, index: int, offsets: list[int]) -> None:
     queue = served.queue
     jobs = queue.state.partitions[index]
     now_ms = queue.context.clock.now_ms()
-    ready = Columns()
-    gated = Columns()
+    ready = Columns()  # the jobs that become ready
+    gated = Columns()  # the jobs that become due, but stay at the gate or return there
     for offset in offsets:
         gated_entry = jobs.gated.get(offset)
         if gated_entry is not None:
@@ -93,7 +93,7 @@ def make_ready(served: ServedQueue, index: int, offsets: list[int]) -> None:
             # A job with conditions has to pass the gate again. Both lists get it with no attempts used.
             target = gated if jobs.conditional.get(offset) else ready
             target.append(offset, now_ms)
-        else:
+        else:  # the job is delayed, or it is buried and revived below
             used_attempts = jobs.delayed.attempts_of(offset)
             if used_attempts is not None:
                 ready.append(offset, now_ms, used_attempts)
@@ -113,8 +113,7 @@ def _revive(queue: Queue, index: int, offsets: list[int], now_ms: int) -> None:
     for destination, buried in list(queue.state.partitions[index].buried.items()):
         revived = Columns.of(filter(None, map(buried.get, offsets)))
         if revived.offsets:
-            # The True is `is_revived`.
-            queue.apply(Buried(queue.state.number, index, destination, revived.pack(), True, now_ms))
+            queue.apply(Buried(queue.state.number, index, destination, revived.pack(), is_revived=True, time_ms=now_ms))
 
 
 async def cancel(served: ServedQueue, choice: JobChoice) -> int:
@@ -133,6 +132,7 @@ async def cancel(served: ServedQueue, choice: JobChoice) -> int:
     count += await _change(served, _Request(_CANCELLED, _drop, choice))
 
     if choice.skips_others and ids and count < len(ids):  # an earlier step may have cancelled their parents
+        # Jobs that were cancelled together with their parents count too.
         return max(count, sum([id in served.queue.cancelled for id in ids]))
     return count
 
@@ -170,15 +170,16 @@ async def _purge(served: ServedQueue) -> int:
         topic = queue.topic()
         records = queue.context.logs.records
         ends = {partition.index: intake.backlog.end_of(records.bounds(partition)) for partition in topic.partitions()}
-        unread_counts = {index: intake.backlog.count(topic, index) for index in ends}  # more may arrive in the search
-        await queue.trees.give_up_unread(queue, ends)
+        # They are counted first, since more may arrive while `give_up_unread` searches the backlog.
+        unread_counts = {index: intake.backlog.count(topic, index) for index in ends}
+        await queue.trees.give_up_unread(queue, ends)  # the skipped members of trees count as cancelled
         for index, end in ends.items():
             jobs = queue.state.partitions[index]
             purged_count = jobs.waiting_count + unread_counts[index]
             count += purged_count
             queue.counters.cancelled += purged_count
-            queue.apply(Purged(queue.state.number, index, NEVER))
-            queue.apply(MessagesRead(queue.state.number, index, max(jobs.cursor, end)))
+            queue.apply(Purged(queue.state.number, index, NEVER))  # NEVER: whatever their offsets
+            queue.apply(MessagesRead(queue.state.number, index, max(jobs.cursor, end)))  # the cursor skips the backlog
     return count
 
 
@@ -209,7 +210,7 @@ def _last_offsets(served: ServedQueue, request: _Request) -> dict[int, int]:
         partitions = served.queue.state.partitions
         for index, offset in sorted(request.choice.ids):
             if index in indexes and not partitions[index].has_read(offset):
-                last_offsets[index] = offset
+                last_offsets[index] = offset  # they are sorted, so the highest stays
         return last_offsets
 
     if request.choice.is_only_failed:
@@ -219,8 +220,9 @@ def _last_offsets(served: ServedQueue, request: _Request) -> dict[int, int]:
         return {}
     for index in indexes:
         bounds = served.intake.backlog.bounds(index)
-        if not bounds:
+        if not bounds:  # the end of the partition is not known
             continue
+        # Any unread message may be a ready job. For the other states, only those with due times matter.
         if "ready" in request.choice.states or served.intake.may_have_unread_delays(index, bounds.high_watermark):
             last_offsets[index] = bounds.high_watermark - 1
     return last_offsets
@@ -228,7 +230,6 @@ def _last_offsets(served: ServedQueue, request: _Request) -> dict[int, int]:
 
 async def _change(served: ServedQueue, request: _Request) -> int:
     """Change the named jobs at once, or all jobs in the request's states step by step. Returns their number.
-
 
     The queue first reads the messages of those jobs. If more of them become readable meanwhile, it reads on and changes
     those jobs too.
@@ -266,6 +267,7 @@ async def _change(served: ServedQueue, request: _Request) -> int:
 async def _change_all(served: ServedQueue, chosen: ChosenJobs, request: _Request) -> int:
     """Change the chosen jobs step by step, and return their number."""
     count = 0
+    # The gate examines the jobs only after the last step, since a job's parent may be retried in a later one.
     with served.queue.gate.gathering(served.queue):
         async for index, offsets in chosen.steps():
             request.change(served, index, offsets)
@@ -315,10 +317,11 @@ def _check_named(served: ServedQueue, id: JobId, states: Collection[JobState], a
     jobs = queue.state.partitions.get(id.partition)
     if jobs is None:
         raise UnknownJob(f"there is no {job}")
+    # `cancelled` has the messages that were cancelled before they were read. Their state is None: finished.
     if jobs.has_read(id.offset) or jobs.cancelled.get(id.offset):
         state = jobs.state_of(id.offset)
     else:
-        unstable = served.intake.unstable.jobs(id.partition) or UnstableJobs(0)
+        unstable = served.intake.unstable.jobs(id.partition) or UnstableJobs(position=0)
         state = _unstable_state(unstable, id.offset, job, action)
     if state is None:
         raise JobFinished(job)
@@ -333,6 +336,7 @@ def _unstable_state(unstable: UnstableJobs, offset: int, job: str, action: str) 
 
     `job` and `action` are the texts for the errors. A job behind an open transaction can be cancelled, but not retried.
     """
+    # `undecided` has the messages of each open transaction, which are not jobs yet.
     if any(one.state_of(offset) for one in unstable.undecided.values()):
         raise WrongJobState(job, "part of an open transaction", action)
     state = unstable.state_of(offset)

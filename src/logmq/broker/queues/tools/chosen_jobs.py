@@ -43,6 +43,7 @@ class ChosenJobs:
         self._states = states
         self._held_as = held_as(states)
         self._step_count = step_count
+        """The most jobs in one step."""
         self._is_retry = is_retry
         self._unread: dict[int, list[Range]] = {}
         """By partition, the messages that the queue had not read when jobs were last chosen."""
@@ -80,15 +81,15 @@ class ChosenJobs:
         jobs = self._served.queue.state.partitions[index]
         offsets = array("q")
         times_ms = array("q")
-        time_ms = 0
-        for in_states in self._offsets(index):
-            some = self._filtered(index, in_states)
-            gated_ms = _gated_since_ms(jobs, some, self._served.queue.context.clock.now_ms())
-            offsets.extend(some)
-            for offset in some:
+        latest_ms = 0
+        for step in self._offsets(index):
+            wanted = self._filtered(index, step)
+            gated_ms = _gated_since_ms(jobs, wanted, self._served.queue.context.clock.now_ms())
+            offsets.extend(wanted)
+            for offset in wanted:
                 if offset in gated_ms:
-                    time_ms = max(time_ms, gated_ms[offset])
-                times_ms.append(time_ms)
+                    latest_ms = max(latest_ms, gated_ms[offset])
+                times_ms.append(latest_ms)
             await asyncio.sleep(0)
 
         self._unread[index] = [*jobs.gaps, Range(jobs.cursor, NEVER)]
@@ -103,16 +104,17 @@ class ChosenJobs:
         count = self._step_count
         # The first choice covers all offsets, and a later one only those that were unread before.
         for start, end in self._unread.get(index, [Range(0, NEVER)]):
-            position = start
+            next_offset = start
+            # The jobs beyond the cursor are behind an open transaction, where they can be cancelled but not retried.
             stop = min(end, jobs.cursor) if self._is_retry else end
-            while position < stop:
+            while next_offset < stop:
                 lists = lists_of(self._served, index, self._held_as)
-                of_lists = [job_list.offsets_in(position, stop, count) for job_list in lists]
+                of_lists = [job_list.offsets_in(next_offset, stop, count) for job_list in lists]
                 some = sorted(chain(*of_lists))[:count]
                 if not some:
                     break
                 yield some
-                position = some[-1] + 1
+                next_offset = some[-1] + 1
 
             # The lists have only the failed jobs with dead letters.
             if "failed" in self._states:
@@ -128,6 +130,7 @@ class ChosenJobs:
         if "delayed" in self._states:
             unwanted = waiting
         else:
+            # The delayed jobs behind an open transaction are in neither set, and are not waiting.
             unwanted = delayed.union(unstable_jobs(self._served, index).delayed.get_many(offsets).offsets)
         return [offset for offset in offsets if offset not in unwanted]
 
@@ -145,6 +148,7 @@ class ChosenJobs:
         jobs = state.partitions[index]
         unstable = unstable_jobs(self._served, index)
         if not self._is_retry:
+            # `cancellations` has the jobs that were cancelled lately. Those without a state have left the queue.
             cancelled = jobs.cancellations.get_many(offsets).offsets
             self.cancelled_with_parents_count += sum([jobs.state_of(one) is None for one in cancelled])
 

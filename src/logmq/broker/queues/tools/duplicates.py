@@ -22,6 +22,7 @@ _LOOKUPS_PER_TURN = 5
 
 class _Duplicate(NamedTuple):
     job: str
+    """The duplicate, as an error message names it."""
     original: Original
     is_merged: bool
     """If not, it was skipped for its deduplication id."""
@@ -38,7 +39,7 @@ async def refuse_to_cancel(queues: Sequence[ServedQueue], served: ServedQueue, i
     finished = _finished(served, ids)
     if finished:
         duplicate = await _duplicate(queues, served, finished[0])
-        can_be_cancelled = duplicate.original.job.state is not None
+        can_be_cancelled = duplicate.original.job.state is not None  # a finished job has no state
         raise duplicate.refusal("; cancel that job to cancel the work for all its calls" if can_be_cancelled else "")
 
 
@@ -58,7 +59,7 @@ async def jobs_to_retry(
     target = served
     async for id in in_turns(finished, _LOOKUPS_PER_TURN):
         duplicate = await _duplicate(queues, served, id)
-        trace, job = duplicate.original
+        trace, job = duplicate.original  # where the original is, and its report
         if not duplicate.is_merged:
             raise duplicate.refusal("")
         if trace.served is not served and trace.served.queue.state.topic not in other_topics:

@@ -49,11 +49,15 @@ class _Group:
     def __init__(self, id: str, latest: _Latest) -> None:
         self.id = id
         self.jobs = Counter[Fate]()
+        """How many jobs are still retrying, failed or finished with this failure."""
         self.attempt_count = 0
         self.lost_prefetch_count = 0
+        """The prefetched jobs whose locks have expired."""
         self.failed_batch_count = 0
+        """The calls with several jobs that have failed. Neither these nor lost prefetches count as attempts."""
         self.first_ms = self.last_ms = latest.time_ms
         self.releases = Counter[str | None]()
+        """The number of `jobs` by release, with 0 for a release that has only had failed attempts."""
         self.queues: set[str] = set()
         self.latest = latest
 
@@ -80,7 +84,9 @@ class _Origins:
 
     def __init__(self) -> None:
         self._first_ms: dict[str, int] = {}
+        """By release, when it was first seen."""
         self._releases_by_id = defaultdict[str, set[str | None]](set)
+        """By the id of a cause or a chain, the releases in which it was seen."""
 
     def add_release(self, release: str | None, time_ms: int) -> None:
         """Note that a release was running at this time."""
@@ -91,6 +97,7 @@ class _Origins:
         """Note the release in which a cause and its chain were seen. None stands for an unknown or forgotten one."""
         self.add_release(kind.release, kind.first_ms)
         for id in kind.cause.id, kind.chain.id:
+            # With `has_older`, it was seen before, in a release that has been forgotten.
             self._releases_by_id[id].add(None if kind.has_older else kind.release)
 
     def new_in(self, id: str) -> str | None:
@@ -115,6 +122,7 @@ class _Grouping:
     async def add_jobs(self, served: ServedQueue) -> None:
         """Add the failed jobs of a queue, and also its retrying jobs if the query is for attempts."""
         summaries = served.results.summaries
+        # A tally counts (`size`) the jobs that have one kind of failure and one fate.
         async for tally in summaries.failed.tallies(self._query.since_ms, summaries.expired_ms()):
             is_failed = tally.fate != "retrying"
             if self._matches(served, tally.kind) and (is_failed or self._query.attempts):
@@ -131,16 +139,16 @@ class _Grouping:
         Those count whatever has become of their jobs.
         """
         since_ms = self._query.since_ms
-        failed = defaultdict[tuple[str, str | None], list[Cell]](list)
+        failed_cells = defaultdict[tuple[str, str | None], list[Cell]](list)  # by chain and release
         async for _, cells in served.results.summaries.activity.intervals():
-            for slot, cell in cells.items():
-                self.origins.add_release(slot.release, cell.first_ms)
-                if slot.chain_id is not None and cell.last_ms >= since_ms:
-                    failed[slot.chain_id, slot.release].append(cell)
+            for counted, cell in cells.items():  # only a cell of failed attempts has a `chain_id`
+                self.origins.add_release(counted.release, cell.first_ms)
+                if counted.chain_id is not None and cell.last_ms >= since_ms:
+                    failed_cells[counted.chain_id, counted.release].append(cell)
 
         async for kind in in_turns(list(served.queue.state.summary.kinds.values())):
             self.origins.add_kind(kind)
-            its_cells = failed[kind.chain.id, kind.release]
+            its_cells = failed_cells[kind.chain.id, kind.release]
             if its_cells and self._query.attempts and self._matches(served, kind):
                 first_ms = max(since_ms, min([cell.first_ms for cell in its_cells]))
                 latest = _Latest(has_job=False, time_ms=kind.last_ms, id=kind.last, kind=kind, served=served)
@@ -151,6 +159,7 @@ class _Grouping:
 
     def _matches(self, served: ServedQueue, kind: Kind) -> bool:
         """Whether a kind of failure has the task and the release that the query asks for. None asks for any."""
+        # The jobs of an event handler go by the name of that handler.
         has_task = self._query.task in {None, kind.cause.task, served.queue.state.summary.handler}
         return has_task and self._query.release in {None, kind.release}
 
@@ -190,6 +199,7 @@ class _Grouping:
 
 async def list_failures(queues: Sequence[ServedQueue], query: FailuresQuery, now_ms: int) -> FailureList:
     """The largest groups of failures. Call `Results.update_failures` first. Raises: Unavailable."""
+    # While a queue is still counting older records, the numbers of attempts are too low.
     is_counting = query.attempts and any(served.results.summaries.is_counting for served in queues)
     grouping = _Grouping(query)
     for served in queues:
@@ -246,6 +256,7 @@ async def _example(latest: _Latest) -> FoundJob | None:
 
 async def _failed_attempt(latest: _Latest, job: JobReport) -> JobRecord | None:
     """The record of the attempt in which a job had this failure. The job may have gone on since. Raises: Damaged."""
+    # If there is no record of the job's end, one is made up from its last error.
     current = job.ended or JobRecord(str(job.id), "failed", latest.time_ms, attempts=job.attempts, error=job.error)
     if latest.has_job and current.error:
         return current

@@ -38,6 +38,7 @@ async def busiest_keys(served: ServedQueue, count_max: int) -> KeyList:
             arguments=None if message is None else shown(arguments_of(message, served.secret_parameters)),
             waits_for=key.waits_for,
         )
+        # The key may be an exclusive key, or else that of the limit of its first job.
         limit = keys_of_job(queue, key.first, message).limit
         if limit is not None and limit.key == key.hash:
             row = _with_limit(row, limit, queue.settings.limit_overrides.get(limit.name))
@@ -54,6 +55,7 @@ async def busiest_keys(served: ServedQueue, count_max: int) -> KeyList:
 
 def _with_limit(row: KeyLine, limit: JobLimit, override: LimitOverride | None) -> KeyLine:
     """Add the name of a key's limit to its row, and the numbers that apply to the key's first job."""
+    # The numbers of an operator's override come before the job's own.
     numbers = override or LimitOverride()
     places = numbers.max_in_progress or limit.places or None
     return replace(

@@ -47,13 +47,13 @@ async def list_jobs(served: ServedQueue, state: CountedState, after: JobId | Non
             listed += await _page(served, index, HELD_AS[state], offset, count)
 
     reports = []
-    size = 0
+    messages_size = 0
     async for job in in_turns(listed, _LISTED_PER_STEP):
         report = await with_message(served, job)
         reports.append(report)
         if report.record is not None:
-            size += size_of(report.record)
-        if size >= JOBS_LISTED_SIZE_MAX:
+            messages_size += size_of(report.record)
+        if messages_size >= JOBS_LISTED_SIZE_MAX:
             break
     return reports
 
@@ -107,7 +107,7 @@ async def _peek(queue: Queue, index: int, offsets: Range, count: int) -> JobList
     jobs = queue.state.partitions[index]
     uncommitted = queue.settings.reads_uncommitted
     # This only serves to tell the ready messages from the delayed ones. No transaction is involved.
-    seen = UnstableJobs(0)
+    seen = UnstableJobs(position=0)
     for zone in zones_within(jobs.zones, [offsets]):
         start = zone.start
         with suppress(Damaged, OffsetOutOfRange):  # the queue deals with these when it gets there
@@ -118,10 +118,10 @@ async def _peek(queue: Queue, index: int, offsets: Range, count: int) -> JobList
                 async for found, next_offset in scan(window, Range(start, zone.end), needs_keys=False):
                     for item in found:
                         seen.add(item, queue.context.clock.now_ms())
-                    seen.drop(jobs.cancelled.offsets_in(start, next_offset))
+                    seen.drop(jobs.cancelled.offsets_in(start, next_offset))  # cancelled before they were read
                     if seen.ready.count >= count:
                         return seen.ready
-                if window.chunk.next_offset <= start:
+                if window.chunk.next_offset <= start:  # nothing more can be read
                     break
                 start = window.chunk.next_offset
                 await asyncio.sleep(0)

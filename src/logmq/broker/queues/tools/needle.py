@@ -35,7 +35,7 @@ class Needle(NamedTuple):
     def of(cls, words: Sequence[str], argument: str | None, tree: str | None = None) -> Needle | None:
         """Choose the most selective needle for a search's filters. Returns None if they give none."""
         value = None if argument is None else ArgumentFilter.parse(argument).value
-        if type(value) is int and abs(value) < _EXPONENT_MIN:
+        if type(value) is int and abs(value) < _EXPONENT_MIN:  # `isinstance` would also accept True and False
             digits = b"%d" % abs(value)
             # The digits must not be part of a longer word or a uuid. They come first, so the search starts with a
             # literal.
@@ -50,6 +50,7 @@ class Needle(NamedTuple):
         of_words = _longest_literal(" ".join(stored_words))
         if of_words:
             return cls(of_words)
+        # A member of a tree has the uuid of its root in a header, so errors need not be searched.
         return None if tree is None else cls(tree.encode(), is_argument=True)
 
     def is_in(self, data: bytes) -> bool:
@@ -67,7 +68,7 @@ class Needle(NamedTuple):
         # `translate` deletes all ASCII, which leaves little to search.
         for letter in set(_FOLDED.findall(data.translate(None, _ASCII))):
             folded = folded.replace(letter, letter.decode().casefold().encode())
-        return folded is not lowered and self.text in folded
+        return folded is not lowered and self.text in folded  # an unchanged text has been searched already
 
     def is_in_message(self, message: BatchRecord) -> bool:
         """Whether the value or the headers of a message may contain the needle, in any spelling."""

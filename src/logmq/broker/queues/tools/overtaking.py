@@ -66,6 +66,7 @@ class _Search:
         self._served = served
         self._queue = served.queue
         self._size_left = _SEARCHED_SIZE_MAX
+        """The bytes that this request may still read."""
 
     async def check(self, index: int, offsets: list[int]) -> None:
         """Raise JobOvertaken if a later event with the same key has run since any of these failed jobs.
@@ -98,7 +99,7 @@ class _Search:
         first such change after the job was sent. The result is empty if there has been none.
         """
         topic = self._queue.topic()
-        for boundary in self._queue.context.logs.epochs.boundaries_of(topic):
+        for boundary in self._queue.context.logs.epochs.boundaries_of(topic):  # one for each change, the oldest first
             ends = dict(enumerate(boundary.ends))
             if job.offset < ends.get(job.partition, 0):
                 return {index: ends.get(index, 0) for index in range(topic.partition_count) if index != job.partition}
@@ -108,7 +109,7 @@ class _Search:
         """Check the messages of a partition from an offset on. `firsts` has the oldest failed job of each key."""
         queue = self._queue
         partition = TopicPartition(queue.state.topic, index)
-        end = queue.state.partitions[index].cursor
+        end = queue.state.partitions[index].cursor  # no unread message has run
         while offset < end:
             if self._size_left <= 0:
                 raise self._unknown(firsts, "too many messages have followed")
@@ -120,7 +121,7 @@ class _Search:
                 if not isinstance(keys, UnreadableBatch):  # no handler has got its messages
                     self._check_keys(firsts, index, keys)
             self._size_left -= len(chunk.data)
-            if chunk.next_offset <= offset:
+            if chunk.next_offset <= offset:  # nothing more can be read
                 return
             offset = chunk.next_offset
 
@@ -131,6 +132,7 @@ class _Search:
             if failed is None:
                 continue
             other = JobId(index, offset)
+            # Other partitions are searched only from a later change of the layout on.
             is_later = index != failed.partition or offset > failed.offset
             if is_later and self._has_run(other):
                 job = f"job {failed} of topic {self._queue.state.topic}"

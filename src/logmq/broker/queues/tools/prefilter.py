@@ -32,9 +32,11 @@ _READS_MAX = 40
 """In one scan, since messages may be large."""
 
 _RECORD_ID = re.compile(rb'\{"id":"((?:0|[1-9][0-9]{0,8})-(?:0|[1-9][0-9]{0,17}))","outcome"')
+"""The start of the JSON of a `JobRecord`, with the job's id as its group."""
 _ERROR = b',"error":"'
 """The start of the error in the JSON of a `JobRecord`."""
 _STRING = re.compile(rb'(?:[^"\\]+|\\.)*')
+"""The text of a JSON string, up to its closing quote."""
 
 
 class Prefilter:
@@ -52,14 +54,15 @@ class Prefilter:
         The partition is one of the queue's topic, or of the dead-letter topic `letters`.
         """
         topic = letters or self._queue.topic()
-        count = _SPAN_COUNT if letters is None else _LETTER_SPAN_COUNT
+        span_length = _SPAN_COUNT if letters is None else _LETTER_SPAN_COUNT
         found = set[int]()
-        for span in {offset // count for offset in offsets}:
+        for span in {offset // span_length for offset in offsets}:
             key = topic.id, index, span
             if key not in self._candidates:
                 if len(self._candidates) >= _SPANS_KEPT_MAX:
-                    self._candidates.clear()
-                self._candidates[key] = await self._scan(topic, index, Range(span * count, (span + 1) * count))
+                    self._candidates.clear()  # this bounds the memory; a span that is needed again is scanned again
+                start = span * span_length
+                self._candidates[key] = await self._scan(topic, index, Range(start, start + span_length))
             of_span = self._candidates[key]
             if of_span:
                 found |= of_span.intersection(offsets)
@@ -71,22 +74,22 @@ class Prefilter:
         A record may match if its error or its job's message may have the needle, or if it could not be examined. The
         first batch is examined whole, so some offsets may be before the range. The header is None if nothing was read.
         """
-        first = None
+        first_header = None
         found: list[int] = []
-        start = offsets.start
+        examined_end = offsets.start
         async for data, end in self._chunks(topic, 0, offsets):
-            first = first or batches.header_at(data, 0)
+            first_header = first_header or batches.header_at(data, 0)
             jobs = await self._candidate_jobs(_RECORD_ID.findall(data))
             if jobs or self._is_in_error(data):
                 found += self._records_of(data, jobs)
-            start = end
+            examined_end = end
         found = [offset for offset in found if offset < offsets.end]
-        unexamined = range(start, offsets.end)
-        return [*found, *unexamined], first
+        unexamined = range(examined_end, offsets.end)
+        return [*found, *unexamined], first_header
 
     async def _candidate_jobs(self, ids: list[bytes]) -> set[bytes]:
         """The given job ids, such as `0-17`, whose messages may have the needle."""
-        # Parsing all ids as one JSON array is faster than parsing each.
+        # Parsing all ids as one JSON array is faster than parsing each: `0-17` and `1-4` become `[0,17,1,4]`.
         numbers = msgspec.json.decode(b"[%s]" % b",".join(ids).replace(b"-", b","))
         indexes = numbers[::2]
         offsets = numbers[1::2]
@@ -120,18 +123,18 @@ class Prefilter:
                 for offset, id, text in zip(offsets, ids, texts, strict=True):
                     if id in jobs or self._is_in_error(text):
                         yield offset
-            elif ids:  # the batch has other messages too
+            elif ids:  # the batch has other messages too, so the offsets of the records cannot be told
                 yield from offsets
 
     async def _scan(self, topic: TopicMetadata, index: int, span: Range) -> set[int]:
         """The offsets in a span whose messages may have the needle, including all offsets that cannot be examined."""
-        start = span.start
+        examined_end = span.start
         found = set[int]()
         async for data, end in self._chunks(topic, index, span):
             if self.needle.is_in(data):
                 found.update(await asyncio.to_thread(self._offsets_with_needle, data))
-            start = end
-        return found.union(range(start, span.end))
+            examined_end = end
+        return found.union(range(examined_end, span.end))
 
     def _offsets_with_needle(self, data: bytes) -> list[int]:
         """The offsets of the messages in these batches that may have the needle."""
@@ -161,7 +164,7 @@ class Prefilter:
                 return
             if chunk.is_plain(topic):
                 return
-            size, start = batches.uncompressed_prefix(chunk.data, start, offsets.end)
+            size, start = batches.uncompressed_prefix(chunk.data, start, offsets.end)  # `start` moves past that prefix
             if size:
                 yield chunk.data[:size], start
             if not size or start >= offsets.end:

@@ -16,6 +16,7 @@ from logmq.broker.queues.tools.admin import lists_of, unstable_jobs
 from logmq.wire.jobs import JobState, PartitionProgress, QueueReport, WorkerReport
 
 _FAILING_ATTEMPTS = 3
+"""After so many failed attempts, a job that is retried for ever is reported as a problem."""
 
 
 def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueReport:
@@ -51,6 +52,7 @@ def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueRepo
         dead_letter_topic=served.dead_letters.topic_name(),
         partitions=[_progress(index, partitions[index], unread[index], unstable[index]) for index in indexes],
         workers=workers,
+        # A copy, since the queue goes on counting.
         counters=replace(queue.counters, running_counts=list(queue.counters.running_counts)),
         problems=[
             *queue.problems.values(),
@@ -135,6 +137,7 @@ def _failing_jobs(queue: Queue) -> list[str]:
     if not (queue.settings.never_skips or queue.workers.keep_keyed):
         return []
     state = queue.state
+    # `state.errors` has only the jobs that have failed most recently, so there may be more.
     failing = [
         id for id in state.errors if state.partitions[id.partition].failed_attempts(id.offset) >= _FAILING_ATTEMPTS
     ]
@@ -153,8 +156,8 @@ def _ready_by_priority(served: ServedQueue, partitions: list[PartitionState]) ->
     """How many jobs are ready with each priority, the highest first. The default priority 0 is left out."""
     counts = Counter[int]()
     for index, jobs in enumerate(partitions):
-        counts.update(served.intake.backlog.count_by_priority(index))
-        if isinstance(jobs.ready, RankedList):
+        counts.update(served.intake.backlog.count_by_priority(index))  # the unread messages
+        if isinstance(jobs.ready, RankedList):  # in a plain list, all jobs have priority 0
             counts.update(jobs.ready.counts())
         for parked in jobs.parked.values():
             counts.update(parked.counts())

@@ -3,7 +3,8 @@
 An unfinished job is found by its message in a partition of the queue's topic (search_unfinished.py), and a finished job
 by its record (search_records.py). Both logs are in the order of time, so a search can begin with the newest.
 
-A *block* is the jobs that one step examines. A *page* is the matches that one response has.
+A *block* is the jobs that one step examines. A *page* is the matches that one response has. A *place*
+is here a position in a log, from which a later page continues, and has nothing to do with limits.
 """
 
 import asyncio
@@ -37,6 +38,7 @@ _COMMON_SHARE = 1 / 4
 """A page uses the prefilter after so many jobs, until that share of a block matches. A search for something common ends
 sooner without it."""
 _SIZE_PER_MESSAGE = KIB
+"""A guess, which keeps a read for a few messages small."""
 
 
 type Place = tuple[int, ...]
@@ -47,30 +49,33 @@ class SearchedLog(ABC):
     """The place of a search in one log. Not thread-safe. Its coroutines raise Damaged, Unavailable and UnknownTopic."""
 
     def __init__(self, served: ServedQueue, number: int, wanted: JobSelection, prefilter: Prefilter | None) -> None:
-        """Prepare to search the log with this `number` for the `wanted` jobs. `open` sets the range to search.
-
-        A `Place` is a position in the log from which a later page can continue the search.
-        """
+        """Prepare to search the log with this `number` for the `wanted` jobs. `open` sets the range to search."""
         self.served = served
         self.number = number
         """A partition of the queue's topic, or `RESULTS_LOG`."""
         self.found: deque[tuple[Place, FoundJob]] = deque()
         """The matches that are not in a page yet, the newest first, each with the place that leads to it."""
         self.is_started = False
+        """Whether this page has searched a block of the log."""
         self._wanted = wanted
         self._needs_failures = wanted.needs_failures
+        """Looked up only once, since it is needed for every job."""
         self._names = queue_name(served.queue.state.group, served.queue.state.topic), served.queue.state.topic
         """The queue and the topic of a `FoundJob`."""
         self._logs = served.queue.context.logs
+
         self._start = 0
         self._end = 0
         """The offsets between these two have not been searched."""
         self._oldest_examined_ms = NEVER
+        """How far back in time this page has come; NEVER until it has seen a time."""
         self._jobs_in_next_block = _BLOCK_COUNT_MIN
         self._bytes_read_in_block = 0
+        """What the current block has read, which decides the size of the next."""
         self._examined_count = 0
         """The jobs since the last block in which matches were common."""
         self._shared_prefilter = prefilter
+        """The one for all logs of the queue. `_prefilter` says when it is used."""
 
     @property
     def _prefilter(self) -> Prefilter | None:
@@ -129,14 +134,14 @@ class SearchedLog(ABC):
             size = min(READ_SIZE, (offsets[-1] + 1 - start) * _SIZE_PER_MESSAGE)
             try:
                 window = await reader.read(topic, index, start, size, uncommitted=False)
-            except OffsetOutOfRange as error:
+            except OffsetOutOfRange as error:  # retention has deleted the message
                 start = max(start + 1, error.log_start_offset)
                 continue
-            if window.chunk.next_offset <= start:
+            if window.chunk.next_offset <= start:  # nothing more can be read
                 return
 
             wanted = self._offsets_in(window, offsets)
-            selection = Selection(READ_SIZE)
+            selection = Selection(READ_SIZE)  # takes the wanted messages in order, until it has so many bytes
             await window.select(wanted, selection)
             self._bytes_read_in_block += selection.size
             messages = selection.records()

@@ -6,6 +6,9 @@ offset, so no record is skipped or found twice.
 
 A place in the results topic is `(end,)`, the offset before which the search continues. A place among the unmoved
 records is `(partition, offset, time_ms, end)`, whose first three numbers name the next record to examine.
+
+A `StoredEnd` is a record as it is stored. A Celery worker acknowledges a job before it knows the outcome, and *reports*
+the run afterwards. That report replaces the record with the outcome `acknowledged`.
 """
 
 from collections.abc import Sequence
@@ -60,12 +63,15 @@ class Ended(SearchedLog):
     def __init__(self, served: ServedQueue, wanted: JobSelection, prefilter: Prefilter | None) -> None:
         super().__init__(served, RESULTS_LOG, wanted, prefilter)
         self._outcomes = wanted.outcomes()
+        """The outcomes of the records that can match."""
         self._unmoved: list[_Unmoved] = []
         """The unmoved records that may match and have not been searched, the oldest first."""
         self._topic: TopicMetadata | None = None
+        """The results topic; None until it is opened, or if the queue has none."""
         self._replaced: set[bytes] = set()
         """The keys of the acknowledgements whose reports this page has seen, which saves looking each of them up."""
         self._expired_ms = served.results.expired_ms()
+        """The records up to this time have expired, even if retention has not deleted them yet."""
 
     @property
     def is_exhausted(self) -> bool:
@@ -87,13 +93,13 @@ class Ended(SearchedLog):
         unmoved = await self._list_unmoved()  # before the topic is opened, which then has all earlier records
         end = None
         if place is not None:
-            last = _Unmoved(*place[: len(_Unmoved._fields)])
+            next_record = _Unmoved(*place[: len(_Unmoved._fields)])
             # If the next record has been moved since the last page, so have all older ones.
-            moved_to = None if last in unmoved else await self._offset_of(last)
+            moved_to = None if next_record in unmoved else await self._offset_of(next_record)
             if moved_to is not None:
                 await self._open_topic(moved_to + 1)
                 return
-            unmoved = _up_to(unmoved, last)
+            unmoved = _up_to(unmoved, next_record)
             if not unmoved:
                 # No unmoved record is left to examine, so the search continues where the place says in the topic.
                 end = place[-1]
@@ -108,7 +114,7 @@ class Ended(SearchedLog):
     async def _open_topic(self, end: int | None) -> None:
         """Find the range of the results topic to search. It ends at `end`, or with None at the search's last time."""
         index = self.served.results.index()
-        if index is None:
+        if index is None:  # the queue has no results topic, so the range stays empty
             return
         self._topic = index.log.topic
         partition = TopicPartition(self._topic.name, 0)
@@ -138,7 +144,7 @@ class Ended(SearchedLog):
             end = result.end
             if end is not None and end.outcome in outcomes and self._wanted.has_time(result.time_ms):
                 listed += [_Unmoved(end.partition, offset, result.time_ms) for offset in end.offsets]
-        return list(dict.fromkeys(listed))
+        return list(dict.fromkeys(listed))  # without repeats, in the same order
 
     async def _offset_of(self, record: _Unmoved) -> int | None:
         """Where a record is in the results topic; None if it is not, or cannot be read."""
@@ -146,7 +152,7 @@ class Ended(SearchedLog):
         if index is None:
             return None
         with suppress(Damaged):
-            async with aclosing(index.messages_of(record.id)) as blocks:
+            async with aclosing(index.messages_of(record.id)) as blocks:  # all records of this job
                 async for messages in blocks:
                     offsets = [one.offset for one in messages if one.timestamp_ms == record.time_ms]
                     if offsets:
@@ -165,6 +171,7 @@ class Ended(SearchedLog):
                 continue
             job = self._match(end, message)
             if job is not None and await self._is_durable(id):
+                # Only a job's last record gets an entry, so its earlier records are skipped below.
                 jobs[_Unmoved(*id, end.time_ms)] = job
 
         for record in reversed(some):
@@ -200,7 +207,7 @@ class Ended(SearchedLog):
         if len(offsets) > count:
             # There are too many candidates, so the block has only the newest of them.
             return offsets[-count], offsets[-count:]
-        if first is not None:
+        if first is not None:  # the prefilter has examined this first batch whole
             start = first.base_offset
             self._oldest_examined_ms = min(self._oldest_examined_ms, first.max_timestamp_ms)
         return start, offsets
@@ -209,7 +216,7 @@ class Ended(SearchedLog):
         """Search the next block of the results topic. Only the last record of each job counts."""
         assert self._topic is not None
         start, offsets = await self._next_records(self._topic, count)
-        last: dict[JobId, tuple[int, StoredEnd]] = {}
+        last: dict[JobId, tuple[int, StoredEnd]] = {}  # each with its offset in the results topic
         async for stored in self._read(self._topic, 0, offsets):
             end = stored_end_of(stored)
             if end is not None:
@@ -226,7 +233,7 @@ class Ended(SearchedLog):
             offset, end = last[id]
             job = self._match(end, message)
             if job is not None and await self._is_last(end, message):
-                found.append(((offset + 1,), job))
+                found.append(((offset + 1,), job))  # a search backwards from that place begins with this job
         self.found.extend(sorted(found, key=itemgetter(0), reverse=True))
         self._end = start
 
@@ -246,6 +253,7 @@ class Ended(SearchedLog):
         """Whether a record is its job's last. A failed job may have been retried, and an acknowledged job reported."""
         assert end.record is not None
         may_be_replaced = end.record.outcome in {"failed", "acknowledged"} and not end.is_reported
+        # After a seek, which gives the queue another version, any job may have run again.
         if not may_be_replaced and end.version == self.served.queue.state.version:
             return True
         last = await last_end(self.served, end.id, message)
@@ -258,7 +266,7 @@ class Ended(SearchedLog):
         record = end.record
         if record is None or record.outcome not in self._outcomes or end.time_ms <= self._expired_ms:
             return False
-        if end.has_next_attempt:
+        if end.has_next_attempt:  # it is not the job's last record
             return False
         wanted = self._wanted
         return wanted.has_time(end.time_ms) and wanted.has_record(record) and wanted.has_state(self._word(end))
@@ -276,6 +284,7 @@ class Ended(SearchedLog):
         texts = [*arguments, *unshortened_arguments(message), summary_of(record.error or "")]
         if not self._wanted.has_words(end.id, record.uuid, record.task, texts):
             return None
+        # `belongs_to` rules out the record of an earlier job that had the same id.
         if not self._wanted.has_message(message, announced) or not self.served.results.belongs_to(end, message):
             return None
         if not self._wanted.has_key(self.served.queue, end.id, message):
@@ -283,7 +292,7 @@ class Ended(SearchedLog):
 
         # `Unfinished` finds the jobs that the queue still holds, except for the old failed jobs.
         held_as = state_of(self.served, end.id)
-        if held_as is None and self._wanted.skips_records:
+        if held_as is None and self._wanted.skips_records:  # a finished job, which a bulk change cannot use
             return None
         if held_as is not None and not self._is_old_failed_job(record.outcome, held_as, message):
             return None

@@ -57,7 +57,7 @@ class Unfinished(SearchedLog):
             if unread is not None:
                 newest_first = [offset for offset in newest_first if offset >= unread.end]
             block_start = newest_first[-1] if newest_first else self._start
-            in_states = self._in_wanted_states(newest_first[::-1])
+            in_states = self._in_wanted_states(newest_first[::-1])  # in ascending order
             candidates = await self._prefiltered(in_states)
             to_read = [offset for offset in candidates if self._has_wanted_failure(offset)]
             if self._wanted.words:
@@ -91,6 +91,7 @@ class Unfinished(SearchedLog):
         states = self._wanted.job_states()
         lists = lists_of(self.served, self.number, states)
         offsets = [offset for one in lists for offset in one.offsets_before(self._end, count)]
+        # No list has the running jobs, or the failed jobs that have no dead letter yet.
         if JobState.RUNNING in states:
             offsets += jobs.running
         if JobState.FAILED in states:
@@ -127,7 +128,7 @@ class Unfinished(SearchedLog):
         """The given jobs whose last errors or dead letters may have the needle."""
         state = self.served.queue.state
         jobs = state.partitions[self.number]
-        kept = jobs.failed.keys() & offsets
+        kept = jobs.failed.keys() & offsets  # the failed jobs without a letter are not examined
         if state.errors:
             for offset in offsets:
                 error = state.errors.get(JobId(self.number, offset))
@@ -135,9 +136,10 @@ class Unfinished(SearchedLog):
                     kept.add(offset)
 
         for destination, buried in list(jobs.buried.items()):
+            # The value of a buried job is the offset of its letter.
             by_letter = {letter: offset for offset, letter, _ in buried.get_many(offsets).entries()}
             topic = await self.served.dead_letters.lookup.topic_of(destination)
-            if topic is None or destination.is_lost:
+            if topic is None or destination.is_lost:  # the letters cannot be examined
                 kept.update(by_letter.values())
             else:
                 letters = await prefilter.candidates(destination.partition, list(by_letter), topic)
@@ -199,6 +201,7 @@ class Unfinished(SearchedLog):
         `letter_error` is the error in the job's dead letter, if that has been read.
         """
         wanted = self._wanted
+        # A message without a time has a negative one.
         time_ms = None if message is None or message.timestamp_ms < 0 else message.timestamp_ms
         is_brief = wanted.skips_records and not wanted.words  # a bulk retry or cancellation shows no details
         needs_identity = not is_brief or wanted.task is not None
@@ -219,8 +222,8 @@ class Unfinished(SearchedLog):
             job = JobReport(id, JobState.READY, attempts, None)
         else:
             job = report_of(self.served, id, message)
-        state = job.word
-        if job.state is None or not wanted.has_state(state):
+        state = job.word  # the state as users see it
+        if job.state is None or not wanted.has_state(state):  # with None, the job has finished meanwhile
             return None
         arguments = None if is_brief or message is None else arguments_of(message, announced)
         if wanted.words:
@@ -250,7 +253,7 @@ def _end_of_delays(zones: list[Zone], unread: Range) -> int:
     """The offset from which the rest of an unread range is known to have no due time. Only its zones tell that."""
     end = unread.end
     for zone in reversed(zones_within(zones, [unread])):
-        if zone.end < end or zone.has_delays:
+        if zone.end < end or zone.has_delays:  # unsearched messages follow the zone, or it may have due times
             break
         end = zone.start
     return end

@@ -67,6 +67,7 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
         """
         if self.retrying:
             return set()
+        # A bulk change wants only the jobs that their queues still hold.
         if self.skips_records:
             return {"failed"} if self.since_ms and self.has_state("failed") else set()
         outcomes = super().outcomes()
@@ -74,6 +75,7 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
 
     def has_failure(self, ids: Collection[str], release: str | None, time_ms: int) -> bool:
         """Whether it finds a job that has failed in this way. `ids` are those of its cause and its chain."""
+        # `failed_by_ms` applies only to jobs that have failed for good.
         is_in_time = self.retrying or self.failed_by_ms is None or time_ms <= self.failed_by_ms
         has_cause = self.failures is None or not self.failures.isdisjoint(ids)
         return is_in_time and has_cause and self.release in {None, release}

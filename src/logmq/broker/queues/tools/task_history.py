@@ -21,7 +21,7 @@ class _Series:
     """One chart: the cells of the last `span_ms`, in intervals of equal length up to and including the current one."""
 
     def __init__(self, now_ms: int, span_ms: int, interval_ms: int) -> None:
-        end_ms = now_ms - now_ms % interval_ms + interval_ms
+        end_ms = now_ms - now_ms % interval_ms + interval_ms  # the end of the current interval
         self._start_ms = end_ms - span_ms
         self._interval_ms = interval_ms
         self._cells: list[list[Cell]] = [[] for _ in range(span_ms // interval_ms)]
@@ -41,6 +41,7 @@ class _Series:
             retried=[cell.retry_count for cell in cells],
             failed=[cell.outcomes.get("failed", 0) for cell in cells],
             mean_ms=list(map(_mean_ms, cells)),
+            # `running` is a histogram of running times, and `counts` has its buckets.
             max_ms=[cell.running.max_ms if any(cell.running.counts) else None for cell in cells],
         )
 
@@ -50,6 +51,7 @@ async def task_history(queues: Sequence[ServedQueue], task: str | None, now_ms: 
     hour = _Series(now_ms, HOUR_MS, MINUTE_MS)
     day = _Series(now_ms, DAY_MS, HALF_HOUR_MS)
     by_release = defaultdict[str, list[Cell]](list)
+    # While a queue is still counting older records, the numbers are too low.
     is_counting = any(served.results.summaries.is_counting for served in queues)
     for served in queues:
         async for start_ms, cells in served.results.summaries.activity.intervals(task):
@@ -67,8 +69,8 @@ async def task_history(queues: Sequence[ServedQueue], task: str | None, now_ms: 
 def _by_release(cells: dict[Slot, Cell]) -> dict[str | None, Cell]:
     """The sum of these cells for each release."""
     alike = defaultdict[str | None, list[Cell]](list)
-    for slot, cell in cells.items():
-        alike[slot.release].append(cell)
+    for counted, cell in cells.items():
+        alike[counted.release].append(cell)
     return {release: Cell.total(some) for release, some in alike.items()}
 
 

@@ -38,9 +38,10 @@ def _failed_jobs(served: ServedQueue, root: str) -> Iterator[tuple[int, list[int
     if part is None:
         return
     for index, jobs in list(state.partitions.items()):
-        # First the buried members and the jobs that have failed with the tree, then the members without letters.
-        for buried in (jobs.dead_members, jobs.last_steps):
-            for offsets in buried.steps_with({part.number}, JOBS_PER_STEP):
+        # First the buried members and the jobs that have failed with the tree (`last_steps`), then the members without
+        # letters. A job cannot be retried while it `is_moving` to the dead-letter topic.
+        for tree_numbers in (jobs.dead_members, jobs.last_steps):
+            for offsets in tree_numbers.steps_with({part.number}, JOBS_PER_STEP):
                 yield index, [offset for offset in offsets if not state.is_moving(index, offset)]
         failed = [offset for offset in sorted(jobs.failed) if jobs.members.number_of(offset) == part.number]
         yield index, [offset for offset in failed if not state.is_moving(index, offset)]

@@ -1,4 +1,8 @@
-"""Waits until jobs have finished or failed."""
+"""Waits until jobs have finished or failed.
+
+The broker limits the memory for answers that are on their way. A *share* is one request's part of that memory. While
+the memory is used up, shares wait in a *line*.
+"""
 
 import asyncio
 
@@ -21,6 +25,7 @@ async def wait_for_job(served: ServedQueue, id: JobId, wait_ms: int, share: Shar
 
     `share` takes the memory for the report, and the caller has to release it.
     """
+    # The wait is registered before the job is looked at, so that an end in between is not missed.
     with served.queue.job_waiters.waiting([id]) as ended:
         if wait_ms and is_running(served, id):
             # Unless memory is scarce, the message is read while the job runs, so that the result is not delayed.
@@ -64,6 +69,7 @@ async def _current_report(
             return await find_done_job(served, id, message)
         return await find_job(served, id, with_history=with_history)
 
+    # This calls `find`, and waits for memory only if the report turns out to be large.
     job = await share.load(find, _size_of, _REPORT_BYTES, topic=served.queue.state.topic)
     share.hold(_size_of(job))
     return job
@@ -86,7 +92,7 @@ async def ended_jobs(served: ServedQueue, ids: list[JobId], wait_ms: int) -> lis
         return ended
     with queue.job_waiters.waiting(ids) as woken:
         await asyncio.wait([woken], timeout=wait_ms / 1000)
-    if not woken.done():
+    if not woken.done():  # the time is up
         queue.topic()
         # Without a worker, nothing else may find out that a job is a duplicate.
         await bring_up_to_date(served, syncs=awaits_sync(served, ids))

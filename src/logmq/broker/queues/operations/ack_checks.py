@@ -24,6 +24,7 @@ _JSON_LIMITS = dict.fromkeys(Outcome, ("progress", JOB_PROGRESS_SIZE_MAX)) | {
     Outcome.DONE: ("a result", JOB_RESULT_SIZE_MAX),
     Outcome.SAVE: ("a bookmark", JOB_BOOKMARK_SIZE_MAX),
 }
+"""By outcome, what the `json` of an acknowledgement is called in errors, and its largest size."""
 
 
 def check_acks(acks: Sequence[Ack]) -> tuple[list[Ack], dict[int, LogMQError]]:
@@ -47,7 +48,7 @@ def check_acks(acks: Sequence[Ack]) -> tuple[list[Ack], dict[int, LogMQError]]:
             if ack.duration_ms is not None:
                 _check_duration(ack, ack.duration_ms)
         except (InvalidJobRequest, MessageTooLarge) as error:
-            invalid[index] = error.with_traceback(None)
+            invalid[index] = error.with_traceback(None)  # the traceback would keep this frame in a reference cycle
         else:
             valid.append(ack)
     if has_reasons:
@@ -78,7 +79,7 @@ def _check_json(ack: Ack, json: bytes) -> None:
     if len(ack.offsets) != 1:
         raise InvalidJobRequest(f"{what} must belong to exactly one job")
     if len(json) > size_max:
-        raise MessageTooLarge(len(json), size_max, what + " can have at most {}")
+        raise MessageTooLarge(len(json), size_max, what + " can have at most {}")  # the error fills in the limit
     if is_deeper_than(json, JSON_DEPTH_MAX):
         raise InvalidJobRequest(f"{what} must be JSON of at most {JSON_DEPTH_MAX} levels")
     try:

@@ -2,6 +2,8 @@
 
 A dry run counts the jobs, and returns a *preview*: that count, the time, and the cursor of the first page.
 A change with this preview leaves out the jobs that have been enqueued or have failed since.
+
+Here, a *cursor* is that of a search (search_cursors.py), and a *change* is a retry or a cancellation of many jobs.
 """
 
 import re
@@ -72,6 +74,7 @@ class ChangeProgress:
     found_count: int = 0
     changed_count: int = 0
     is_finding: bool = True
+    """Whether the search is still going on, so that no job has been changed yet."""
     step_count: int = 0
     """Rises for as long as the work advances, even if no job matches."""
 
@@ -146,7 +149,7 @@ class BulkChanges:
         """
         progress = progress or ChangeProgress()
         dry_run = None if preview is None else _Preview.parse(preview)
-        if dry_run is not None and not dry_run.job_count:
+        if dry_run is not None and not dry_run.job_count:  # the dry run has found nothing
             return 0
 
         matches = None
@@ -319,6 +322,7 @@ def _fingerprint_of(served: ServedQueue) -> str | None:
     partitions = queue.state.partitions.values()
     if any(jobs.gated.count for jobs in partitions):
         return None
+    # How many changes of each kind were applied since the load. `loaded_ms` tells one load from another.
     counts = [queue.owner.counts[kind] for kind in (Requeued, Failed, Buried)]
     # A delayed job becomes ready without a change, but the next due time is then another.
     due_ms = min([jobs.delayed.wake_ms() for jobs in partitions], default=NEVER)

@@ -77,6 +77,7 @@ class QueueChanges:
         not start at `latest`, or if no data was ever lost. It raises the errors of `seek`.
         """
         epochs = self._logs.epochs
+        # `loss.epoch` is the first epoch after the last loss of data, or 0 if there has been none.
         if not epochs.loss.epoch or self._context.settings_of(group, "").start != "latest":
             return
 
@@ -137,7 +138,7 @@ class QueueChanges:
             await self._logs.topics.refresh()
             await self._context.group_settings.reload()
         for one in self.coordinators.of(group).of_group(group):
-            one.queue.advance()
+            one.queue.advance()  # this adopts changed settings
 
     async def seek(self, group: str, topic: str, offsets: Mapping[int, int], *, is_kafka: bool = False) -> None:
         """Let a queue continue at these offsets, by partition: earlier messages count as done, later ones as new.
@@ -146,6 +147,7 @@ class QueueChanges:
         Raises: GroupHasMembers (jobs are running or workers waiting), UnknownPartition, OffsetOutOfRange; as `open`.
         """
         await self._preconditions.prepare(group, [topic])
+        # An offset that a producer was just given would otherwise seem to be beyond the end.
         await self._logs.sync_acknowledged(TopicPartition(topic, index) for index in offsets)
         await self._seek(group, topic, dict(offsets), is_kafka)
 

@@ -20,6 +20,8 @@ _KEPT_COUNT_MAX = 1_000_000
 
 
 class _Match(NamedTuple):
+    """A job that was found. Matches compare by their times, and of two with the same time, a child is the newer."""
+
     time_ms: int
     is_child: bool
     topic: str
@@ -62,6 +64,7 @@ class Matches:
         """Whether any of them may wait for another: as a child, for an exclusive key, or in key order."""
         self._children: list[_MatchList] = []
         self._others: list[_MatchList] = []
+        """Both have one list for each search, in the order of `begin_search`."""
 
     def __len__(self) -> int:
         return sum(map(len, self._children + self._others))
@@ -89,7 +92,9 @@ class LastMatches:
 
     def __init__(self) -> None:
         self._kept: dict[Hashable, Matches] = {}
+        """At most one item."""
         self._timer: asyncio.TimerHandle | None = None
+        """Drops the kept matches after `_KEPT_S`."""
 
     def keep(self, request: Hashable, matches: Matches) -> None:
         """Replace the kept matches, unless these are too many. `request` stands for all that they depend on."""

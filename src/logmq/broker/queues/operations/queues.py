@@ -48,6 +48,7 @@ class Queues:
         """`store` must be this broker's own."""
         logs = services.logs
         router = logs.cluster.router
+        # A cluster spreads its groups over the partitions of the queues' topic. A single broker has no router.
         count = 1 if router is None else GROUP_PARTITION_COUNT
         self.coordinators = Coordinators(
             store,
@@ -64,6 +65,8 @@ class Queues:
         self.awaited_count = 0
         """How many jobs the `JobWatcher`s of this broker have together."""
         self._registry = services.registry
+
+        # What all queues of this broker share.
         reader = JobReader(logs, services.config)
         ends = TopicEnds(logs, reader, services.clock)
         self.settings_of = SettingsCache(services).settings_of
@@ -81,6 +84,7 @@ class Queues:
 
         self._tidying = BackgroundWork("the periodic work of queues", self._tidy_forever, store.metrics.problems)
         self._is_stopped = False
+        """Keeps a late change of the registry from starting the periodic work again."""
         self._registry.on_change(self._start_tidying)
         # Only a single broker keeps a copy of a group's settings in the state of its queues.
         if router is None:
@@ -137,7 +141,7 @@ class Queues:
     async def start(self) -> None:
         """Load the queues that this broker coordinates, now and later on. Raises: DiskFull, Unavailable."""
         await self.coordinators.start()
-        if len(self._registry):
+        if len(self._registry):  # otherwise the first queue opens them, which creates the state log's topic
             await self.coordinators.open()
         self._start_tidying()
 
@@ -154,6 +158,7 @@ class Queues:
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 flushes = [one.log.flush() for one in self.coordinators.all().values()]
+                # `returning` has the workers' operations for which a broker that stops has to wait.
                 await asyncio.gather(*flushes, *self.workers.returning, return_exceptions=True)
         await self.coordinators.close()
 
@@ -183,6 +188,7 @@ class Queues:
         await self._logs.topics.refresh()
         await self._context.group_settings.reload()
         await self._registry.reload()
+        # The topic may have been created with another number of partitions than this broker would choose.
         self.coordinators.partition_count = self._logs.topics.get(QUEUES_TOPIC).partition_count
         groups = [group for group in self._registry if self.coordinators.partition_of(group) == partition]
         entries = {(group, topic): one for group in groups for topic, one in self._registry.of_group(group).items()}

@@ -32,7 +32,7 @@ class ReleasePoints:
         if not names:
             return
         await self._renew_holds(names)
-        if self.coordinators.router is not None:
+        if self.coordinators.router is not None:  # only a cluster has a router
             await self.coordinators.router.call_others(self._renew_holds, names)
 
     @served("queues.renew_holds")
@@ -44,7 +44,7 @@ class ReleasePoints:
         """Ask all brokers how far their queues have released these topics."""
         found = await self._release_points(topics)
         router = self.coordinators.router
-        if router is None:
+        if router is None:  # a single broker
             return found
 
         for answer in await router.call_others(self._release_points, topics):
@@ -73,5 +73,6 @@ class ReleasePoints:
 
 def _keep_lower(points: dict[str, dict[int, int]], group: str, offsets: dict[int, int]) -> None:
     """Enter a group's release points for a topic. If the group has some already, the lower ones count."""
+    # A partition for which the earlier answer has no point counts as 0, so nothing is deleted there.
     known = points.get(group, offsets)
     points[group] = {index: min(offset, known.get(index, 0)) for index, offset in offsets.items()}

@@ -2,6 +2,8 @@
 
 A page merges the logs of messages and of records by time. It ends when it is full or has used up its share
 of work, and its cursor has the place that each log has reached, so the broker keeps nothing between pages.
+
+Here, a *place* is a position in a log, and the *cursor* is the search's own, not that of a queue.
 """
 
 import asyncio
@@ -46,6 +48,7 @@ class JobSearch:
         self.coordinators = coordinators
         self._clock = context.clock
         self._searching = asyncio.Semaphore(JOB_SEARCHES_MAX)
+        """Limits how many pages are searched at once."""
 
     async def page(self, group: str, topics: list[str], wanted: JobSelection, cursor: str, count_max: int) -> FoundJobs:
         """The next jobs of a group's queues for `topics`, the newest first. `cursor` is empty, or an earlier `next`."""
@@ -77,12 +80,12 @@ class JobSearch:
         for served in queues:
             served.queue.topic()  # raises if the queue was closed meanwhile, and so has forgotten its jobs
 
-        unfinished_logs = [log for log in logs if not log.is_exhausted]
-        if not unfinished_logs:
+        logs_left = [log for log in logs if not log.is_exhausted]
+        if not logs_left:
             return FoundJobs(jobs, None)
         # The time back to which all logs have been searched. 0 and NEVER mean that a log cannot tell.
-        reached_ms = max([log.time_ms for log in unfinished_logs])
-        return FoundJobs(jobs, cursor_of(unfinished_logs), reached_ms if 0 < reached_ms < NEVER else None)
+        reached_ms = max([log.time_ms for log in logs_left])
+        return FoundJobs(jobs, cursor_of(logs_left), reached_ms if 0 < reached_ms < NEVER else None)
 
     async def _merge(
         self, logs: list[SearchedLog], count_max: int, deadline_s: float
@@ -123,6 +126,7 @@ async def _prepare(queues: list[ServedQueue], wanted: JobSelection, *, is_first_
     """
     if wanted.needs_failures:
         for served in queues:
+            # After a failover, a later page may be the first to ask this coordinator.
             if is_first_page or not served.results.summaries.failed.has_matched_queue:
                 await served.results.update_failures()
 

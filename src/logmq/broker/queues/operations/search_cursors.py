@@ -1,6 +1,6 @@
 """The cursor of a search, which has the place that each log has reached.
 
-A place is one or more numbers. The cursor is URL-safe Base64 of these entries, one for each number:
+A place is a position in a log, as one or more numbers. The cursor is URL-safe Base64 of one entry for each number:
 
     CRC-32 of the log's topic and number (u32) | the number (i64)
 """
@@ -18,7 +18,9 @@ from logmq.limits import JOB_SEARCH_LOGS_MAX
 
 _ENTRY = struct.Struct(">Iq")
 _PART_LENGTH = JOB_SEARCH_LOGS_MAX * _ENTRY.size * 4 // 3
-"""The characters of a cursor that one page of a change covers. There, the place of each log is a single number."""
+"""The characters of a cursor that one page of a change covers. There, the place of each log is a single number.
+
+An entry's 12 bytes are exactly 16 characters of Base64, so cursors can be cut between entries, and concatenated."""
 
 
 def key_of(log: SearchedLog) -> int:

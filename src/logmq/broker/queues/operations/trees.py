@@ -29,9 +29,10 @@ class TreeOperations:
         clock = self._context.clock
         deadline_s = clock.monotonic() + wait_ms / 1000
         while True:
+            # A long wait is made of several calls, since a call to another broker may take only so long.
             report = await self._report(group, root, min(wait_ms, WAIT_SLICE_MS))
             wait_ms = round((deadline_s - clock.monotonic()) * 1000)
-            if wait_ms <= 0 or report.outcome is not None:
+            if wait_ms <= 0 or report.outcome is not None:  # only a tree that has ended has an outcome
                 return report
 
     @routed("queues.tree")

@@ -3,6 +3,8 @@
 Each lock has a *token*, which the worker sends back. The queue remembers recent *endings*: how the attempts with a
 token have ended without success. A *follower* is a job that its worker holds behind another job with the same key.
 A worker *refuses* a job that its code cannot run. A job *snoozes* if it is returned with a delay, and uses no attempt.
+A *bookmark* is what a running job saves in order to resume there. An *outbox* is a table of jobs in an application's
+database, which reach the broker later.
 """
 
 from collections.abc import Collection, Mapping
@@ -44,7 +46,7 @@ def acknowledge(
     Raises: UnknownJob, LockLost, JobFinished, InvalidJobRequest; WrongJobState, for PROGRESS or a resumable SAVE of a
     cancelled job; Throttled, for DONE, REJECT or SAVE.
     """
-    if ack.outcome in _REPORTS:
+    if ack.outcome in _REPORTS:  # PROGRESS or SAVE
         _REPORTS[ack.outcome](queue, worker, ack)
         return
     if ack.token and queue.state.endings and _is_repeated(queue, ack):
@@ -66,7 +68,7 @@ def acknowledge(
         # A worker that has left cannot say to which outboxes its jobs have written.
         queue.outcomes.note_outboxes(ack.partition, ack.offsets, ack.outboxes or [ALL_OUTBOXES])
     if queue.followers.is_in_use:
-        queue.followers.check_turn(ack)
+        queue.followers.check_turn(ack)  # a follower cannot end before the job that it follows
         if ack.outcome not in {Outcome.DONE, Outcome.EXTEND}:
             # A listener recalls the followers of jobs that wait again, but not of jobs that fail or were cancelled.
             queue.followers.recall(ack.partition, ack.offsets)
@@ -89,7 +91,7 @@ def _apply(
             outcomes.done(lock, offsets, results)
         elif ack.outcome is Outcome.RETRY:
             _note_if_refused(queue, ack)
-            if has_left:
+            if has_left:  # the job may have killed its worker
                 queue.runs.count_crash(lock, offsets)
             else:
                 queue.runs.note_survived(lock, offsets)
@@ -119,7 +121,7 @@ def _return(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
     A worker returns a job to send it to the gate with computed keys, to refuse it, to split its failed batch, to snooze
     it, or because the worker is stopping.
     """
-    if ack.keys is not None:
+    if ack.keys is not None:  # the exclusive key and the limit that the worker has computed
         send_to_gate(queue, lock, offsets, ack.keys)
         return
 
@@ -129,7 +131,7 @@ def _return(queue: Queue, lock: Lock, offsets: list[int], ack: Ack) -> None:
     if ack.splits_batch:
         _split(queue, lock, offsets, ack)
     if ack.is_snooze or ack.is_interrupted:
-        queue.runs.count_return(lock, offsets, ack)
+        queue.runs.count_return(lock, offsets, ack)  # many returns without progress show a stalled job
         if not is_refused:  # the jobs have run without killing their worker
             queue.runs.note_survived(lock, offsets)
     queue.outcomes.give_back(lock, offsets, delay_ms=ack.duration_ms, reason=ack.reason, is_refused=is_refused)
@@ -209,6 +211,7 @@ def note_runs(queue: Queue, report: RunReport) -> None:
     ends = []
     for run in report.runs:
         if _was_acknowledged(queue, run):
+            # Whatever the worker says, a run starts before it finishes, and finishes before it is reported.
             finished_ms = min(run.finished_ms, report.now_ms)
             started_ms = min(run.started_ms, finished_ms)
             end = JobEnd(
@@ -311,13 +314,14 @@ def _held(queue: Queue, worker: str, ack: Ack) -> dict[Lock, list[int]]:
     The lock is identified by the acknowledgement's token, or without a token by the worker's name. Raises: as
     `acknowledge`.
     """
-    jobs = queue.state.partitions.get(ack.partition) or PartitionState()
+    jobs = queue.state.partitions.get(ack.partition) or PartitionState()  # an unknown partition has no jobs
     held: dict[Lock, list[int]] = {}
     unchecked = set(ack.offsets)
     for offset in sorted(unchecked):
         if offset not in unchecked:  # it was checked together with an earlier job of the same lock
             continue
 
+        # The keys of `lock.attempts` are the offsets of its jobs. Only a lock of several workers has `workers`.
         lock = jobs.running.get(offset)
         if lock is not None and ack.token and lock.token == ack.token:
             held[lock] = sorted(lock.attempts.keys() & unchecked)
@@ -347,6 +351,7 @@ def _not_held_error(queue: Queue, jobs: PartitionState, id: JobId, token: int) -
     used_attempts = jobs.waiting_attempts(id.offset)  # None unless the job is to run again
     ending = queue.state.endings.get((token, id.offset))
     has_lost_lock = ending is not None and ending.outcome is None  # as opposed to having given the job back
+    # A waiting job that has used no attempt and lost no lock counts as not handed out.
     if used_attempts is not None and (used_attempts or has_lost_lock):
         return LockLost(job, "the job is waiting for its next attempt")
     if used_attempts is None and jobs.has_read(id.offset):  # the job is finished

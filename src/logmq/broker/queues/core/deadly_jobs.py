@@ -3,6 +3,8 @@
 Such a job is *deadly* once it has lost `JOB_DEADLY_CRASHES` workers in a row. Each try then costs the other jobs of a
 worker an attempt, so the job is tried only after `JOB_DEADLY_DELAY_MS`, or when a release that it has not killed yet
 connects. The killed releases are not stored, so each load of the queue allows one early try.
+
+A *release* is a version of the workers' code. The fact `setbacks` counts the workers that each job has lost.
 """
 
 import shlex
@@ -50,14 +52,14 @@ class DeadlyJobs:
         return True
 
     def _is_deadly(self, id: JobId) -> bool:
-        """A job that has ended has no setbacks."""
+        """Whether a job has lost enough workers in a row. A job that has ended has no setbacks."""
         return self._state.partitions[id.partition].setbacks.of(id.offset).crashes_in_a_row >= JOB_DEADLY_CRASHES
 
     def offer_to(self, releases: Collection[str]) -> None:
         """Make the deadly jobs ready that have not killed all these connected releases. The caller wakes workers."""
         for id, killed in list(self.killed_releases.items()):
             if not self._is_deadly(id):
-                del self.killed_releases[id]
+                del self.killed_releases[id]  # the job has ended, or has run without a crash since
                 continue
 
             delayed = self._state.partitions[id.partition].delayed.get(id.offset)

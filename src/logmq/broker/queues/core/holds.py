@@ -52,7 +52,7 @@ def _limited_age_ms(topic: TopicMetadata, config: Config) -> int | None:
     settings = topic.settings
     if config.queue_hold_max_ms is None or not may_delete(topic):
         return None
-    retention_ms = settings.retention_ms if settings.may_delete else None
+    retention_ms = settings.retention_ms if settings.may_delete else None  # a topic may be only compacted
     return config.queue_hold_max_ms + (retention_ms or 0)
 
 
@@ -113,9 +113,11 @@ class Holds:
         self._changed_s: dict[str, float] = {}
         """The topics whose owners have changed lately, each with the time at which `update_all` saw that."""
         self._next_full_update_s = 0.0
+        """When `update_all` next asks for the points of all topics."""
         self._next_limits_update_s = 0.0
+        """When it next finds the offsets at which limited holds begin."""
         self._silent_since_s: dict[str, float] = {}
-        """The groups whose coordinators did not answer the last time, by the clock of locks."""
+        """The groups whose coordinators did not answer the last time, and since when, by the clock of locks."""
 
     async def update_all(self) -> None:
         """Ask for the release points of the owned topics for which that is due. To be called every second or so.
@@ -135,7 +137,7 @@ class Holds:
         self._next_full_update_s = now_s + self._config.retention_check_interval_ms / 1000 * _PAUSE_SHARE
         deletable = self._deletable(self._registry.owned_topics())
         topics = [topic for topic in deletable if self._was_written(topic)]
-        self._registry.forget_releases(except_for={topic.name for topic in topics})
+        self._registry.forget_releases(except_for={topic.name for topic in topics})  # nobody renews the others
         silent_groups = await self._update(topics)
         self._note_silence(silent_groups)
 
@@ -176,7 +178,7 @@ class Holds:
             version = self._registry.version
             answers = await self._ask([topic.name for topic in topics])
 
-            turns = Turns(_QUEUES_PER_TURN)
+            turns = Turns(_QUEUES_PER_TURN)  # gives other clients a turn, counting across all topics
             for topic in topics:
                 async for group in turns.over(self._registry.owners_of(topic.name)):
                     points = answers[topic.name].get(group)
@@ -221,11 +223,11 @@ class Holds:
         if age_ms is None:
             return {}
 
-        limits = {}
+        starts = {}
         oldest_ms = max(0, self._context.clock.now_ms() - age_ms)
         async for partition in in_turns(filter(self._store.leads, topic.partitions())):
             with suppress(LogMQError):
                 end = self._store.bounds(partition).high_watermark
                 offset, _ = await self._logs.find_timestamp(partition, oldest_ms)
-                limits[partition.index] = end if offset < 0 else offset  # -1 means that all records are older
-        return limits
+                starts[partition.index] = end if offset < 0 else offset  # -1 means that all records are older
+        return starts

@@ -9,6 +9,8 @@ shown as ready. A job's *interval* is 1 / rate: the time for which its start kee
 Only that interval is stored, so after a restart each key allows its first start at once.
 
 A key that a job has paused (key_pauses.py) allows no start either, whether or not its limit has a rate.
+
+A key is *tracked* while it is in `_allowed_s`. Each tracked key has a *check*: a time at which `advance` looks at it.
 """
 
 import asyncio
@@ -30,6 +32,7 @@ _TIMER_MAX_S = 1.0
 _RECHECK_MIN_S = 0.005
 """The shortest time for which a key is remembered after its line has released a job, so that a worker can take it."""
 _ROUNDING_S = 1e-6
+"""A start may come this much early, so that the rounding of floats delays none."""
 
 
 class _Rank(NamedTuple):
@@ -37,6 +40,7 @@ class _Rank(NamedTuple):
 
     negated_priority: int
     is_unstarted: bool
+    """A job that has used an attempt comes before one that has not."""
     ready_ms: int
     offset: int
 
@@ -49,12 +53,14 @@ class _Paced(NamedTuple):
     """A serial number that breaks ties, so that the remaining fields are never compared."""
     jobs: PartitionState
     wake: Callable[[], None]
+    """Wakes the workers of the job's queue."""
 
 
 class _Start(NamedTuple):
     """The last start of a key."""
 
     limit_name: int
+    """The hash of the name, by which the limit's override is found."""
     own_interval_s: float
     """The interval that the job was given, or 0."""
     interval_s: float
@@ -69,6 +75,7 @@ class KeyRates:
         self._limit_numbers = numbers
         self._clock = clock
         self._last_starts: dict[int, _Start] = {}
+        """By key, so that a new override can correct the interval that has begun."""
         self._allowed_s: dict[int, float] = {}
         """For each key, from when on its rate allows the next start."""
         self.lines: dict[int, list[_Paced]] = {}
@@ -85,7 +92,7 @@ class KeyRates:
 
         `offsets` are in the order in which the jobs would start. `wake` is called when a paced job is ready again.
         """
-        if self.pauses.ends:
+        if self.pauses.ends:  # some key is paused
             paused = self.pauses.paused_jobs(jobs, offsets)
             for offset, key in paused.items():
                 self._pace(jobs, offset, key, wake)
@@ -129,7 +136,7 @@ class KeyRates:
     def refund(self, jobs: PartitionState, offsets: Iterable[int]) -> None:
         """Give their keys the intervals back that `spend` has just charged, since these jobs will not start."""
         for _, key, interval_s in self._jobs_with_rates(jobs, offsets):
-            if key in self._allowed_s:
+            if key in self._allowed_s:  # otherwise the interval is over, and the key forgotten
                 self._allowed_s[key] -= interval_s
 
     def _jobs_with_rates(self, jobs: PartitionState, offsets: Iterable[int]) -> Iterator[tuple[int, int, float]]:
@@ -201,7 +208,7 @@ class KeyRates:
         """Make the jobs ready whose keys now allow a start, and forget the idle keys. The timer calls this too."""
         now_s = self._clock.monotonic()
         wakes: dict[Callable[[], None], None] = {}  # an ordered set of the functions that wake a queue's workers
-        for _ in range(_KEYS_PER_TURN):
+        for _ in range(_KEYS_PER_TURN):  # the timer runs again at once if more checks are due
             if not self._checks or _is_too_early(self._checks[0][0], now_s):  # the time of the earliest check
                 break
             _, key = heappop(self._checks)
@@ -233,7 +240,7 @@ class KeyRates:
             first = self._first_in_line(key)
             if first is None:
                 break
-            first.jobs.unpace(first.rank.offset)
+            first.jobs.unpace(first.rank.offset)  # the next `_first_in_line` drops it from the line
             next_s = _next_allowed_s(next_s, now_s, self._limit_numbers.interval_s(first.jobs, first.rank.offset))
             wakes[first.wake] = None
         heappush(self._checks, (max(next_s, now_s + _RECHECK_MIN_S), key))

@@ -3,7 +3,7 @@
 Locks expire by a clock of their own, so neither setting the date nor a stall of the broker affects them.
 
 Each lock has a unique *token*. A lock is *undelivered* until its jobs are sent to the worker, and cannot expire
-meanwhile.
+meanwhile. The keys of `lock.attempts` are the offsets of the jobs that the lock still holds.
 """
 
 from __future__ import annotations
@@ -49,6 +49,7 @@ class Locks:
         self._clock = queue.context.clock
         self._lock_clock = queue.context.lock_clock
         self._token = RANDOM.randrange(TOKEN_MIN, 1 << 39)
+        """The token of the latest lock."""
         self._undelivered: dict[Lock, dict[int, int]] = {}
         """The locks whose jobs are being read or stored, each with its `_deadlines_of`. Their time has yet to begin."""
 
@@ -62,7 +63,7 @@ class Locks:
             if lock.is_kafka:
                 queue.outcomes.give_back(lock, list(lock.attempts))
             else:
-                queue.followers.add(lock)
+                queue.followers.add(lock)  # notes which of its jobs wait behind others
                 self._start(lock)
 
     # -- making locks --------------------------------------------------------------------------------------------------
@@ -79,6 +80,7 @@ class Locks:
         jobs = queue.state.partitions[index]
         if jobs.limit_keys.count and queue.gate.numbers.may_have_rates(jobs):
             queue.gate.rates.spend(jobs, attempts)
+            # A limit that has only a rate now admits its next jobs.
             queue.gate.note_started(queue, index, list(attempts))
 
         self._token += 1
@@ -137,14 +139,14 @@ class Locks:
 
     def withdraw(self, lock: Lock) -> None:
         """Take back the jobs of an undelivered lock, and drop those that have expired. Call `deliver` afterwards."""
-        if not lock.attempts:
+        if not lock.attempts:  # all its jobs have left it meanwhile
             return
         queue = self._queue
         now_ms = self._clock.now_ms()
         deadlines = self._undelivered[lock]
         expired = [offset for offset in lock.attempts if deadlines.get(offset, NEVER) <= now_ms]
 
-        queue.gate.rates.refund(queue.state.partitions[lock.partition], lock.attempts)
+        queue.gate.rates.refund(queue.state.partitions[lock.partition], lock.attempts)  # the jobs have not started
         queue.outcomes.give_back(lock, list(lock.attempts))
         queue.timer.expire_jobs(lock.partition, expired)
 
@@ -159,7 +161,7 @@ class Locks:
     def return_unanswered(self, request_ids: Sequence[range]) -> None:
         """Give back the jobs of these requests, whose answers never reached the worker."""
         for lock in self._queue.state.locks():
-            if lock.request_id and any(lock.request_id in some for some in request_ids):
+            if lock.request_id and any(lock.request_id in some for some in request_ids):  # 0 stands for no id
                 self._queue.outcomes.give_back(lock, list(lock.attempts))
 
     # -- their time ----------------------------------------------------------------------------------------------------
@@ -179,7 +181,9 @@ class Locks:
         if len(offsets) < len(lock.attempts) or duration_ms != lock.duration_ms:
             attempts = {offset: lock.attempts[offset] for offset in offsets}
             workers = {offset: lock.workers[offset] for offset in offsets if offset in lock.workers}
+            # For each follower, `after` has the job before it.
             after = {offset: lock.after[offset] for offset in offsets if offset in lock.after}
+            # The new lock has the same token, and takes these jobs out of the old one.
             lock = replace(lock, duration_ms=duration_ms, attempts=attempts, workers=workers, after=after)
             self._queue.apply(Locked(self._queue.state.number, lock))
         self._start(lock)
@@ -198,7 +202,7 @@ class Locks:
             if work_left <= 0:  # the next search ends the other expired locks
                 self.next_expiry_s = now_s + _SWEEP_PAUSE_S
                 break
-            work_left -= LOCK_WEIGHT + len(lock.attempts)
+            work_left -= LOCK_WEIGHT + len(lock.attempts)  # the weight is the lock's own cost, counted in jobs
             if lock.attempts:  # otherwise its jobs were recalled as the followers of another expired lock
                 overdue_ms = round((now_s - lock.expires_s) * 1000)
                 expired_ms = now_ms - overdue_ms
@@ -220,7 +224,7 @@ class Locks:
         spared = set(queue.followers.behind(lock.partition, lock.attempts))
         if lock.keeps_attempts:
             spared.update(lock.attempts)
-            queue.records.note_lost(lock)
+            queue.records.note_lost(lock)  # the loss gets a record, although it is no attempt
         queue.batches.failures.note_lost(lock, spared)
         queue.followers.recall(lock.partition, list(lock.attempts))  # a listener would miss those of cancelled jobs
 

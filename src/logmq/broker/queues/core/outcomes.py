@@ -1,6 +1,9 @@
 """Decides what becomes of jobs when their attempts end, and of those that end without one.
 
 Each method turns an outcome into changes, with their records. `StateOwner` does the rest.
+
+A *record* says how an attempt has ended. The keys of `lock.attempts` are the offsets of a lock's jobs, and each value
+is the number of the running attempt.
 """
 
 from bisect import bisect_left
@@ -48,7 +51,7 @@ def shortened(reason: str, job_count: int) -> str:
     size_max = max(JOB_REASON_SIZE_MIN, JOB_REASONS_SIZE // job_count)
     if len(data) > size_max:
         data = data[: size_max - 3] + b"..."
-    return data.decode(errors="ignore")
+    return data.decode(errors="ignore")  # the cut may have split a character
 
 
 class Outcomes:
@@ -75,6 +78,7 @@ class Outcomes:
         self._settings = settings
         self._chains = chains
         self._numbers = numbers
+        """Tells how many places, and which rate, the limit of each job has."""
 
     # -- ending attempts -----------------------------------------------------------------------------------------------
 
@@ -126,6 +130,7 @@ class Outcomes:
         says that the worker cannot run the jobs. Jobs that hold places of a limit then spend the delay at the gate,
         which frees those places.
         """
+        # Without a delay, the jobs count as ready since they were locked.
         ready_ms = self._clock.now_ms() + delay_ms if delay_ms else lock.started_ms
         returned = self._drop_cancelled(lock, sorted(lock.attempts.keys() & offsets))
         if not returned:
@@ -145,6 +150,7 @@ class Outcomes:
             # The running attempt does not count as used.
             requeued.append(offset, front_ms if offset in with_limits else ready_ms, lock.attempts[offset] - 1)
 
+        # The reasons of all snoozes that the state keeps share one budget.
         reason = shortened(reason, job_count=JOB_SNOOZE_REASONS_KEPT_MAX) if delay_ms else ""
         to_gate = self.leave_places(index, returned) if is_refused else []
         gated, others = requeued.split(set(to_gate))
@@ -175,7 +181,7 @@ class Outcomes:
         # The attempts of a resumable job do not count towards its limit if the job has made progress since.
         forgiven = self._state.partitions[lock.partition].forgiven_attempts(offsets)
         requeued = Columns()
-        exhausted = []
+        exhausted = []  # the jobs without attempts left
         for offset in self._drop_cancelled(lock, sorted(offsets)):
             never_fails = self._never_fails(lock, offset)
             # For a job that never fails, the count stops below the maximum, so that no attempt looks like the last.
@@ -184,6 +190,7 @@ class Outcomes:
             if retry is None:
                 exhausted.append(offset)
             elif never_fails and self.deadly.note_failure(JobId(lock.partition, offset), lock.release):
+                # The job keeps killing its workers, so it waits far longer than the back-off.
                 requeued.append(offset, failed_ms + JOB_DEADLY_DELAY_MS, attempts)
             else:
                 assert retry.delay_ms is not None  # a group always has a back-off
@@ -221,7 +228,7 @@ class Outcomes:
     def keep_keys(self, index: int, offsets: list[int]) -> None:
         """Store that the jobs at these ascending offsets keep their exclusive keys while they are at the gate."""
         jobs = self._state.partitions[index]
-        keys = jobs.cleared.exclusive_keys_or_none(offsets)
+        keys = jobs.cleared.exclusive_keys_or_none(offsets)  # None for a job without an exclusive key
         keeping = [offset for offset, key in keys.items() if key and not jobs.kept_keys.has_key(offset)]
         if keeping:
             self._apply(FactsSet(self._state.number, index, {"kept_keys": KeptKeys.pack(keeping, True)}))
@@ -238,7 +245,7 @@ class Outcomes:
             longest_ms = JOB_UNSKIPPED_BACKOFF_MAX_MS
             policy = RetryPolicy(JOB_ATTEMPTS_MAX, settings.backoff_ms, min(settings.backoff_max_ms, longest_ms))
             delay_ms = delay_ms and min(delay_ms, longest_ms)  # None and 0 stay as they are
-        return retry_after(attempt, policy, delay_ms, RANDOM.random())
+        return retry_after(attempt, policy, delay_ms, RANDOM.random())  # the random number spreads the retries
 
     def _with_resumable_hint(self, lock: Lock, offsets: list[int], reason: str) -> str:
         """Add a hint about the option `resumable` to the reason for a crash, if that option would have saved the jobs.

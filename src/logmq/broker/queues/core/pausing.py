@@ -13,8 +13,9 @@ def pause_keys(queue: Queue, index: int, offsets: list[int], duration_ms: int) -
     rates = queue.gate.rates
     end_ms = queue.context.clock.now_ms() + duration_ms
 
-    for key in sorted(set(state.partitions[index].limit_keys.get_many(sorted(offsets)).values)):
-        if end_ms <= (rates.pauses.end_ms(key) or 0):
+    keys = state.partitions[index].limit_keys.get_many(sorted(offsets)).values
+    for key in sorted(set(keys)):
+        if end_ms <= (rates.pauses.end_ms(key) or 0):  # its present pause lasts at least as long
             continue
         if key not in state.key_pauses and len(state.key_pauses) >= PAUSED_KEYS_MAX:
             problem = f"a job could not pause its key, and has only snoozed: {PAUSED_KEYS_MAX} keys are paused already"
@@ -35,6 +36,6 @@ def resume_key(queues: Sequence[Queue], key: int) -> bool:
 
     for queue in queues:
         if key in queue.state.key_pauses:
-            queue.apply(KeysPaused(queue.state.number, {key: 0}))
+            queue.apply(KeysPaused(queue.state.number, {key: 0}))  # 0 removes the pause
     rates.end_pause(key)
     return True

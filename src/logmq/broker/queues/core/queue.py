@@ -54,6 +54,7 @@ from logmq.wire.jobs import JobId
 
 _log = logger(__name__)
 _turns = itertools.count(1)
+"""The source of `Queue.served_turn`."""
 
 _LASTING_PROBLEMS = frozenset(
     {"damage", "dead letters", "lost letters", "results", "conditions", "parents", "duplicates"}
@@ -119,6 +120,7 @@ class Queue:
         self.result_size_max = _result_size_max(context)
 
         self.closed: LogMQError | None = None
+        """The error that `close` was given; None while the queue is open."""
         self.problems: dict[str, str] = {}
         """The latest problem of each kind."""
         self.awaits_topic = False
@@ -131,8 +133,11 @@ class Queue:
         """The requests that wait until a job is finished or has failed."""
         self._name = f"the queue of group {state.group} on topic {state.topic}"
         self._background: list[BackgroundWork] = []
+        """What `close` has to cancel."""
         self._checked_topic: TopicMetadata | None = None
+        """The metadata that `topic` last saw. A topic that changes gets a new object."""
 
+        # The parts, each after those that it needs.
         self.chains = Chains(state, gate.note_blocked)
         self.outcomes = Outcomes(state, self.owner, context.clock, lambda: self.settings, self.chains, gate.numbers)
         self.counters = self.outcomes.counters
@@ -154,17 +159,19 @@ class Queue:
 
     def _resume(self) -> None:
         """Start the queue's listeners, locks and timer."""
+        # Put the rate, the overrides of limits, and the stored pauses of keys into force.
         self.capacity.adopt_rate()
         self.gate.adopt_overrides(self.settings.limit_overrides)
         for key in self.state.key_pauses:
             self.gate.rates.adopt_pause(self.state, key)
+
         self._listen()
         if self.state.upgraded_ms is None:  # a release before 0.15 has stored the queue
             self.apply(Upgraded(self.state.number, self.context.clock.now_ms()))
         if self.settings.is_ordered or self.settings.never_skips:  # other queues give up on their jobs
             self.outcomes.deadly.find_loaded()
         self.locks.resume()
-        self.timer.run_within(0.0)
+        self.timer.run_within(0.0)  # jobs may have become due while the queue was not loaded
 
     def close(self, error: LogMQError) -> None:
         """Stop the queue's background work, drop its jobs from memory, and wake all who wait for it.
@@ -200,6 +207,8 @@ class Queue:
             if topic.id != self.state.topic_id:
                 raise UnknownTopic(topic.name)
             self._checked_topic = topic
+            # A boundary is where the partitions ended when keys moved between them. While the topic is being changed
+            # (`pause_id`), the latest boundary may be missing.
             self.chains.follow(self.context.logs.epochs.boundaries_of(topic), is_paused=bool(topic.key_layout.pause_id))
         return topic
 
@@ -254,11 +263,12 @@ class Queue:
     def advance(self) -> None:
         """Adopt changed settings, expire locks, and make due jobs ready. To be called before each operation."""
         settings = self.context.settings_of(self.state.group, self.state.topic)
-        if settings is not self.settings:
+        if settings is not self.settings:  # the cache returns the same object until something changes
             self._adopt(settings)
         if self.context.lock_clock.monotonic() >= self.locks.next_expiry_s:
             self.locks.end_expired()
         timer = self.timer
+        # A timer that is behind moves the due jobs itself, a step in each turn.
         if timer.due_ms != NEVER and not timer.is_behind and timer.has_due_jobs:
             timer.move_due_jobs()
         if self.gate.rates.lines:  # some jobs wait for the rates of their keys, or for the end of pauses
@@ -266,7 +276,7 @@ class Queue:
 
     def _adopt(self, settings: QueueSettings) -> None:
         """Switch to the group's present settings, and wake workers, since a limit may have been raised."""
-        if settings != self.settings:
+        if settings != self.settings:  # a new object may have the same values, and then wakes no sleeping queue
             self.owner.note_activity()
         self.settings = settings
         self.capacity.adopt_rate()
@@ -279,7 +289,7 @@ class Queue:
         """Stop handing out jobs, or start again."""
         if is_paused != self.state.is_paused:
             self.apply(Paused(self.state.number, is_paused))
-            self.gate.review_limits()
+            self.gate.review_limits()  # the places of limits go only to queues that are served
             self.wake()
 
     def set_deadline(self, id: JobId, deadline_ms: int) -> None:
@@ -302,7 +312,7 @@ class Queue:
             oldest = next(iter(endings.values()))
             if oldest.time_ms >= now_ms - JOB_ENDINGS_KEPT_MS:
                 break
-            endings.popitem(last=False)
+            endings.popitem(last=False)  # removes the oldest
 
         self.progress.keep_only(self.state.is_running)
         self.cancelled.forget_old(now_ms)

@@ -2,7 +2,10 @@
 
 A *run* is each time that a worker starts a job. A *return* is a run that uses no attempt: a snooze or an interruption.
 A job *advances*, or makes *progress*, when it changes its bookmark. It is *stalled* after many returns without
-progress.
+progress. A *bookmark* is what a running job saves in order to resume there; `sequence` numbers the saves of one run.
+
+The facts `returns` and `setbacks` have several counters for each job. `of` unpacks them, and `entry` packs them again.
+`setbacks` counts a job's `crashes`, and in `survived` those of them after which a run has ended by itself.
 """
 
 from collections import defaultdict
@@ -36,6 +39,7 @@ class AdvancingJob(NamedTuple):
     """A job that has changed its bookmark in its current attempt, or in the one before."""
 
     release: str | None
+    """The version of the workers' code in which the job has failed, or else in which it runs."""
     has_failed: bool
 
 
@@ -104,7 +108,7 @@ class Runs:
         if returns.no_progress:
             facts["returns"] = Columns.of([returns._replace(no_progress=0).entry(offset)]).pack()
 
-        failed_count = lock.attempts[offset] - 1
+        failed_count = lock.attempts[offset] - 1  # without the running attempt
         if failed_count:
             old = jobs.setbacks.of(offset)
             new = old._replace(overcome=failed_count)
@@ -126,7 +130,7 @@ class Runs:
     def _charge(self, user: str, size: int) -> None:
         """Charge a bookmark to a user's produce quota, unless that is overdrawn. Raises: Throttled."""
         users = self._context.users() if user else None
-        if users is None:
+        if users is None:  # no quota applies
             return
         debt_s = users.charge_produce(user, 0)  # charging nothing only asks for the debt
         if debt_s > 0:
@@ -162,13 +166,13 @@ class Runs:
         jobs = self._state.partitions[lock.partition]
         if not jobs.setbacks.count:
             return
-        cleared = Columns()
+        changed = Columns()
         for offset in sorted(offsets):
             old = jobs.setbacks.of(offset)
             if old.crashes_in_a_row:
-                cleared.append(*old._replace(survived=old.crashes).entry(offset))
-        if cleared.offsets:
-            self._store_facts(lock.partition, setbacks=cleared.pack())
+                changed.append(*old._replace(survived=old.crashes).entry(offset))
+        if changed.offsets:
+            self._store_facts(lock.partition, setbacks=changed.pack())
 
     def note_stuck(self, id: JobId, token: int) -> None:
         """Note that a running job keeps its key only because its thread goes on after the time limit."""
@@ -242,6 +246,7 @@ class Runs:
             return
 
         for offset in offsets:
+            # An event has no task, so it goes by the name of its handler, or else by that of its topic.
             self._tasks[JobId(index, offset)] = self._state.summary.handler or tasks.get(offset) or self._state.topic
             if len(self._tasks) > STALLED_JOBS_MAX:
                 del self._tasks[next(iter(self._tasks))]  # the oldest entry

@@ -4,6 +4,8 @@ The state has the latest job for each id. A backlog is read one partition at a t
 earlier window than that job. The jobs of earlier windows are therefore kept too, under names that include the window.
 
 The id of a tree's member has no window. It is compared with the ids that the tree's members in the queue have had.
+
+Here, a *window* is a span of time of the length `window_ms`, and a *name* is an id, or a hash of an id and a window.
 """
 
 from hashlib import blake2b
@@ -43,19 +45,19 @@ class Deduplication:
             return False
         job = JobId(self._partition, offset)
         latest_ms = self._time_ms(dedup_id)
-        if latest_ms is None:
+        if latest_ms is None:  # no job is known with this id
             self._note(dedup_id, arrived_ms, job)
             return False
 
         is_late = arrived_ms < latest_ms  # it is older than the latest job with its id, which was read first
         names = [dedup_id]
         if is_late:  # the original may be in the message's own window, or in a neighboring window
-            for step_ms in (-self._window_ms, 0, self._window_ms):
-                names.append(self._name_at(dedup_id, arrived_ms + step_ms))
+            for shift_ms in (-self._window_ms, 0, self._window_ms):
+                names.append(self._name_at(dedup_id, arrived_ms + shift_ms))
 
         for name in names:
-            first_ms = self._time_ms(name)
-            if first_ms is not None and abs(arrived_ms - first_ms) < self._window_ms:
+            original_ms = self._time_ms(name)
+            if original_ms is not None and abs(arrived_ms - original_ms) < self._window_ms:
                 self.originals[offset] = self._job(name)
                 return True
 

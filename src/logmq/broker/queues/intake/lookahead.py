@@ -8,6 +8,8 @@ turn. The cursor moves past it, and the messages before it stay on disk as a gap
                                                     ^ cursor
 
 Zones decide only when a message is read. Whether it has been read follows from the cursor and the gaps alone.
+
+`Damage.unread` returns a partition's first unread range from some offset on, without known damage at its start.
 """
 
 from bisect import bisect_left
@@ -37,11 +39,11 @@ class Lookahead:
     def position(self, index: int) -> int:
         """The first offset that has been neither read nor searched."""
         jobs = self._partitions[index]
-        searched = jobs.zones[-1].end if jobs.zones else 0
+        searched_end = jobs.zones[-1].end if jobs.zones else 0
         # Gaps normally have zones, but not after an earlier release has written a snapshot.
         if jobs.gaps:
-            return self._damage.unread(index, searched).start
-        return max(jobs.cursor, searched)
+            return self._damage.unread(index, searched_end).start
+        return max(jobs.cursor, searched_end)
 
     async def search(self, index: int) -> None:
         """Search a partition's next chunk for priorities, and store its zones.
@@ -64,7 +66,7 @@ class Lookahead:
         stretch = await read_stretch(
             queue.context.reader, queue.topic(), index, Range(start, NEVER), uncommitted=uncommitted
         )
-        if stretch.window is None:
+        if stretch.window is None:  # the messages are damaged or deleted
             return [Zone(start, stretch.span.end)]
         return await zones_of(stretch.window, start)
 
@@ -77,7 +79,7 @@ class Lookahead:
         zones = self._readable(index, end)
         if not zones:
             return None
-        chosen = max(zones, key=attrgetter("highest"))
+        chosen = max(zones, key=attrgetter("highest"))  # the first zone with the highest priority
         # If all jobs so far have priority 0 and no zone has a higher one, reading in order is right.
         if chosen.highest <= 0 and not self._queue.state.has_priorities and not jobs.gaps:
             return None
@@ -116,7 +118,7 @@ class Lookahead:
         """
         jobs = self._partitions[index]
         if not self._may_skip_to(index, chosen.start):
-            return self._damage.unread(index)
+            return self._damage.unread(index)  # read on in order
         if len(jobs.gaps) > _GAPS_MAX:  # too many gaps, so the shortest is read instead
             by_start = {one.start: one for one in zones}
             lengths = [(gap.end - gap.start, by_start[gap.start]) for gap in jobs.gaps if gap.start in by_start]

@@ -2,6 +2,8 @@
 
 Until a backlog has been searched, any of its messages may have parents whose results have to be kept. The search goes
 by bytes, and decodes only the chunks that name parents. Nothing is stored, so it starts again when the queue is loaded.
+
+A *stretch* is what one read covers: its `span` of offsets, and a `window` with their messages or else their `damage`.
 """
 
 from collections.abc import AsyncIterator
@@ -35,6 +37,7 @@ class UnreadChildren:
         self._logs = queue.context.logs
         self._partitions = queue.state.partitions
         self._mark = _Mark(0, {})
+        """The latest mark, up to which the queue may not have read yet."""
         self._read_ms = 0
         """All messages that arrived before this time have been read."""
         self._childless_ends: dict[int, int] = {}
@@ -50,10 +53,10 @@ class UnreadChildren:
         """
         with suppress(LogMQError):  # if the end of a partition is unknown, the last answer still holds
             if self._has_read(self._mark):
-                read = self._mark
+                reached = self._mark
                 self._mark = _Mark(self._queue.context.clock.now_ms(), self._ends())
-                is_read = self._mark.ends == read.ends or self._has_read(self._mark)
-                self._read_ms = self._mark.time_ms if is_read else read.time_ms
+                has_read_all = self._mark.ends == reached.ends or self._has_read(self._mark)
+                self._read_ms = self._mark.time_ms if has_read_all else reached.time_ms
         return self._read_ms
 
     async def parents(self) -> AsyncIterator[list[str]]:
@@ -69,7 +72,7 @@ class UnreadChildren:
             async for stretch in self._unsearched(index, end):
                 if stretch.damage is not None:
                     raise stretch.damage
-                if stretch.window is None:
+                if stretch.window is None:  # retention has deleted these messages
                     continue
 
                 names = await header_names_in(stretch.window, [AFTER, DEDUP_ID])
@@ -87,8 +90,8 @@ class UnreadChildren:
         """Read the unread messages of a partition before `end`, except those that are known to have no parents."""
         queue = self._queue
         jobs = self._partitions[index]
-        for gap in [*jobs.gaps, Range(jobs.cursor, end)]:
-            span = Range(max(gap.start, self._childless_ends.get(index, 0)), gap.end)
+        for unread in [*jobs.gaps, Range(jobs.cursor, end)]:
+            span = Range(max(unread.start, self._childless_ends.get(index, 0)), unread.end)
             async for stretch in read_stretches(queue.context.reader, queue.topic, index, span):
                 yield stretch
 
@@ -113,5 +116,5 @@ async def _parents_in(window: Window, span: Range) -> AsyncIterator[list[str]]:
     """Yield the parents of a window's messages in `span`, as one list for each message, which may be empty."""
     async for found, _ in scan(window, span, needs_keys=False):
         for message in found:
-            if isinstance(message, Message):  # messages in runs have no parents
+            if isinstance(message, Message):  # the other items are runs of plain messages, without parents
                 yield message.conditions.parents()

@@ -49,7 +49,9 @@ class ReleasePoints:
         self._results = results
         self._results_topic = results_topic(queue.state.group, queue.state.topic)
         self._expiry = _Expiry(topic_id=0, time_ms=0, offset=0)
+        """What `release_results` has last found."""
         self._stored_points: Points = {}
+        """The points that follow from the stored state, which may be behind that in memory."""
 
     def get(self) -> Points:
         """The release points that are safe both now and after a crash, which may undo the end of a job.
@@ -77,7 +79,7 @@ class ReleasePoints:
             return
         step_ms = _SIZE_STEP_MS if self._results.has_size_limit else self._results.release_step_ms
         before_ms = max(0, before_ms - before_ms % step_ms)  # rounded down, so that most calls need no search
-        if (topic.id, before_ms) == (self._expiry.topic_id, self._expiry.time_ms):
+        if (topic.id, before_ms) == (self._expiry.topic_id, self._expiry.time_ms):  # this search was made already
             return
 
         problems = self._logs.store.metrics.problems
@@ -88,7 +90,7 @@ class ReleasePoints:
                 ProblemKind.RETENTION,
                 f"{topic.name} keeps its expired results, since its queue cannot search it: {error}",
                 topic.name,
-                tolerated=UNRELEASED_TIME_MAX_MS // 1000,
+                tolerated=UNRELEASED_TIME_MAX_MS // 1000,  # so many calls may fail before the problem is shown
                 lasts=lambda: self._queue.closed is None,
             )
         else:
@@ -120,6 +122,7 @@ class ReleasePoints:
         state = self._queue.state
         points = self._letter_points()
         points[self._results_topic] = {0: self._results_point()}
+        # For the jobs in `copies`, what their records need of their messages is in memory already.
         points[state.topic] = state.unrecorded_starts(except_for=self._queue.records.copies)
         return points
 
@@ -129,7 +132,7 @@ class ReleasePoints:
         If earlier records of duplicates may still be needed, the point is at the first of those instead.
         """
         topic = self._logs.topics.by_name.get(self._results_topic)
-        if topic is None or topic.id != self._expiry.topic_id:
+        if topic is None or topic.id != self._expiry.topic_id:  # this topic has not been searched yet
             return 0
         duplicates_start = self._results.duplicates.start
         if duplicates_start < self._expiry.offset and self._queue.may_hold and self._results.may_have_duplicates():

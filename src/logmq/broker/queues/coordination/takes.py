@@ -133,9 +133,13 @@ class Takes:
                 await self._entries.remember_secrets(served, request.profile.secret_parameters)
 
     async def _wait(self, group: str, poll: Poll, deadline: float) -> None:
-        """Wait until the request has received jobs, its time is over, or there may be a job for it to take."""
+        """Wait until the request has received jobs, its time is over, or there may be a job for it to take.
+
+        A queue wakes only as many workers as it has jobs for. So a poll that ends without a further take passes its
+        wake-up on with `wake_others`, or a job could stay ready while other workers wait.
+        """
         timer = asyncio.get_running_loop().call_at(deadline, poll.time_out)
-        self._directory.polls.add(poll)
+        self._directory.polls.add(poll)  # so that a seek or a deletion finds that its queues have a worker
         try:
             await poll.wait(poll.queues)
         except asyncio.CancelledError:
@@ -219,6 +223,7 @@ class Takes:
             if served.queue.state.topic not in request.topics:
                 continue
             for demand in list(served.queue.workers.registered):
+                # Each delivery of a stream has a new id. `request.id` is that of the first, and `request_id` the latest.
                 if demand.request.worker == request.worker and any(demand.request_id in ids for ids in lost):
                     demand.end()
 

@@ -159,6 +159,7 @@ class Uniqueness:
             if job.call is None or not job.source.can_start(job.offset, now_ms):
                 continue  # it is not unique, has started before, or will expire before it is due
             # The gate sees a job with computed keys late, so an equal call may have started since it was stored.
+            # That cannot stand for a job which was retried by hand, since the retry asks for a new run.
             is_late = job.has_computed_keys and job.retried_content is None
             if is_late and self._join_forerunner(job):
                 continue  # the job has ended as a duplicate
@@ -166,17 +167,19 @@ class Uniqueness:
             # An equal call that waits: one that serves only this queue, or else one that serves all.
             other = originals.get((job.call, job.source.queue)) or originals.get((job.call, None))
             if other is not None and other.source.can_start(other.offset, now_ms):
+                # The job that is due first stays. `_merge` may refuse to end the other job, and then both run.
                 takes_over = _takes_over(job, other, now_ms)
-                if not takes_over and _merge(job, other, may_deadlock):
+                has_ended = not takes_over and _merge(duplicate=job, original=other, may_deadlock=may_deadlock)
+                if has_ended:
                     if is_late:
                         self._note_forerunner(other, job.source.queue)
-                    continue  # the job has ended as a duplicate
+                    continue
                 if _is_retry_beside(job, other):  # both jobs run, and later calls still go to the waiting call
                     continue
                 if takes_over:
-                    _merge(other, job, may_deadlock)
+                    _merge(duplicate=other, original=job, may_deadlock=may_deadlock)
 
-            # From now on, later calls are merged into this job.
+            # From now on, later calls are merged into this job, also if a merge was refused above.
             if other is not None:
                 del originals[_scope_of(other)]
                 self._discard(short_hash(job.call), other.source, other.offset)

@@ -319,7 +319,7 @@ class Intake:
             return True
 
         # The queue has no workers, or the messages must be read from the log. The wait is marked as over now, since a
-        # take may come before the background task resumes.
+        # take may come before the background task resumes, and would conclude from the wait that nothing is unread.
         self._watch = None
         return False
 

@@ -16,13 +16,17 @@ from logmq.wire.jobs import JobId
 
 
 async def last_end(served: ServedQueue, id: JobId, message: BatchRecord | None) -> StoredEnd | None:
-    """How the job with this message has ended, unless that is unknown or has expired. Raises: Damaged, Unavailable."""
+    """How the job with this message has ended, unless that is unknown or has expired. Raises: Damaged, Unavailable.
+
+    The newest record counts: one from the queue's present version, or else an unmoved one from before a seek, or else
+    one from before a seek in the results topic.
+    """
     # `results.find` misses an unmoved record from an earlier version of the queue, since its key has that version.
-    unmoved = _unmoved_before_seek(served.queue.state).get(id)
+    before_seek = _unmoved_before_seek(served.queue.state).get(id)
     end = await served.results.find(id, message)
-    if unmoved is None or (end is not None and end.version == served.queue.state.version):
+    if before_seek is None or (end is not None and end.version == served.queue.state.version):
         return end
-    return await _completed(served, id, unmoved) or end
+    return await _as_stored_end(served, id, before_seek) or end
 
 
 async def stored_ends(
@@ -58,7 +62,7 @@ async def unmoved_ends(served: ServedQueue, ids: list[JobId]) -> dict[JobId, Sto
     ends = await served.results.unmoved_ends(ids)
     for id in ids:
         if id in before_seek and id not in ends:
-            end = await _completed(served, id, before_seek[id])
+            end = await _as_stored_end(served, id, before_seek[id])
             if end:
                 ends[id] = end
     return ends
@@ -80,7 +84,7 @@ def _unmoved_before_seek(state: QueueState) -> dict[JobId, JobResult]:
     return earlier
 
 
-async def _completed(served: ServedQueue, id: JobId, unmoved: JobResult) -> StoredEnd | None:
+async def _as_stored_end(served: ServedQueue, id: JobId, unmoved: JobResult) -> StoredEnd | None:
     """The record that a move will store for one of the jobs of `unmoved`."""
     assert unmoved.end is not None
     # Jobs that were cancelled together share one record, so cut it down to this job.

@@ -190,7 +190,9 @@ class JobIndex:
     async def catch_up(self, start: int = 0) -> None:
         """Index the log up to its end. Nobody will search for messages before `start`.
 
-        With a sync interval, the index of a queue's own topic ends at the last visible message. Raises: LogMQError.
+        Reading stops at the first open transaction. A broker with a *sync interval* acknowledges messages before they
+        are on disk, and only then are they *visible* to readers. The index of a queue's own topic then ends at the last
+        visible message. Raises: LogMQError.
         """
         if self._needs_sync():
             await self._logs.sync_acknowledged([self._partition])
@@ -198,8 +200,8 @@ class JobIndex:
             await self._logs.refresh_bounds([self._partition])
             bounds = self._logs.records.bounds(self._partition)
             # With a sync interval, `add` may have indexed messages that are acknowledged, but not visible yet.
-            end = max(bounds.high_watermark, self._logs.acknowledged_end(self._partition))
-            self._fit_to(bounds.log_start_offset, end)
+            acknowledged_end = max(bounds.high_watermark, self._logs.acknowledged_end(self._partition))
+            self._fit_to(bounds.log_start_offset, acknowledged_end)
             start = max(start, bounds.log_start_offset)
             if start > self._cursor:
                 # Skip the messages that nobody will search for, or that retention has deleted.

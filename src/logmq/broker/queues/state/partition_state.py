@@ -352,10 +352,11 @@ class PartitionState(JobFacts):
         for waiting in self.waiting:
             waiting.remove_range(start, end)
 
-        # Running and failed jobs stay, so their facts are taken out and put back after the range has been removed.
+        # Only waiting, running and failed jobs have these facts. The last two kinds of job stay, so their facts are
+        # taken out, and put back after the range has been removed.
         staying = sorted([*self.running, *self.failed])
         for fact in (*self.revived.values(), *self.facts_lasting(*_UNTIL_FAILED_OR_BURIED)):
-            kept = fact.pop(staying if fact.count else ())
+            kept = fact.pop(staying if fact.count else ())  # the condition only saves work
             fact.remove_range(start, end)
             fact.add(kept)
         # Buried jobs have these facts too, so each job is checked. A job without a state is gone.

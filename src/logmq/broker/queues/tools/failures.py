@@ -115,7 +115,9 @@ class _Grouping:
 
     def __init__(self, query: FailuresQuery) -> None:
         self.groups: dict[str, _Group] = {}
+        """By the id of their cause, or of their chain if the query is for attempts."""
         self.failed_by_release = Counter[str | None]()
+        """How many of the matching jobs have failed for good in each release."""
         self.origins = _Origins()
         self._query = query
 

@@ -196,6 +196,7 @@ async def test_a_done_waits_for_earlier_messages_and_shares_a_commit_with_others
     session = Session(broker)
     await session.say(b"PRODUCE t a\nPRODUCE t b\n")
     receipts = await receipt_of(session), await receipt_of(session)
+    await broker.queues.coordinators.of("g").log.flush()  # or a timer could store the locks among the counted calls
     broker.store.held = True
     await session.say(b"SEND t -- next\nDONE g t %b\nDONE g t %b\n" % receipts)
     assert (await broker.queues.reports_here())[0].running == 2

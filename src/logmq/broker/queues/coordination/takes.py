@@ -223,7 +223,7 @@ class Takes:
             if served.queue.state.topic not in request.topics:
                 continue
             for demand in list(served.queue.workers.registered):
-                # Each delivery of a stream has a new id. `request.id` is that of the first, and `request_id` the latest.
+                # Each delivery of a stream has a new id: `request.id` is the first, and `request_id` the present one.
                 if demand.request.worker == request.worker and any(demand.request_id in ids for ids in lost):
                     demand.end()
 

@@ -166,6 +166,18 @@ async def test_the_pause_and_its_early_end_survive_the_loss_of_the_broker(simula
 
 
 @on_one_broker
+async def test_the_pause_outlives_the_queue_of_its_job(simulation: Simulation) -> None:
+    platform = Platform(simulation)
+    await platform.pull.enqueue("acme", pause=3600)
+    await platform.work(timeout=2)
+    await platform.mq.queue("tasks", "tasks.queue.other").delete()
+    await simulation.stop_all_brokers(1)
+    await platform.push.enqueue("acme")
+    await platform.work(timeout=10)
+    assert len(platform.starts) == 1
+
+
+@on_one_broker
 async def test_a_job_without_a_limit_only_snoozes_and_that_is_logged_once(simulation: Simulation, caplog) -> None:
     platform = Platform(simulation)
     plain = platform.mq.task(name="without a limit")(platform.push.__wrapped__)

@@ -169,6 +169,32 @@ async def test_an_event_that_has_killed_ten_workers_is_tried_hourly_or_on_demand
     assert not (await queue.info()).problems
 
 
+@on_one_broker
+async def test_a_busy_new_release_costs_one_more_worker_and_gets_the_event_once_it_is_alone(simulation) -> None:
+    queue = await send(simulation, slow="bob")
+    await queue.create()
+    await queue.configure(lock_time=3, max_backoff=1)
+    mq, is_free, written = simulation.client(), asyncio.Event(), []
+
+    @mq.topic("moves", str).handler("addresses")
+    async def write(address: str) -> None:
+        await is_free.wait()
+        written.append(address)
+
+    working = asyncio.create_task(simulation.work(mq, release="fixed", concurrency=1))
+    await asyncio.sleep(3)
+    await send(simulation, old="ada")
+    old_workers = Supervised(simulation)
+    await old_workers.run(120)
+    assert old_workers.kill_count == 11
+
+    simulation.network.kill(old_workers.party, silence_s=0)
+    is_free.set()
+    await asyncio.sleep(10)
+    assert written == ["slow", "old"]
+    working.cancel()
+
+
 @pytest.mark.parametrize("way", ["id", "all", "search"])
 @on_either_engine
 async def test_retrying_an_overtaken_event_needs_a_confirmation(simulation: Simulation, way: str) -> None:

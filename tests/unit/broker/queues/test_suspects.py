@@ -12,6 +12,7 @@ ENDS = {
     "error": {"outcome": Outcome.RETRY, "duration_ms": 0},
     "snooze": {"outcome": Outcome.RETURN, "duration_ms": 1},
     "interruption": {"outcome": Outcome.RETURN, "is_interrupted": True},
+    "rejection": {"outcome": Outcome.REJECT},
     "unstarted": {"outcome": Outcome.RETURN},
 }
 
@@ -22,10 +23,10 @@ async def take(rig: Rig) -> Taken:
     return taken
 
 
-async def run(rig: Rig, *ends: str, attempts_max: int = 10) -> None:
+async def run(rig: Rig, *ends: str, attempts_max: int = 10, **settings: object) -> None:
     """Let the runs of a job end in these ways, and then send two more jobs."""
     await rig.create()
-    await rig.configure(share_delivery_count_limit=attempts_max, queue_backoff_ms=0)
+    await rig.configure(share_delivery_count_limit=attempts_max, queue_backoff_ms=0, **settings)
     await rig.send(b"a")
     for end in ends:
         taken = await take(rig)
@@ -69,6 +70,12 @@ async def test_a_job_runs_alone_after_losing_two_workers_in_a_row(rig: Rig, ends
 async def test_one_lost_worker_is_enough_before_the_last_attempt(rig: Rig, ends: str, is_alone: bool) -> None:
     await run(rig, *ends.split(), attempts_max=3)
     await assert_runs_alone(rig, is_alone)
+
+
+@on_one_broker
+async def test_a_rejection_clears_the_suspicion_of_a_job_that_is_never_skipped(rig: Rig) -> None:
+    await run(rig, "lost", "lost", "rejection", queue_never_skip=True)
+    await assert_runs_alone(rig, is_alone=False)
 
 
 @pytest.mark.parametrize(("ends", "is_alone"), [("lost lost", True), ("lost lost snooze", False)])

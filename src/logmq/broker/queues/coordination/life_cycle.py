@@ -14,6 +14,7 @@ from logmq.broker.groups.reports import SHARE
 from logmq.broker.queues.coordination.directory import Directory
 from logmq.broker.queues.coordination.entries import Entries
 from logmq.broker.queues.core.context import QueueContext
+from logmq.broker.queues.core.pausing import pass_pauses_on
 from logmq.broker.queues.letters.ownership import store_ownership
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.changes import Deleted, SettingsCopied, Sought
@@ -236,6 +237,7 @@ class LifeCycle:
         async with served.results.deleting():  # this first deletes the results topic
             await self._unregister(served)
             trees.note_deleted(served.queue)
+            self._pass_pauses_on(served)
             served.close(UnknownQueue(state.group, state.topic))
         self._log.change(Deleted(state.number))
         await self._log.flush()
@@ -252,10 +254,16 @@ class LifeCycle:
                 return  # the queue was deleted meanwhile, or its topic exists after all
             async with served.results.deleting():  # this first deletes the results topic
                 self._directory.group(group).trees.note_deleted(served.queue)
+                self._pass_pauses_on(served)
                 served.close(UnknownTopic(topic))
             self._log.change(Deleted(served.queue.state.number))
             await self._log.flush()
             await self._unregister(served)
+
+    def _pass_pauses_on(self, deleted: ServedQueue) -> None:
+        """Keep the keys paused that the jobs of a queue have paused, although that queue is being deleted."""
+        queues = [served.queue for served in self._directory.of_group(deleted.queue.state.group)]
+        pass_pauses_on(deleted.queue, queues)
 
     async def _unregister(self, served: ServedQueue) -> None:
         """Delete a queue's entry, and remove the queue from the directory."""

@@ -102,6 +102,8 @@ def _apply(
             # Without a token, the broker may be speaking for a worker that has left. The lock then counts as lost.
             outcomes.note_ending(lock, offsets, ack.outcome if ack.token else None)
         elif ack.outcome is Outcome.REJECT:
+            if not ack.is_unstarted:  # a queue that never skips a job will run it again
+                queue.runs.note_survived(lock, offsets)
             reject = outcomes.reject_unstarted if ack.is_unstarted else outcomes.reject
             reject(lock, offsets, ack.reason or "rejected by the worker")
             outcomes.note_ending(lock, offsets, ack.outcome)

@@ -43,6 +43,10 @@ class KeyPauses:
             left_s = (end_ms - self._clock.now_ms()) / 1000
             self.ends[key] = _End(end_ms, self._clock.monotonic() + left_s)
 
+    def drop_store(self, state: QueueState) -> None:
+        """Let go of the state of a queue that is being deleted. Its pauses stay in force."""
+        self._stored.pop(state.number, None)
+
     def forget(self, key: int) -> None:
         """Remove a key's pause, also from the states of the queues."""
         if self.ends.pop(key, None) is not None:

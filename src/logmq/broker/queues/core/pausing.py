@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.state.changes import KeysPaused
+from logmq.broker.queues.state.values import in_pieces
 from logmq.limits import PAUSED_KEYS_MAX
 
 
@@ -23,6 +24,23 @@ def pause_keys(queue: Queue, index: int, offsets: list[int], duration_ms: int) -
             continue
         queue.apply(KeysPaused(state.number, {key: end_ms}))
         rates.adopt_pause(state, key)
+
+
+def pass_pauses_on(deleted: Queue, queues: Sequence[Queue]) -> None:
+    """Before a queue is deleted, store its pauses in another of its group's `queues`, so that they last."""
+    pauses = deleted.gate.rates.pauses
+    pauses.drop_store(deleted.state)
+    others = [queue for queue in queues if queue is not deleted and queue.closed is None]
+    if not others:
+        return
+
+    # The other queue may have a longer pause of the same key, so the end in force is stored.
+    state = others[0].state
+    ends_ms = {key: pauses.ends[key].time_ms for key in deleted.state.key_pauses}
+    for piece in in_pieces(ends_ms):
+        others[0].apply(KeysPaused(state.number, piece))
+    for key in ends_ms:
+        pauses.add(state, key)
 
 
 def resume_key(queues: Sequence[Queue], key: int) -> bool:

@@ -320,7 +320,7 @@ class Queue:
     def offer_deadly_jobs(self) -> None:
         """Let a release that has newly connected try the jobs that keep killing their workers."""
         deadly = self.outcomes.deadly
-        if deadly.killed_releases:
+        if deadly.jobs:
             deadly.offer_to({profile.release for profile in self.workers.connected()})
             self.wake()
 

@@ -141,7 +141,7 @@ def _failing_jobs(queue: Queue) -> list[str]:
     failing = [
         id for id in state.errors if state.partitions[id.partition].failed_attempts(id.offset) >= _FAILING_ATTEMPTS
     ]
-    failing = [id for id in failing if id not in queue.outcomes.deadly.killed_releases]  # which have their own problem
+    failing = [id for id in failing if id not in queue.outcomes.deadly.jobs]  # which have their own problem
     if not queue.settings.never_skips:
         failing = [id for id in failing if queue.chains.may_have_key(*id)]
     if not failing:

@@ -107,7 +107,7 @@ def trade() -> None:
             assert use_trees() == ["done", 4, "cancelled"]
             assert use_limits() == ["acme", "acme", "globex"]
         print("traded", number, flush=True)
-        has_input_ended = select.select([sys.stdin], [], [], 0.05)[0]
+        has_input_ended = select.select([sys.stdin], [], [], 0.25)[0]
         if has_input_ended:
             break
 

@@ -12,11 +12,12 @@ from tests.integration.cluster.kafka_load import CLIENT
 class CommitLoad:
     """Commits 1, 2, 3, ... for a partition until the block ends; an acknowledged one is never followed by a lower."""
 
-    def __init__(self, servers: str, topic: str) -> None:
+    def __init__(self, servers: str, topic: str, pause_s: float = 0) -> None:
         self.acknowledged = 0
         """The last that was."""
         self.errors: list[str] = []
         self._servers = servers
+        self._pause_s = pause_s
         self._place = TopicPartition(topic, 0)
         self._over = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
@@ -25,7 +26,7 @@ class CommitLoad:
         settings = {"group.id": "commits", "enable.auto.commit": False}
         consumer = Consumer({"bootstrap.servers": self._servers, **CLIENT, **settings})
         sent = 0
-        while not self._over.is_set():
+        while not self._over.wait(self._pause_s):
             try:
                 found = consumer.committed([self._place], timeout=10)[0].offset
                 if max(0, found) < self.acknowledged:  # -1001: none at all

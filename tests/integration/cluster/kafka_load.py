@@ -125,7 +125,8 @@ class KafkaLoad:
                 number += 1
             except BufferError:
                 pass
-            producer.poll(self._interval_s)
+            time.sleep(self._interval_s)  # a poll with this timeout would end as soon as an answer arrives
+            producer.poll(0)
         left = producer.flush(60)
         if left:
             self._errors.append(f"{left} records were not answered in a minute")

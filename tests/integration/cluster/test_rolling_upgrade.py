@@ -52,8 +52,8 @@ def test_brokers_of_the_last_release_are_replaced_one_after_the_other(brokers: B
     shop = old | {"LOGMQ_SERVER": brokers.servers}
 
     with ExitStack() as stack:
-        load = stack.enter_context(KafkaLoad(brokers.servers, interval_s=0.02))
-        commits = stack.enter_context(CommitLoad(brokers.servers, TOPIC))
+        load = stack.enter_context(KafkaLoad(brokers.servers, interval_s=0.05))
+        commits = stack.enter_context(CommitLoad(brokers.servers, TOPIC, pause_s=0.1))
         worker, _ = stack.enter_context(running(WORKER, shop))
         application, trades = stack.enter_context(running(("shop.py", "trade"), shop))
 

@@ -11,10 +11,12 @@ from operator import call
 from typing import (
     TYPE_CHECKING,
     Any,
+    Generic,
     NamedTuple,
     Protocol,
     TypedDict,
     TypeGuard,
+    TypeVar,
     runtime_checkable,
 )
 
@@ -92,7 +94,11 @@ def check_with_receipt(with_receipt: bool, if_last: Last, if_end: int | None) ->
         raise ValueError("with_receipt needs if_last or if_end, since other messages may go to several partitions")
 
 
-class TopicHandle[T]:
+V = TypeVar("V")
+
+
+# No method here takes a value, so type checkers would infer covariance, and let a transaction send any type to a topic.
+class TopicHandle(Generic[V]):  # noqa: UP046
     """A topic's name and type."""
 
     _is_internal = False
@@ -236,7 +242,7 @@ class TopicHandle[T]:
 
         return ScheduleAdmin(session.admin, self._codec, None if self._client is None else self._client._tasks.timezone)
 
-    def _typed(self, record: Record[Any] | None) -> Record[T] | None:
+    def _typed(self, record: Record[Any] | None) -> Record[V] | None:
         return None if record is None else self._codec.typed(record)
 
 

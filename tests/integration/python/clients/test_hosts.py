@@ -390,7 +390,7 @@ def test_every_exported_name_exists() -> None:
     assert {*logmq._PLACES, "__version__"} == set(logmq.__all__)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_the_type_checker_knows_the_values(tmp_path: Path) -> None:
     (tmp_path / "typed.py").write_text(
         textwrap.dedent("""

@@ -249,4 +249,4 @@ on_one_broker = _on(SingleRig)
 on_a_cluster = _on(ClusterRig)
 on_both_engines = _on(SingleRig, pytest.param(ClusterRig, marks=pytest.mark.slow))
 on_both_engines_slowly = _on(SingleRig, pytest.param(ClusterRig, marks=pytest.mark.release))
-"""Leaves the cluster to `make test-release`. Its brokers keep polling while a test waits, which costs processor time."""
+"""Leaves the cluster to `make test-release`. Its brokers poll while a test waits, which costs processor time."""

@@ -43,6 +43,27 @@ def brokers(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Brokers]
         yield brokers
 
 
+def test_an_application_goes_on_while_two_releases_share_a_cluster(brokers: Brokers, tmp_path_factory) -> None:
+    """The short form of the next test. test_way_back.py and the simulations have the rise of the protocol number."""
+    old = last_release(tmp_path_factory)
+    brokers.await_share(*[brokers.start(variables=old) for _ in range(2)])
+    shop = old | {"LOGMQ_SERVER": brokers.servers}
+
+    with running(WORKER, shop) as (worker, _), running(("shop.py", "trade"), shop) as (application, trades):
+        await_trades(trades, 1)
+        brokers.upgrade(brokers.ports[0])
+        brokers.await_share(*brokers.running.values())
+        await_trades(trades, 6)
+        application.stdin.close()
+        assert application.wait(240) == 0
+        assert worker.poll() is None
+
+    assert_both_releases_work_together(brokers, old)
+    for broker in brokers.running.values():
+        assert "Traceback" not in broker.output.text
+
+
+@pytest.mark.release
 def test_brokers_of_the_last_release_are_replaced_one_after_the_other(brokers: Brokers, tmp_path_factory) -> None:
     """The last release's worker and application go on, and so do Kafka's clients. Nothing is lost or doubled, also
     when a broker dies while there are two releases."""
@@ -166,14 +187,16 @@ def assert_all_do_what_one_is_asked(asked: int, ports: Sequence[int], name: str)
         assert stored[:-1] == [b"OK %d" % (10 * number)] * PARTITIONS
     records = [{"value": "by-http", "partition": index} for index in range(PARTITIONS)]
     placed = http(asked, "POST", f"/topics/{name}/records", {"records": records})["offsets"]
-    assert placed == [{"partition": index, "offset": 30} for index in range(PARTITIONS)]
+    end = 10 * len(ports)  # each broker's message has taken ten bytes
+    assert placed == [{"partition": index, "offset": end} for index in range(PARTITIONS)]
     reads = [f"CONSUME {name}/{index} 0 9" for index in range(PARTITIONS)]
     (told,) = {tuple(answers(port, reads)) for port in ports}
-    assert told.count(b"MESSAGE 20 6 from-2") == told.count(b"MESSAGE 30 7 by-http") == PARTITIONS
+    last_by_text = b"MESSAGE %d 6 from-%d" % (end - 10, len(ports) - 1)
+    assert told.count(last_by_text) == told.count(b"MESSAGE %d 7 by-http" % end) == PARTITIONS
     an_hour_ago = int(time.time() * 1000) - 3_600_000
     for index in range(PARTITIONS):
         read = http(asked, "GET", f"/topics/{name}/records?partition={index}&offset=@{an_hour_ago}")
-        assert [one["offset"] for one in read["records"]] == [0, 10, 20, 30]
+        assert [one["offset"] for one in read["records"]] == list(range(0, end + 1, 10))
 
     assert answers(asked, [f"ALTER {name} partitions={PARTITIONS + 1} retention.ms=7d"])[0] == b"OK"
     for port in ports:
@@ -184,13 +207,13 @@ def assert_all_do_what_one_is_asked(asked: int, ports: Sequence[int], name: str)
     assert answers(asked, [f"COMMIT {group} {name}/1 10" for group in groups])[:-1] == [b"OK"] * len(groups)
     for port in ports:
         told = answers(port, [f"GROUP {group}" for group in groups])
-        assert told.count(f"OFFSET {name}/1 10 41 31".encode()) == len(groups)
+        assert told.count(f"OFFSET {name}/1 10 {end + 11} {end + 1}".encode()) == len(groups)
         assert [one["group"] for one in http(port, "GET", f"/groups?search={name}")["groups"]] == groups
     for group in groups:
         http(asked, "POST", f"/groups/{group}/reset", {"topic": name, "to": "latest"})
     for port in ports:
         told = answers(port, [f"COMMITTED {group} {name}/1" for group in groups])
-        assert told[:-1] == [b"OFFSET 41"] * len(groups)
+        assert told[:-1] == [b"OFFSET %d" % (end + 11)] * len(groups)
     assert answers(asked, [f"FORGET {group}" for group in groups[1:]])[:-1] == [b"OK"] * (len(groups) - 1)
 
     assert answers(asked, [f"DROP {name}"])[0] == b"OK"

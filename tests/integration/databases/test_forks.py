@@ -6,7 +6,7 @@ import pytest
 
 
 @pytest.mark.needs("postgresql")
-@pytest.mark.parametrize("driver", ["psycopg", "psycopg2"])
+@pytest.mark.parametrize("driver", ["psycopg", pytest.param("psycopg2", marks=pytest.mark.release)])
 def test_children_open_their_own_sessions_and_leave_the_parents_alone(check, new_database, driver):
     check("forking.py", URL=new_database("postgresql").replace("psycopg", driver))
 

@@ -32,11 +32,15 @@ def wait_for_no_query(url, statements):
         ("psycopg", "concurrency", "stop", "driver asyncio_run to_thread async_engine asyncpg"),
         ("psycopg", "processes", "limit", f"{COMMON} driver async_engine asyncpg slow_clean_up"),
         ("psycopg2", "concurrency", "limit", f"{COMMON} callproc"),
-        ("psycopg2", "processes", "limit", "django sqlalchemy driver"),
+        pytest.param("psycopg2", "processes", "limit", "django sqlalchemy driver", marks=pytest.mark.release),
         ("psycopg2", "processes", "stop", "django to_thread"),
         pytest.param("pymysql", "concurrency", "stop", f"{COMMON} {OF_MYSQL}", marks=pytest.mark.needs("mariadb")),
         pytest.param(
-            "pymysql", "processes", "limit", f"django sqlalchemy {OF_MYSQL}", marks=pytest.mark.needs("mariadb")
+            "pymysql",
+            "processes",
+            "limit",
+            f"django sqlalchemy {OF_MYSQL}",
+            marks=[pytest.mark.needs("mariadb"), pytest.mark.release],
         ),
     ],
 )
@@ -61,7 +65,9 @@ def test_a_job_that_is_given_up_leaves_no_query_running(check, new_database, dri
         ("psycopg", "postgresql", "cancel atomic", "cancelled"),
         ("psycopg", "postgresql", "stop", "ready"),
         pytest.param("psycopg", "pgbouncer", "cancel", "cancelled", marks=pytest.mark.needs("pgbouncer")),
-        pytest.param("psycopg2", "pgbouncer", "cancel", "cancelled", marks=pytest.mark.needs("pgbouncer")),
+        pytest.param(
+            "psycopg2", "pgbouncer", "cancel", "cancelled", marks=[pytest.mark.needs("pgbouncer"), pytest.mark.release]
+        ),
         pytest.param("pymysql", "mariadb", "cancel", "cancelled", marks=pytest.mark.needs("mariadb")),
     ],
 )

@@ -216,7 +216,7 @@ def test_records_in_the_format_of_kafka_0_9_have_no_time_and_do_not_expire_at_on
 # -- Kafka loses its tail ----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("policy", ["delete", "compact"])
+@pytest.mark.parametrize("policy", [pytest.param("delete", marks=pytest.mark.release), "compact"])
 @pytest.mark.parametrize("new_tail", ["other records", "a marker", "the same records"])
 def test_a_tail_that_kafka_has_replaced_is_copied_anew(tmp_path: Path, policy: str, new_tail: str) -> None:
     """The partition ends where it did before. Only the leader epoch gives the same records away."""

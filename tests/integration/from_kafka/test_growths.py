@@ -22,8 +22,8 @@ def send(source: Cluster, topic: str, values: Iterable[int], count: int, place: 
 @pytest.mark.parametrize(
     ("steps", "key_hash"),
     [
-        ("2 send run grow:3 send", "crc32"),
-        ("2 send run send grow:3 send", "murmur2"),
+        pytest.param("2 send run grow:3 send", "crc32", marks=pytest.mark.release),
+        pytest.param("2 send run send grow:3 send", "murmur2", marks=pytest.mark.release),
         ("2 send grow:4 send run send", "crc32"),
         ("3 send grow:5 run send run send", "fnv1a"),
         ("1 send grow:2 send run grow:3 send grow:4 send", "murmur2"),

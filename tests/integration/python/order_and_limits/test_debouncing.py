@@ -67,7 +67,7 @@ def test_a_call_puts_off_only_the_job_with_equal_arguments(index, after):
     assert after(2) == ["b", "a"]
 
 
-@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("restarts", [pytest.param(False, marks=pytest.mark.release), True])
 @pytest.mark.parametrize(("longest", "expected"), [(None, [30, 60]), (9 * HOUR, [10, 20, 30, 40, 50, 60])])
 def test_steady_calls_cannot_put_a_job_off_beyond_its_longest_wait(broker, index, after, longest, expected, restarts):
     hours_of_runs = []

@@ -164,7 +164,7 @@ def test_a_program_exits_when_an_abandoned_pool_has_finished(broker: Broker, nam
 
 FROZEN_JOBS = {
     "stopped": "work(lambda _: signal.raise_signal(signal.SIGSTOP))",
-    "GIL held after a renewal": "work(lambda _: (time.sleep(0.4), ctypes.PyDLL(None).sleep(600)))",
+    "GIL held after a renewal": "work(lambda _: (time.sleep(1.2), ctypes.PyDLL(None).sleep(600)))",
     "event loop blocked": "asyncio.run(work(lambda _: time.sleep(600), logmq.AsyncClient))",
 }
 
@@ -172,11 +172,12 @@ FROZEN_JOBS = {
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", FROZEN_JOBS)
 def test_a_frozen_worker_loses_its_job_after_the_time_limit(broker: Broker, name: str, kind: str) -> None:
-    _, queue = filled(broker, name, b"a", max_attempts=1, lock_time=0.6)
+    """The broker has half of the lock time for each renewal, which must be enough on a busy machine too."""
+    _, queue = filled(broker, name, b"a", max_attempts=1, lock_time=2.4)
     text = f"""
         import asyncio, ctypes, signal, time, logmq
         def work(handler, kind=logmq.Client):
-            return kind("{broker.address}").topic("{name}").work(handler, "{name}", time_limit=1.5)
+            return kind("{broker.address}").topic("{name}").work(handler, "{name}", time_limit=5)
         {FROZEN_JOBS[kind]}
     """
     with subprocess.Popen(program(text)) as worker:
@@ -186,4 +187,4 @@ def test_a_frozen_worker_loses_its_job_after_the_time_limit(broker: Broker, name
         finally:
             worker.kill()
     assert "expired" in dead.error
-    assert (dead.time - running.time).total_seconds() >= 1.5
+    assert (dead.time - running.time).total_seconds() >= 5

@@ -24,7 +24,6 @@ from logmq.model import QUEUES_TOPIC, Format, TopicPartition
 from logmq.records import frames
 from logmq.storage.engine import Append, Appended, Bounds, Chunk
 from logmq.storage.sole_member import SoleMember
-from logmq.wire.protocol import PREVIOUS_PROTOCOL
 
 PARTITION = TopicPartition(QUEUES_TOPIC, 0)
 COMMIT_S = QUEUE_RETRY_S / 4
@@ -379,7 +378,7 @@ async def test_brokers_interleave_their_snapshots(rig: Rig) -> None:
 
 @on_one_broker
 async def test_the_previous_protocol_gets_exclusive_snapshots(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(SoleMember, "protocol", PREVIOUS_PROTOCOL)
+    monkeypatch.setattr(SoleMember, "has_previous_protocol", True)
     start, *rows, end = await snapshot_rows(rig)
     assert (type(start), type(end)) == (SnapshotStart, SnapshotEnd)
     assert {row.queue for row in rows} == {1}

@@ -25,9 +25,9 @@ class _Releases(NamedTuple):
     """The releases that a job has met since it became deadly."""
 
     killed: set[str]
-    """Those of the workers that the job has lost."""
+    """The releases of the workers that the job has lost."""
     offered: set[str]
-    """Those that were connected when the job was made ready early."""
+    """The releases that were connected when the job was made ready early."""
 
     def allow_try(self, connected: Collection[str]) -> bool:
         """Whether these connected releases are a reason to try the job now."""

@@ -38,6 +38,7 @@ from logmq.broker.producing.rules import RecordRefused, check_size
 from logmq.errors import LogMQError, UnknownPartition, UnknownTopic, ValuesOnly
 from logmq.limits import HTTP_RECORDS_AT_ONCE_MAX, KIB
 from logmq.model import Format, Octets, TopicMetadata, TopicPartition
+from logmq.protocols.bursts import pace
 from logmq.records.batches import HEADER_SIZE
 from logmq.runtime.clock import Clock
 from logmq.security.access import Operation, ResourceType
@@ -189,10 +190,10 @@ class TopicWriter:
         topic = await open_topic(self._origin, self._name, Format.BATCH)
         await wait_for_capacity(broker.records)
         if not self._has_keys_to_place(records):
-            return self._append(await self._encode(topic, records))
+            return await self._append(await self._encode(topic, records))
 
         with await broker.key_placement.hold(self._name) as held:
-            encoded, appending = self._append(await self._encode(broker.topics.get(self._name), records))
+            encoded, appending = await self._append(await self._encode(broker.topics.get(self._name), records))
             until_stored = held.pop_all()
         appending.add_done_callback(lambda _: until_stored.close())
         return encoded, appending
@@ -200,9 +201,10 @@ class TopicWriter:
     def _has_keys_to_place(self, records: Sequence[Content]) -> bool:
         return self._partition is None and any(one.key is not None and one.partition is None for one in records)
 
-    def _append(self, encoded: list[EncodedRecords]) -> tuple[list[EncodedRecords], Appending]:
+    async def _append(self, encoded: list[EncodedRecords]) -> tuple[list[EncodedRecords], Appending]:
         broker = self._origin.broker
         appends = [each.append for each in encoded]
+        await pace(broker, appends)
         atomic = len(appends) > 1 and broker.has_one_leader([append.partition for append in appends])
         return encoded, broker.records.append(appends, atomic=atomic)
 

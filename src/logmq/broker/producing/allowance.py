@@ -12,7 +12,7 @@ _THREAD_SIZE_MAX = 4 * DECOMPRESSED_SIZE_MAX
 
 
 class TakesLong(Exception):
-    """The checks would hold up the event loop. Repeat them on a thread, with an allowance that is not inline."""
+    """A request cannot be handled at once. Repeat it in a task, with slow checks on a thread."""
 
 
 class Allowance:

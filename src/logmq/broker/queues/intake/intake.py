@@ -182,22 +182,30 @@ class Intake:
         So that the queue's counts are right, this also reads behind open transactions, looks for delayed jobs and
         duplicates in the backlog, drops aborted jobs, and measures the backlog that remains. Raises: as `fill`.
         """
+        topic = await self._read_stored()
+        for index in range(topic.partition_count):
+            await self.unstable.read(index)
+        if self._state.has_priorities:
+            await self._priorities.read_doubtful(topic)  # the zones that may have delayed jobs or duplicates
+        await self.isolation.sweep()  # drops the jobs of aborted transactions
+        await self.backlog.measure(topic, again=True)
+
+    async def examine_stored(self) -> None:
+        """Read the messages stored so far, and wait until the gate has examined them. Raises: as `fill`."""
+        await self._read_stored()
+        await self._wait_until_examined()
+
+    async def _read_stored(self) -> TopicMetadata:
+        """Read the messages stored so far, up to the limit on reading ahead, and return the topic."""
         topic = await self.refresh()
         ends = {index: self._chunks.end(index) for index in range(topic.partition_count)}
         while True:
             with_capacity = self._chunks.with_capacity(topic)
             behind = [index for index in with_capacity if self._chunks.position(index) < ends[index]]
             if not behind:
-                break
+                return topic
             await self._chunks.read(behind)
             await asyncio.sleep(0)
-
-        for index in ends:
-            await self.unstable.read(index)
-        if self._state.has_priorities:
-            await self._priorities.read_doubtful(topic)  # the zones that may have delayed jobs or duplicates
-        await self.isolation.sweep()  # drops the jobs of aborted transactions
-        await self.backlog.measure(topic, again=True)
 
     async def read_duplicates(self) -> None:
         """Read newly arrived messages and have the gate examine them, so that duplicates of unique jobs are merged.
@@ -207,6 +215,10 @@ class Intake:
         behind = self._chunks.behind(self._chunks.with_capacity(self._queue.topic()))
         if behind:
             await self._chunks.read(behind)
+        await self._wait_until_examined()
+
+    async def _wait_until_examined(self) -> None:
+        """Wait until the gate has read the conditions of all jobs that the queue has entered."""
         if self._queue.gate.has_unexamined_jobs:
             await self._queue.gate.settle(self._queue, until=lambda: not self._queue.gate.has_unexamined_jobs)
 

@@ -12,6 +12,7 @@ matches.py         the jobs that a search has found for such a change
 failures.py        the failures and the activity of several queues
 trees.py           shows, cancels and retries trees of jobs
 job_watcher.py     the jobs that one client waits for
+pacing.py          makes a producer of very many jobs with conditions wait for their queues
 pending_work.py    the disk space that unfinished jobs will need
 release_points.py  how far the queues of all brokers have released a topic, for retention
 settings.py        the settings in force for each queue

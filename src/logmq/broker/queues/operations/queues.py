@@ -17,6 +17,7 @@ from logmq.broker.queues.operations.bulk_changes import BulkChanges
 from logmq.broker.queues.operations.changes import QueueChanges
 from logmq.broker.queues.operations.failures import FailureReports
 from logmq.broker.queues.operations.job_lookups import JobLookups
+from logmq.broker.queues.operations.pacing import Pacing
 from logmq.broker.queues.operations.pending_work import PendingWorkEstimate
 from logmq.broker.queues.operations.preconditions import Preconditions
 from logmq.broker.queues.operations.release_points import ReleasePoints
@@ -102,6 +103,7 @@ class Queues:
         self.bulk_changes = BulkChanges(self.coordinators, self.search, context)
         self.failures = FailureReports(self.coordinators, context)
         self.trees = TreeOperations(self.coordinators, self.preconditions, context)
+        self.pacing = Pacing(self.coordinators, context)
 
         reports = QueueReports(self.coordinators, self.preconditions, context)
         self.reports = reports.reports
@@ -134,7 +136,7 @@ class Queues:
         self.cancel = changes.cancel
 
         if self.coordinators.router is not None:
-            public = self.workers, self.search, self.bulk_changes, self.failures, self.trees
+            public = self.workers, self.search, self.bulk_changes, self.failures, self.trees, self.pacing
             for operations in (*public, reports, lookups, changes, self._release_points):
                 self.coordinators.router.serve(operations)
 

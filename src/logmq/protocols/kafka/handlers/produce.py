@@ -17,6 +17,7 @@ from logmq.broker.producing.batches import NO_APPEND_TIME, RECORD_ERRORS, Encode
 from logmq.broker.producing.own_times import check_keeps_times, has_own_times
 from logmq.errors import LogMQError, RequestError, Throttled, ValuesOnly
 from logmq.model import Format, Octets, TopicMetadata, TopicPartition
+from logmq.protocols.bursts import is_burst, pace
 from logmq.protocols.ingest import encode_batches, encode_batches_on_thread, needs_opening, open_topic
 from logmq.protocols.kafka.context import TOPICS_CREATED_MAX, KafkaContext
 from logmq.protocols.kafka.dispatch import Answer, Response
@@ -115,6 +116,8 @@ class _SamePartition:
             return None
         try:
             encoded = encode_batches(context, self._partition, records, 0, 0, Allowance(is_inline=True))
+            if is_burst(context.broker, [encoded.append]):
+                return None
             appending = context.broker.records.append([encoded.append])
         except LogMQError, TakesLong:
             return None
@@ -208,8 +211,8 @@ async def _completed(answer: _Appending | bytes | None) -> Response | None:
 async def _append_in_turns(frame: Frame, context: KafkaContext) -> Response | None:
     """Handle a Produce request in small steps, between which other clients are served, and return its response.
 
-    This is for a request with many or unknown partitions, or with batches that are slow to check. Later requests on the
-    same connection wait meanwhile.
+    This is for a request with many or unknown partitions, with batches that are slow to check, or with a burst of jobs.
+    Later requests on the same connection wait meanwhile.
     """
     request = await asyncio.to_thread(read_produce, frame)
     await look_up(map(_highest_partition, request.topics), context.broker)
@@ -219,6 +222,7 @@ async def _append_in_turns(frame: Frame, context: KafkaContext) -> Response | No
     known = context.broker.topics
     named = [known.by_name.get(topic.name) async for topic in in_turns(request.topics)]
     appends, topics = await _prepare_in_turns(request, context, admission)
+    await pace(context.broker, appends)
 
     results: list[AppendResult] = []
     if any(topic is not None and known.with_id(topic.id) is None for topic in named):
@@ -260,6 +264,8 @@ def _append(
     Raises: TakesLong, before anything is appended.
     """
     appends, topics = _prepare(request, context, admission)
+    if is_burst(context.broker, appends):
+        raise TakesLong
     finished = partial(finish, frame, context, topics, request.acks != _NO_ACKS)
     if not appends:
         return finished([])

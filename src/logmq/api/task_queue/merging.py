@@ -32,6 +32,6 @@ async def merged_into[J: JobInfo[Any] | JobAnswer](
         return None
 
     original = await find(reference)
-    # Unique keys apply to one task, but all tasks of a queue share their deduplication ids.
+    # Unique keys apply to one task, but a deduplication id that protocol 4 has stored matches every task.
     is_of_other_task = job.task is not None and original.job.task not in {None, job.task}
     return None if is_of_other_task else original

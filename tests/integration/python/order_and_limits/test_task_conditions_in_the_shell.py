@@ -6,6 +6,8 @@ from contextlib import nullcontext
 import pytest
 from tests.unit.cli.logmq_command import logmq as command
 
+from logmq.storage.sole_member import SoleMember
+
 
 @pytest.fixture
 def broker(logmq_own_broker):
@@ -120,7 +122,8 @@ def test_a_merged_job_stands_for_its_original_days_later(broker, output_of):
     assert output_of("task", "wait", merged.uuid) == "indexed\n"
 
 
-def test_a_wait_does_not_follow_a_deduplication_id_to_the_job_of_another_task(broker, output_of):
+def test_a_wait_does_not_follow_a_deduplication_id_to_the_job_of_another_task(broker, output_of, monkeypatch):
+    monkeypatch.setattr(SoleMember, "has_previous_protocol", True)  # whose ids match every task
     first = broker.task(name="pay")(lambda: "paid").using(dedup_id="event").enqueue()
     skipped = broker.task(name="index", unique=True)(lambda: "indexed").using(dedup_id="event").enqueue()
     broker.work(timeout=0)

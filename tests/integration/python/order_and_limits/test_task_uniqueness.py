@@ -6,6 +6,7 @@ import pytest
 from tests.support.waiting import until
 
 import logmq
+from logmq.storage.sole_member import SoleMember
 
 TOPIC = "tasks.queue.default"
 
@@ -282,8 +283,9 @@ def test_a_long_expired_backlog_hands_out_nothing(broker, define, ran):
     assert (ran, fresh.status().state) == (["fresh"], "done")
 
 
-def test_a_unique_job_that_repeats_the_dedup_id_of_another_task_is_finished_without_a_result(broker, define):
+def test_a_unique_job_that_repeats_the_dedup_id_of_another_task_has_no_result(broker, define, monkeypatch):
     """It neither waits for the other task's job, nor shows its status."""
+    monkeypatch.setattr(SoleMember, "has_previous_protocol", True)  # whose ids match every task
     first = define("pay").using(dedup_id="event", delay=3600).enqueue("a")
     index = define(unique=True)
     skipped = index.using(dedup_id="event").enqueue("a")

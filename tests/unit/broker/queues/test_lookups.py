@@ -16,6 +16,7 @@ from logmq.broker.queues.records.results import Results
 from logmq.broker.queues.records.results_topic import ResultsTopic
 from logmq.broker.queues.records.uuids import Uuids
 from logmq.errors import NotCoordinator
+from logmq.storage.sole_member import SoleMember
 from logmq.wire.job_records import new_uuid
 from logmq.wire.jobs import JobId, JobReport, JobState, Outcome, ParentReport
 
@@ -181,8 +182,9 @@ async def test_a_job_that_has_just_ended_keeps_its_record_across_a_seek(rig: Rig
 
 
 @on_one_broker
-async def test_a_parent_that_was_a_duplicate_keeps_its_own_task(rig: Rig) -> None:
+async def test_a_parent_that_was_a_duplicate_keeps_its_own_task(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """A deduplication id can repeat that of another task's job. Children get parents by task, with its results."""
+    monkeypatch.setattr(SoleMember, "has_previous_protocol", True)  # whose ids match every task
     await prepare(rig)
     await rig.send(call(1), call(2, "another"), dedup_id="same")
     await rig.ack(await take(rig), json=b"7")

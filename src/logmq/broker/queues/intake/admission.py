@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from logmq.broker.queues.core.key_order import KeyOrder, Keys
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.intake.deduplication import Deduplication
+from logmq.broker.queues.intake.deduplication import Deduplication, forms_of
 from logmq.broker.queues.intake.new_jobs import NewJobs
 from logmq.broker.queues.messages.scanning import Found, KeyedRun, Message, Run
 from logmq.broker.queues.state.changes import MessagesRead
@@ -32,15 +32,6 @@ def _last_due_ms(jobs: PartitionState, queue: Queue) -> int:
     newest_first = jobs.gated.offsets_before(jobs.cursor, _LAST_JOBS_COUNT)
     last = jobs.gated.get_many(newest_first[::-1])
     return max([due_ms for due_ms in last.values if due_ms <= now_ms], default=0)
-
-
-def _is_duplicate(message: Message, ids: Deduplication, arrived_ms: int) -> bool:
-    """Whether a message repeats a deduplication id: within its tree, or else within the queue's window."""
-    assert message.dedup_id is not None
-    tree = message.conditions.tree
-    if tree is not None and message.is_id_of_tree:
-        return ids.is_duplicate_in_tree(message.first_offset, message.dedup_id, tree.root)
-    return ids.is_duplicate(message.first_offset, message.dedup_id, arrived_ms)
 
 
 class Admission:
@@ -95,7 +86,7 @@ class Admission:
                 new.add_run(item, arrived_ms)
             elif item.error:
                 new.failed[item.first_offset] = Failure(0, item.error, now_ms)  # after 0 attempts
-            elif item.dedup_id is None or not _is_duplicate(item, ids, arrived_ms):
+            elif item.dedup_id is None or not self._is_duplicate(item, ids, arrived_ms):
                 new.add(item, arrived_ms, now_ms)
             else:
                 new.note_duplicate(item)
@@ -108,6 +99,18 @@ class Admission:
         if orders is not None:
             self._join_chains(index, orders[index], new.messages, found)
         self._store(change, new, ids)
+
+    def _is_duplicate(self, message: Message, ids: Deduplication, arrived_ms: int) -> bool:
+        """Whether a message repeats a deduplication id: within its tree, or else within the queue's window."""
+        assert message.dedup_id is not None
+        # A broker of the last release may take the queue over, and would find only bare ids.
+        is_bare = self._queue.context.logs.cluster.membership.has_previous_protocol
+        forms = forms_of(message.dedup_id, None if is_bare else message.task_of_id)
+
+        tree = message.conditions.tree
+        if tree is not None and message.is_id_of_tree:
+            return ids.is_duplicate_in_tree(message.first_offset, forms, tree.root)
+        return ids.is_duplicate(message.first_offset, forms, arrived_ms)
 
     def _store(self, change: MessagesRead, new: NewJobs, ids: Deduplication) -> None:
         """Apply the change that enters the new jobs, tell the gate about them, and end the duplicates."""

@@ -27,7 +27,7 @@ class Bank:
         self._options = options
         self.mq = simulation.client()
         self.remote = self.mq.remote_task("deposit")
-        self.known = self._process()[1]
+        self.known_mq, self.known = self._process()
 
     def _process(self) -> tuple[logmq.AsyncClient, Any]:
         mq, loop = self._simulation.client(), asyncio.get_running_loop()
@@ -192,3 +192,69 @@ async def test_jobs_of_an_earlier_release_are_not_merged(simulation: Simulation,
     bank.work(concurrency=4)
     await asyncio.gather(*[job.result() for job in jobs])
     assert len(bank.runs) == 3 and min(bank.gaps_s("ann")) >= 1
+
+
+@pytest.mark.parametrize("options", [{"unique": True}, {"debounce": 60}])
+@on_one_broker
+async def test_remote_calls_with_undecided_headers_run_one_by_one(simulation: Simulation, options) -> None:
+    bank = Bank(simulation, **options)
+    jobs = [await bank.remote.using(headers={"request-id": str(number)}).enqueue("ann") for number in range(3)]
+    bank.work(concurrency=4)
+    assert [await job.result(10) for job in jobs] == [1, 1, 1]
+    assert len(bank.runs) == 3 and min(bank.gaps_s("ann")) >= 1
+
+
+@on_one_broker
+async def test_remote_calls_with_undecided_headers_keep_to_their_limit(simulation: Simulation) -> None:
+    bank = Bank(simulation, unique=True, exclusive=False, limit=logmq.Limit("bank", max_in_progress=1))
+    jobs = [await bank.remote.using(headers={"sentry-trace": "7"}).enqueue("ann") for _ in range(3)]
+    bank.work(concurrency=4)
+    await asyncio.gather(*[job.result() for job in jobs])
+    assert len(bank.runs) == 3 and min(bank.gaps_s("ann")) >= 1
+
+
+@on_one_broker
+async def test_remote_calls_are_merged_once_the_task_says_which_headers_count(simulation: Simulation) -> None:
+    bank = Bank(simulation, unique=True, unique_headers=[])
+    jobs = [await bank.remote.using(headers={"request-id": str(number)}).enqueue("ann") for number in range(3)]
+    bank.work(concurrency=4)
+    await asyncio.gather(*[job.result() for job in jobs])
+    assert len(bank.runs) == 1
+
+
+ONE_AT_A_TIME = logmq.Limit("bank", max_in_progress=1)
+
+
+async def gaps_between_ticks_s(simulation: Simulation, task: Any, mq: logmq.AsyncClient, **options: Any) -> list[float]:
+    """Let three schedules of `task` tick at the same time, for a worker whose task has these options."""
+    for name in "abc":
+        await mq.schedule(name, task.bind("ann"), every=60)
+    bank = Bank(simulation, **options)
+    bank.work(concurrency=4)
+    await asyncio.sleep(65 - simulation.now_s % 60)
+    assert len(bank.runs) == 3
+    return bank.gaps_s("ann")
+
+
+@pytest.mark.parametrize(
+    ("before", "added"),
+    [
+        ({}, {"exclusive": by_account}),
+        ({}, {"limit": ONE_AT_A_TIME}),
+        ({}, {"unique": True}),
+        ({"exclusive": False}, {"exclusive": by_account}),
+        ({"limit": logmq.Limit("wide", max_in_progress=9)}, {"exclusive": by_account}),
+    ],
+)
+@on_one_broker
+async def test_ticks_get_the_keys_that_their_task_has_gained_but_are_not_merged(simulation, before, added) -> None:
+    old = Bank(simulation, **before)
+    assert min(await gaps_between_ticks_s(simulation, old.known, old.known_mq, **before | added)) >= 1
+
+
+@pytest.mark.parametrize("options", [{"exclusive": True}, {"unique": True}, {"limit": ONE_AT_A_TIME}])
+@on_one_broker
+async def test_a_schedule_remembers_what_its_caller_has_turned_off(simulation: Simulation, options) -> None:
+    bank = Bank(simulation, **options)
+    task = bank.known.using(**dict.fromkeys(options, False))
+    assert max(await gaps_between_ticks_s(simulation, task, bank.known_mq, **options)) < 1

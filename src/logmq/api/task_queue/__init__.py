@@ -55,6 +55,7 @@ conditions.py      `after`, `unique`, `exclusive`, `expires` and the options tha
 middleware.py      `Middleware`, the application's code around enqueueing and running, and its `TaskCall`
 signature.py       checks and converts arguments and return values
 keys.py            the keys for `unique` and `exclusive`
+unique_headers.py  the headers and the baggage that belong to a unique key
 keywords.py        the keywords of `**options: Unpack[Options]`
 celery_habits.py   names our equivalents in the errors about Celery's names
 messages.py        the JSON of a job

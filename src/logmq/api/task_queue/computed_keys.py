@@ -1,5 +1,7 @@
 """Computes the keys of a job whose caller did not know the task: a `remote_task`, a command, or another language.
 
+The same goes for the tick of a schedule that was set before its task got an exclusive key or a limit.
+
 The worker returns such a job with its keys instead of running it. The job then passes the gate like any other, and
 comes back with the keys among its headers (broker/queues/core/computed_keys.py).
 """
@@ -21,6 +23,11 @@ if TYPE_CHECKING:
 _MERGING_HEADERS = frozenset({job_headers.UNIQUE, job_headers.DEBOUNCE, job_headers.MAX_DEBOUNCE})
 _KEY_HEADERS = frozenset({job_headers.UNIQUE, job_headers.EXCLUSIVE})
 _LIMIT_HEADERS = frozenset({job_headers.LIMIT, job_headers.MAX_PER_KEY, job_headers.RATE_PER_KEY})
+
+
+def may_lack_keys(attempt: Attempt, stored: Call) -> bool:
+    """Whether a call was made without its task's code, or by a schedule, which may be older than that code."""
+    return stored.names is None or is_tick(attempt.record.raw_headers or ())
 
 
 def _missing_options(options: ConditionOptions, attempt: Attempt) -> ConditionOptions:
@@ -51,6 +58,10 @@ def computed_keys(attempt: Attempt, options: ConditionOptions, call: TaskCall, s
     if "limit" in without:
         options = options.without_limit()
 
+    has_undecided_headers = bool(options.undecided_headers(call))
+    if has_undecided_headers:  # they might name a tenant, and the caller can no longer be asked
+        options = options._replace(unique_headers=frozenset())
+
     is_old = may_be_from_0_14(attempt, stored)
     try:
         headers = options.headers(call, stored)
@@ -61,7 +72,8 @@ def computed_keys(attempt: Attempt, options: ConditionOptions, call: TaskCall, s
 
     member = attempt.membership()
     is_root = member is not None and member.root == member.enqueued_by
-    left_out = _MERGING_HEADERS if is_old or is_root or "merging" in without else ()
+    stays_unmerged = is_old or is_root or has_undecided_headers or "merging" in without
+    left_out = _MERGING_HEADERS if stays_unmerged else ()
     headers = [header for header in headers if job_headers.RULES[header[0]].is_computed and header[0] not in left_out]
     if not headers:
         return None
@@ -73,7 +85,8 @@ def computed_keys(attempt: Attempt, options: ConditionOptions, call: TaskCall, s
 def may_be_from_0_14(attempt: Attempt, stored: Call) -> bool:
     """Whether release 0.14 may have stored a call. Its callers did not say which options they had turned off.
 
-    The queue knows when it was upgraded. A schedule or an outbox may still send an old call after that.
+    The queue knows when it was upgraded. A schedule or an outbox may still send an old call after that, and only
+    the call of a remote task shows that it is newer.
     """
     if (attempt.record.timestamp_ms or 0) < attempt.upgraded_ms:
         return True

@@ -16,16 +16,15 @@ from logmq.api.arguments.values import Duration, duration_ms, milliseconds
 from logmq.api.task_queue.keys import Key, key_of
 from logmq.api.task_queue.limit import Limit
 from logmq.api.task_queue.signature import TaskSignature
+from logmq.api.task_queue.unique_headers import checked_header_names, counted_values, own_names
 from logmq.limits import JOB_DELAY_MAX_MS, JOB_PARENTS_MAX
 from logmq.records import job_headers
-from logmq.values.arguments import check_several, checked
+from logmq.values.arguments import checked
 
 if TYPE_CHECKING:
     from logmq.api.task_queue.messages import Call
     from logmq.api.task_queue.middleware import TaskCall
 
-_TRACE_HEADERS = frozenset({"traceparent", "tracestate", "baggage"})
-"""They differ from call to call, and say nothing about the work."""
 _NO_SHORT_LIMIT = "cannot have a max_per_key above 1, since equal calls would run at once; use limit=logmq.Limit(...)"
 
 
@@ -84,7 +83,7 @@ class ConditionOptions(NamedTuple):
             self.max_debounce_ms
             if max_debounce is None
             else duration_ms(max_debounce, "max_debounce", 0, JOB_DELAY_MAX_MS),
-            self.unique_headers if unique_headers is None else _checked_header_names(unique_headers),
+            self.unique_headers if unique_headers is None else checked_header_names(unique_headers),
             self.limit if limit is None else _checked_limit(limit),
         )
         if changed.limit and changed.has_short_limit:
@@ -129,7 +128,7 @@ class ConditionOptions(NamedTuple):
             headers.append((job_headers.EXPIRES, self.expires))
 
         unique = _key_of(self.unique, call, stored)
-        if unique is not None and call.headers:
+        if unique is not None and (call.headers or self.unique_headers):
             unique = self._with_headers(unique, call)
         exclusive = unique if self.exclusive is None else _key_of(self.exclusive, call, stored)
         keys = [(job_headers.UNIQUE, unique), (job_headers.EXCLUSIVE, exclusive)]
@@ -146,30 +145,41 @@ class ConditionOptions(NamedTuple):
             headers.append((job_headers.DEBOUNCE, b"%dms" % self.debounce_ms))
         if self.debounce_ms and self.max_debounce_ms is not None:
             headers.append((job_headers.MAX_DEBOUNCE, b"%dms" % self.max_debounce_ms))
-        if stored is not None and stored.remote and (without := self._turned_off()):
-            headers.append((job_headers.WITHOUT, without))
+        if stored is not None and stored.remote:
+            headers += self.headers_for_turned_off(NO_CONDITIONS)
         return headers
 
-    def _turned_off(self) -> bytes:
-        """The options that the caller of a remote task has turned off, so that no worker may add them."""
+    def headers_for_turned_off(self, declared: ConditionOptions) -> _Headers:
+        """The header for the options that are off here but not in `declared`, so that no worker adds them."""
+        already_off = declared._turned_off()
+        options = [option for option in self._turned_off() if option not in already_off]
+        return [(job_headers.WITHOUT, ",".join(options).encode())] if options else []
+
+    def _turned_off(self) -> list[str]:
+        """The names of the options that were given a value which turns them off."""
         is_off = {
             "unique": self.unique is False,
             "exclusive": self.exclusive is False,
             "limit": self.limit is False,
             "debounce": self.debounce_ms == 0,
         }
-        return ",".join(option for option in is_off if is_off[option]).encode()
+        return [option for option in is_off if is_off[option]]
+
+    def undecided_headers(self, call: TaskCall) -> list[str]:
+        """The headers of a unique call, if nobody has said which of them keep it apart from equal calls."""
+        is_decided = self.unique_headers is not None or callable(self.unique)  # a function sees the headers itself
+        return own_names(call.headers) if self.unique and not is_decided else []
 
     def _with_headers(self, key: Key, call: TaskCall) -> Key:
         """Add the headers that count to the unique key of a call. Raises: ValueError, if nobody has said which do."""
-        own = sorted(call.headers.keys() - _TRACE_HEADERS)
-        if own and self.unique_headers is None and not callable(self.unique):  # a function sees the headers itself
+        if undecided := self.undecided_headers(call):
             raise ValueError(
-                f"task {call.task} merges equal calls, but does not say whether the headers {', '.join(own)} make calls"
-                f" differ; give the task unique_headers={own} with those that do, or unique_headers=[] if none does"
+                f"task {call.task} merges equal calls, but does not say whether the headers {', '.join(undecided)} keep"
+                " calls apart; in the task's option unique_headers, list the headers that separate customers, if any,"
+                " and leave out request ids and tracing"
             )
 
-        counted = {name: call.headers[name] for name in self.unique_headers or () if name in call.headers}
+        counted = counted_values(self.unique_headers or (), call.headers)
         if not counted:
             return key
         return Key(*[key_of([part.decode(), counted]).own for part in key])
@@ -192,14 +202,6 @@ def _expiry_of(expires: Duration | datetime) -> bytes:
     if isinstance(expires, datetime):
         return b"%d" % milliseconds(expires)
     return b"%dms" % duration_ms(expires, "expires", 1, JOB_DELAY_MAX_MS)
-
-
-def _checked_header_names(given: Iterable[str]) -> frozenset[str]:
-    check_several(given, "unique_headers")
-    names = frozenset(checked(name, str, "each of unique_headers") for name in given)
-    for name in names & _TRACE_HEADERS:
-        raise ValueError(f"unique_headers cannot have {name!r}, which is for tracing; use a header of your own")
-    return names
 
 
 def _checked_limit(given: LimitRule) -> LimitRule:

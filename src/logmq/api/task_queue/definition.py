@@ -152,6 +152,8 @@ class TaskDefinition(Definition):
         topic = self.topic
         key = self.sending.key
         headers = self.sending.headers()
+        if for_schedule and not self.options.is_remote:  # every call of a remote task gets this with its conditions
+            headers += self.conditions.headers_for_turned_off(self.original.conditions)
         messages = []
         for call, uuid in zip(calls, uuids, strict=True):
             value = encode(replace(call, id=uuid or None))

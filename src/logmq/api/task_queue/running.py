@@ -17,7 +17,7 @@ from logmq.api.jobs.handles import log_rejection
 from logmq.api.jobs.reasons import reason_text
 from logmq.api.jobs.snoozing import Snooze, has_only, snooze_if_asked
 from logmq.api.task_queue import failures
-from logmq.api.task_queue.computed_keys import computed_keys, may_be_from_0_14
+from logmq.api.task_queue.computed_keys import computed_keys, may_be_from_0_14, may_lack_keys
 from logmq.api.task_queue.current import AnyJob, TaskContext, task_context
 from logmq.api.task_queue.deployments import Waits, leave_event, next_delay_s, refuse
 from logmq.api.task_queue.handlers import UNWANTED, EventHandler
@@ -170,7 +170,7 @@ class TaskRunner:
             return _nothing() if task.options.rules.is_async else None
         if job.raw_headers and job.raw_headers[-1][0] == WAITED:  # the task may pass its headers on
             job.raw_headers = job.raw_headers[:-1]
-        if call.names is None and task.conditions.has_keys:
+        if task.conditions.has_keys and may_lack_keys(job._attempt, call):
             return self._call_after_gate(job, task, call, args, kwargs)
         return self._call(job, task, args, kwargs)
 

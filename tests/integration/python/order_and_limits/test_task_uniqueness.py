@@ -180,8 +180,9 @@ def test_a_key_can_come_from_a_header(broker, define, ran):
 @pytest.mark.parametrize("options", [{"unique": True}, {"unique": "all"}, {"debounce": 5}])
 def test_a_call_with_headers_is_refused_until_the_task_says_which_count(define, options):
     index = define(**options)
-    with pytest.raises(ValueError, match=r"give the task unique_headers=\['tenant'\]"):
+    with pytest.raises(ValueError, match=r"headers tenant .* separate customers.* leave out request ids") as raised:
         index.using(headers={"tenant": "acme"}).enqueue("a")
+    assert "unique_headers=" not in str(raised.value)
     assert index.using(headers={"traceparent": "00-1-1-01"}).enqueue("a").status().state in {"ready", "delayed"}
 
 
@@ -202,7 +203,7 @@ def test_only_the_named_headers_keep_calls_apart(broker, names, results):
     assert len(runs) == len(set(results))
 
 
-@pytest.mark.parametrize("names", ["tenant", ["traceparent"], [7]])
+@pytest.mark.parametrize("names", ["tenant", ["traceparent"], ["baggage:"], [7]])
 def test_unique_headers_are_checked(define, names):
     with pytest.raises((TypeError, ValueError), match="unique_headers"):
         define(unique=True, unique_headers=names)

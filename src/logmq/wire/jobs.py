@@ -422,6 +422,8 @@ class Ack(Struct, frozen=True, array_like=True):
     """For the end of a run of a tree's member: the outboxes to which it has added members, or `ALL_OUTBOXES`."""
     key_pause_ms: Annotated[int, Meta(ge=0, le=JOB_DELAY_MAX_MS)] = 0
     """For a snooze: for how long no job may start that has the same key in its limit."""
+    has_long_backoff: bool = False
+    """For RETRY: whether the job's own back-off is above a minute, so that no queue may shorten the delay."""
 
     @property
     def is_snooze(self) -> bool:

@@ -82,7 +82,6 @@ async def test_a_handler_gets_only_its_types_or_is_refused(simulation: Simulatio
         ({"never_skip": 1}, "never_skip must be"),
         ({"never_skip": True, "max_attempts": 3}, "leave out"),
         ({"never_skip": True, "retry_on": OSError}, "leave out"),
-        ({"never_skip": True, "backoff": 61}, "0 to 60 seconds"),
     ],
 )
 def test_wrong_options_are_refused(options, message) -> None:

@@ -62,9 +62,54 @@ async def test_an_event_with_a_key_outlasts_an_outage_and_one_without_fails(simu
     assert addresses.written == ["old", "new"]
 
 
+@on_one_broker
+async def test_an_exception_in_retry_on_never_fails_an_event_with_a_key(simulation: Simulation) -> None:
+    queue = await send(simulation, old="ada", new="ada", keyless=None)
+    addresses = Addresses(simulation, {"old", "keyless"})
+    await addresses.run(5, retry_on=ConnectionError, backoff=0.001)
+    assert (addresses.written, await failed(queue)) == ([], ["0-2"])
+
+    addresses.refused.clear()
+    await addresses.run(10, retry_on=ConnectionError)
+    assert addresses.written == ["old", "new"]
+
+
+@pytest.mark.parametrize("options", [{"retry_on": ConnectionError}, {"backoff": 61}])
+@on_one_broker
+async def test_an_event_with_a_key_that_cannot_be_decoded_keeps_waiting(simulation: Simulation, options) -> None:
+    queue = await send(simulation)
+    await simulation.client().topic("moves").send(b"\xff", key="ada")
+    await send(simulation, new="ada")
+    addresses = Addresses(simulation, set())
+    await addresses.run(5, **options)
+    assert (addresses.written, await failed(queue)) == ([], [])
+
+
 @pytest.mark.parametrize(
-    "options", [{"never_skip": False}, {"max_attempts": 3}, {"retry_on": OSError}, {"backoff": 61}]
+    ("options", "shortest_s", "longest_s"),
+    [({"backoff": 50}, 60, 60), ({"backoff": 600}, 900, 1200), ({"backoff": 600, "never_skip": True}, 900, 1200)],
 )
+@on_one_broker
+async def test_only_a_backoff_above_a_minute_makes_an_event_wait_longer(simulation, options, shortest_s, longest_s):
+    """The wait after the second attempt, which would be the last for an event without a key."""
+    queue = await send(simulation, old="ada", new="ada")
+    await queue.create()
+    await queue.configure(max_attempts=2)
+    addresses = Addresses(simulation, {"old"})
+    await addresses.run(1, **options)
+    await queue.retry("0-0")
+    await addresses.run(1, **options)
+
+    addresses.refused.clear()
+    simulation.skip(shortest_s - 5)
+    await addresses.run(1, **options)
+    assert addresses.written == []
+    simulation.skip(longest_s - shortest_s + 5)
+    await addresses.run(1, **options)
+    assert addresses.written == ["old", "new"]
+
+
+@pytest.mark.parametrize("options", [{"never_skip": False}, {"max_attempts": 3}, {"retry_on": TimeoutError}])
 @on_one_broker
 async def test_an_option_that_is_deployed_later_lets_the_event_fail(simulation: Simulation, options) -> None:
     queue = await send(simulation, old="ada", new="ada")

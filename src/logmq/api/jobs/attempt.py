@@ -24,7 +24,7 @@ from logmq.api.jobs.batch_reports import BatchReports
 from logmq.api.jobs.shared_outboxes import shared_outboxes, shared_outboxes_of
 from logmq.api.record import Record
 from logmq.errors import LogMQError, MessageTooLarge
-from logmq.limits import JOB_ATTEMPTS_MAX, JOB_RESULT_SIZE_MAX
+from logmq.limits import JOB_ATTEMPTS_MAX, JOB_RESULT_SIZE_MAX, JOB_UNSKIPPED_BACKOFF_MAX_MS
 from logmq.records.job_headers import TreeMember
 from logmq.runtime.clock import monotonic
 from logmq.runtime.sources import RANDOM
@@ -381,11 +381,17 @@ class Attempt(Struct, eq=False):
 
         result = self.result if outcome is Outcome.DONE else None
         ack = Ack(self.topic, self.partition, offsets, outcome, self.token, delay_ms, reason, None, result)
+        if outcome is Outcome.RETRY and self._has_long_backoff():
+            ack = replace(ack, has_long_backoff=True)
         if self.last_save is not None and outcome in {Outcome.SAVE, Outcome.DONE}:
             ack = replace(ack, builds_on=self.last_save.sequence)
         if (self.outboxes or shared_outboxes) and outcome is not Outcome.SAVE:
             ack = replace(ack, outboxes=tuple(sorted(shared_outboxes_of(self.record).union(self.outboxes))))
         return replace(ack, is_interrupted=True) if self.is_interrupted else ack
+
+    def _has_long_backoff(self) -> bool:
+        """Whether the job's own back-off is longer than a queue otherwise lets a job wait that it never skips."""
+        return self.policy is not None and (self.policy.backoff_ms or 0) > JOB_UNSKIPPED_BACKOFF_MAX_MS
 
     def _fails_if_interrupted(self) -> bool:
         """Whether another run could repeat an effect of a job that has only one attempt."""

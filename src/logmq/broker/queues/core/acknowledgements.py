@@ -98,7 +98,15 @@ def _apply(
             now_ms = queue.context.clock.now_ms()
             reason = ack.reason or "released by the worker"
             has_stopped = not has_left  # a worker that has left may still be running the jobs
-            outcomes.retry(lock, offsets, reason, delay_ms=ack.duration_ms, failed_ms=now_ms, has_stopped=has_stopped)
+            outcomes.retry(
+                lock,
+                offsets,
+                reason,
+                delay_ms=ack.duration_ms,
+                failed_ms=now_ms,
+                has_stopped=has_stopped,
+                has_long_backoff=ack.has_long_backoff,
+            )
             # Without a token, the broker may be speaking for a worker that has left. The lock then counts as lost.
             outcomes.note_ending(lock, offsets, ack.outcome if ack.token else None)
         elif ack.outcome is Outcome.REJECT:

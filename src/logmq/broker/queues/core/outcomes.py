@@ -170,12 +170,15 @@ class Outcomes:
         *,
         is_crash: bool = False,
         has_stopped: bool = False,
+        has_long_backoff: bool = False,
     ) -> None:
         """End the failed attempts of running jobs, and schedule their next attempts. Jobs with none left fail.
 
         The next attempt is due `delay_ms` after `failed_ms`, or with None after the group's back-off. `is_crash` says
         that the lock has expired. `has_stopped` says that the worker itself has reported the failure, so that the jobs
         no longer run. Jobs that hold places of a limit then spend their delay at the gate, which frees those places.
+
+        A job that never fails waits for at most a minute, unless its worker says that it `has_long_backoff`.
         """
         self._count_running_times(lock, offsets, failed_ms)
         # The attempts of a resumable job do not count towards its limit if the job has made progress since.
@@ -194,7 +197,9 @@ class Outcomes:
                 requeued.append(offset, failed_ms + JOB_DEADLY_DELAY_MS, attempts)
             else:
                 assert retry.delay_ms is not None  # a group always has a back-off
-                requeued.append(offset, failed_ms + retry.delay_ms, attempts)
+                is_shortened = never_fails and not has_long_backoff
+                wait_ms = min(retry.delay_ms, JOB_UNSKIPPED_BACKOFF_MAX_MS) if is_shortened else retry.delay_ms
+                requeued.append(offset, failed_ms + wait_ms, attempts)
 
         if exhausted:
             self._fail(lock, exhausted, self._with_resumable_hint(lock, exhausted, reason) if is_crash else reason)
@@ -244,7 +249,6 @@ class Outcomes:
         if never_fails:
             longest_ms = JOB_UNSKIPPED_BACKOFF_MAX_MS
             policy = RetryPolicy(JOB_ATTEMPTS_MAX, settings.backoff_ms, min(settings.backoff_max_ms, longest_ms))
-            delay_ms = delay_ms and min(delay_ms, longest_ms)  # None and 0 stay as they are
         return retry_after(attempt, policy, delay_ms, RANDOM.random())  # the random number spreads the retries
 
     def _with_resumable_hint(self, lock: Lock, offsets: list[int], reason: str) -> str:

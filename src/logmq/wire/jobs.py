@@ -84,6 +84,7 @@ class JobReceipt(NamedTuple):
 
 _Name = Annotated[str, Meta(min_length=1, max_length=TASK_NAME_LENGTH_MAX)]
 WorkerProblem = Annotated[str, Meta(max_length=WORKER_NAME_SIZE_MAX, pattern=r"\A[ -~]*\Z")]
+NO_TASKS = frozenset[str]()
 
 
 class WorkerProfile(Struct, frozen=True, array_like=True):
@@ -107,6 +108,8 @@ class WorkerProfile(Struct, frozen=True, array_like=True):
 
     schedules: Annotated[tuple[tuple[_Name, _Name], ...], Meta(max_length=WORKER_TASKS_MAX)] | None = None
     """The topics and names of the schedules that a worker for tasks declares; None if it does not list them."""
+    single_attempt_tasks: Annotated[frozenset[str], Meta(max_length=WORKER_TASKS_MAX)] | None = NO_TASKS
+    """The tasks whose jobs must not run twice; None if that may hold for any task."""
 
     def can_run(self, task: str | None) -> bool:
         """Whether it may be sent a job. One that calls no task goes to any worker, which rejects it."""

@@ -164,6 +164,8 @@ def _work_on_tasks(
     if tasks and all(handler.group != registry.group for handler in handlers):
         options = _listing_tasks(options, tasks)
     options = _announcing_secrets(options, tasks.values())
+    single_attempt = [name for name, task in tasks.items() if task.options.rules.attempts_max == 1]
+    options = listing_single_attempts(options, single_attempt)
     served = topics.get(registry.group, ())
     periodic = [one.options for one in tasks.values() if one.options.timing and one.options.topic in served]
     options = listing_schedules(options, [(one.topic, TASK_SCHEDULE_PREFIX + one.name) for one in periodic])
@@ -183,11 +185,21 @@ def _options_for_groups(topics: dict[str, list[str]], arguments: WorkArguments, 
 
 def _listing_tasks(options: WorkOptions, names: Iterable[str]) -> WorkOptions:
     """The options of a worker that is sent only the jobs of these tasks, unless they are too many to list."""
-    tasks = frozenset([name[:TASK_NAME_LENGTH_MAX] for name in names])
-    if len(tasks) > WORKER_TASKS_MAX or len("".join(tasks).encode()) > WORKER_TASKS_SIZE_MAX:
-        return options
-    profile = replace(options.plan.profile, tasks=tasks)
+    profile = replace(options.plan.profile, tasks=_listed(names))
     return options._replace(plan=options.plan._replace(profile=profile))
+
+
+def listing_single_attempts(options: WorkOptions, names: Iterable[str] | None) -> WorkOptions:
+    """The options of a worker that tells the broker which tasks have only one attempt. None stands for any task."""
+    profile = replace(options.plan.profile, single_attempt_tasks=None if names is None else _listed(names))
+    return options._replace(plan=options.plan._replace(profile=profile))
+
+
+def _listed(names: Iterable[str]) -> frozenset[str] | None:
+    """The names of tasks as a worker's profile has them; None if they are too many."""
+    tasks = frozenset([name[:TASK_NAME_LENGTH_MAX] for name in names])
+    is_too_large = len(tasks) > WORKER_TASKS_MAX or len("".join(tasks).encode()) > WORKER_TASKS_SIZE_MAX
+    return None if is_too_large else tasks
 
 
 def _announcing_secrets(options: WorkOptions, tasks: Iterable[TaskDefinition]) -> WorkOptions:

@@ -131,7 +131,8 @@ class WorkOptions(NamedTuple):
             return [self._with_handlers(self.plan)]
         first = self.plan._replace(lets_jobs_wait=True)
         # Only the first group can have tasks.
-        other = first._replace(profile=replace(first.profile, tasks=None, secret_parameters=frozenset()))
+        profile = replace(first.profile, tasks=None, secret_parameters=frozenset(), single_attempt_tasks=frozenset())
+        other = first._replace(profile=profile)
         others = [other._replace(group=group, topics=topics) for group, topics in self.other_groups]
         return list(map(self._with_handlers, [first, *others]))
 

@@ -33,7 +33,8 @@ def next_ordinary_jobs(
 
     A take is needed for a batch that may have to wait or be chosen job by job, for key order, to compare priorities,
     and to offer parked jobs. It is also needed for a job that has had an attempt, which may have to run alone, and for
-    a job that has passed the gate, whose lock has to be committed before the job is sent.
+    a job whose lock has to be committed before the job is sent: because the job has passed the gate, or because its
+    group allows only one attempt.
 
     `will_commit` says that the caller waits for that commit itself. Of the jobs that have passed the gate, only unique
     jobs then need a take, which first reads the calls that may be merged into them.
@@ -48,6 +49,8 @@ def next_ordinary_jobs(
     if queue.settings.is_ordered or (queue.state.has_priorities and _may_have_ranked_jobs(queue)):
         return []
     if queue.parking.is_in_use and queue.workers.first_for_parked() is not None:
+        return []
+    if queue.settings.attempts_max == 1 and batching is None and not will_commit:  # a batch uses no attempt
         return []
 
     offsets, attempts = _choose(queue, index, count)

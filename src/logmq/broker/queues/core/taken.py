@@ -6,7 +6,8 @@ from logmq.broker.queues.messages.selection import Selection
 from logmq.broker.queues.state.values import Lock
 from logmq.limits import JOB_ATTEMPTS_MAX
 from logmq.records.records import encode
-from logmq.wire.jobs import Taken, TakeRequest, records_of
+from logmq.wire.job_records import task_in
+from logmq.wire.jobs import NO_TASKS, Taken, TakeRequest, WorkerProfile, records_of
 
 
 def build_taken(queue: Queue, lock: Lock, messages: Selection, request: TakeRequest, *, is_plain: bool) -> Taken:
@@ -73,6 +74,22 @@ def _batch_ceiling(queue: Queue, request: TakeRequest) -> str:
     count, setting = ceiling_of(queue.settings)
     wanted_count = request.batching[queue.state.topic].size
     return f"{setting} allows {count}" if count < wanted_count else ""
+
+
+def may_have_single_attempts(queue: Queue, profile: WorkerProfile) -> bool:
+    """Whether any job that a worker gets from a queue may have only one attempt."""
+    return queue.settings.attempts_max == 1 or profile.single_attempt_tasks != NO_TASKS
+
+
+def has_single_attempt(queue: Queue, profile: WorkerProfile, messages: Selection) -> bool:
+    """Whether any of these jobs has only one attempt, by the group's limit or by that of its task.
+
+    Such a job is sent only once its lock is stored. Otherwise a crash of the broker would let the job run again.
+    """
+    tasks = profile.single_attempt_tasks
+    if queue.settings.attempts_max == 1 or tasks is None:
+        return True
+    return bool(tasks) and not tasks.isdisjoint(map(task_in, messages.values()))
 
 
 def has_conditions(queue: Queue, taken: list[Taken]) -> bool:

@@ -2,7 +2,8 @@
 
 Nothing here waits for a read or a commit. Any job that would have to wait is left to taking.py.
 
-A job is *ordinary* if it needs no take. `next_ordinary_jobs` in core/choosing.py lists the exceptions.
+A job is *ordinary* if it needs no take. `next_ordinary_jobs` in core/choosing.py lists the exceptions, apart from
+the jobs whose tasks have a single attempt, which only their messages reveal.
 """
 
 from __future__ import annotations
@@ -13,11 +14,12 @@ from logmq.broker.queues.core.batch_timing import batching_of
 from logmq.broker.queues.core.choosing import next_ordinary_jobs
 from logmq.broker.queues.core.demand import Demand
 from logmq.broker.queues.core.locking import lock_reserved, start_ordinary
-from logmq.broker.queues.core.taken import build_taken
+from logmq.broker.queues.core.taken import build_taken, has_single_attempt, may_have_single_attempts
 from logmq.broker.queues.messages.selection import Selection
 from logmq.broker.queues.serving.reservation import Reservation
 from logmq.limits import TRANSIT_SMALL_SIZE
 from logmq.model import Format, TopicMetadata
+from logmq.wire.jobs import NO_TASKS
 
 if TYPE_CHECKING:
     from logmq.broker.queues.serving.served import ServedQueue
@@ -69,6 +71,9 @@ def _send_from_memory(served: ServedQueue, topic: TopicMetadata, index: int, dem
     messages = _cached_messages(served, topic, index, offsets, demand=demand, size_max=size_max)
     if messages is None:
         return False
+    profile = request.profile
+    if profile.single_attempt_tasks != NO_TASKS and has_single_attempt(queue, profile, messages):
+        return False  # a take waits until the lock is stored
 
     served.intake.note_take()  # the search for priorities has to know that workers are asking
     start_ordinary(queue, index, messages, demand, batching, is_plain=topic.format is Format.PLAIN)
@@ -93,13 +98,14 @@ def _cached_messages(
 def reserve_jobs(served: ServedQueue, demand: Demand, count: int) -> Reservation | None:
     """Lock up to `count` jobs from memory for a worker whose outcomes are about to be stored.
 
-    The locks are then stored in the same commit. That helps only jobs that pass the gate (`cleared`), since other jobs
-    are sent without waiting for a commit. So this returns None if the queue has no such job, and also if the jobs need
-    a take. Only for a single broker. Raises: UnknownTopic.
+    The locks are then stored in the same commit. That helps only jobs that pass the gate (`cleared`) or have a single
+    attempt, since other jobs are sent without waiting for a commit. So this returns None if the queue can have no such
+    job, and also if the jobs need a take. Only for a single broker. Raises: UnknownTopic.
     """
     queue = served.queue
     request = demand.request
-    if request.batching or not any(jobs.cleared.count for jobs in queue.state.occupied.values()):
+    has_cleared_jobs = any(jobs.cleared.count for jobs in queue.state.occupied.values())
+    if request.batching or not (has_cleared_jobs or may_have_single_attempts(queue, request.profile)):
         return None
 
     queue.advance()

@@ -29,6 +29,7 @@ class Handout:
         "count_left",
         "failure",
         "has_parked",
+        "has_single_attempt",
         "locks",
         "refreshed",
         "request",
@@ -54,6 +55,8 @@ class Handout:
         """All locks that were made for the request, including those whose jobs have gone back since."""
         self.commit: asyncio.Future[LogMQError | None] | None = None
         """The outcome of a commit that began during the last read, if that commit has all the locks as they are now."""
+        self.has_single_attempt = False
+        """Whether any of the jobs has only one attempt, and so may be sent only once its lock is stored."""
 
         # What the take has found out on its way.
         self.failure: LogMQError | None = None

@@ -1,7 +1,8 @@
 """Jobs that are locked for a worker together with its outcomes, and are sent once both are stored.
 
-A job that has passed the gate is sent only when its lock is durable. A single broker gives a worker credit only when
-its outcomes are durable. So each such job would wait for two commits, one after the other, and not share one.
+A job that has passed the gate, or has a single attempt, is sent only when its lock is durable. A single broker gives a
+worker credit only when its outcomes are durable. So each such job would wait for two commits, one after the other, and
+not share one.
 """
 
 from logmq.broker.queues.core.queue import Queue

@@ -20,7 +20,7 @@ from logmq.broker.queues.core.choosing import is_suspect
 from logmq.broker.queues.core.locking import lock_batch, lock_jobs
 from logmq.broker.queues.core.parking import JobsByKey
 from logmq.broker.queues.core.queue import Queue
-from logmq.broker.queues.core.taken import build_taken
+from logmq.broker.queues.core.taken import build_taken, has_single_attempt
 from logmq.broker.queues.core.unfit_jobs import park_locked, unpark_for
 from logmq.broker.queues.intake.chunks import READ_FAILURES
 from logmq.broker.queues.messages.selection import Selection
@@ -274,6 +274,8 @@ def _add_to(
         taken = replace(taken, is_suspect=True)
 
     handout.taken.append(taken)
+    if not lock.is_batch:  # a batch uses no attempt
+        handout.has_single_attempt |= has_single_attempt(queue, handout.request.profile, selection)
     if len(taken.offsets) == handout.count_left:  # no job has gone back, so `commit` has the lock as it is now
         handout.commit = commit
     handout.size_left = 0 if selection.is_full else handout.size_left - selection.size

@@ -72,7 +72,7 @@ def test_facts_follow_a_job_that_fails_and_is_sent_back() -> None:
 
     give_facts(state, {Lifetime.WHILE_FAILED})
     state.apply(BURIED)
-    of_dead = {"dead_priorities", "dead_conditional", "dead_kinds", "dead_members", "last_steps"}
+    of_dead = {"dead_priorities", "dead_conditional", "dead_kinds", "dead_members", "last_steps", "failed_deadlines"}
     assert facts_of(state).keys() == {*of_dead, *BY_OFFSET}
 
     state.apply(REVIVED)

@@ -348,12 +348,28 @@ class Outcomes:
         """End a job without an attempt, as failed, cancelled, expired or a duplicate. `end` describes its record."""
         records = self.records.of_unstarted(end)
         if end.outcome == "failed":
+            deadlines = self._state.partitions[end.partition].deadlines.get_many(self._unstarted_among(end))
             self._mark_failed(end.partition, dict.fromkeys(end.offsets, end.attempts), end.error, records)
+            if deadlines.offsets and self._settings().dead_letter_topic:  # otherwise the jobs cannot be retried
+                self._apply(FactsSet(self._state.number, end.partition, {"failed_deadlines": deadlines.pack()}))
             return
         if end.outcome == "cancelled":
             self.counters.cancelled += 1
             self.cancelled.add(end.partition, end.offsets)
         self.finish(end.partition, end.offsets, records, end.outcome)
+
+    def _unstarted_among(self, end: JobEnd) -> list[int]:
+        """The offsets of those jobs in `end` that have never started, in ascending order."""
+        return sorted(filter(self._state.partitions[end.partition].is_unstarted, end.offsets))
+
+    def restore_deadlines(self, index: int, offsets: list[int]) -> None:
+        """Give their deadlines back to those of these jobs that have failed without ever having started.
+
+        Ordering: just before the jobs are retried. `offsets` must ascend.
+        """
+        deadlines = self._state.partitions[index].failed_deadlines.get_many(offsets)
+        if deadlines.offsets:
+            self._apply(FactsSet(self._state.number, index, {"deadlines": deadlines.pack()}))
 
     def _mark_failed(self, index: int, attempts: dict[int, int], reason: str, records: list[JobResult]) -> None:
         """Mark jobs as failed for good, so that they move to the dead-letter topic, and store their records.

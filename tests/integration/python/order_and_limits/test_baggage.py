@@ -11,6 +11,12 @@ import logmq
 from logmq.opentelemetry import LogMQInstrumentor
 
 
+@pytest.fixture
+def broker() -> Iterator[logmq.Broker]:
+    with logmq.Broker() as broker:
+        yield broker
+
+
 @pytest.fixture(autouse=True)
 def instrumented() -> Iterator[None]:
     instrumentor = LogMQInstrumentor()

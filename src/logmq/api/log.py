@@ -232,7 +232,8 @@ class Log(ABC):
         - `unique` keeps at most one job waiting and one running for each key; further calls are merged into the waiting
           one. `True` makes the arguments the key. It can also be a string, or a function that takes the `TaskCall`.
         - `unique_headers` are the headers that also belong to that key, such as `["tenant"]`. Without this option, a
-          unique or debounced call with headers of your own is refused, unless `unique` is a function.
+          unique or debounced call with headers of your own is refused, unless `unique` is a function. A name such as
+          `"baggage:tenant"` stands for an entry of OpenTelemetry's baggage.
         - `exclusive` takes the values of `unique`, and runs the jobs of each key one at a time without merging them.
         - `limit` is a `Limit`: how many jobs of each customer run at once and start each second, across tasks.
         - `max_per_key` and `rate_per_key` are the short form of a limit for this task alone, keyed by `exclusive`.

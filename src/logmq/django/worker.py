@@ -11,13 +11,14 @@ from django.tasks.exceptions import InvalidTaskBackend
 from django.utils.module_loading import import_string
 
 from logmq.api.task_queue.command import flag_name, work_arguments
-from logmq.api.task_queue.worker import Work, listing_schedules, task_work_options
+from logmq.api.task_queue.worker import Work, listing_schedules, listing_single_attempts, task_work_options
 from logmq.api.worker.contexts import Lifespan
 from logmq.api.worker.shared_loop.loops import LoopOptions
 from logmq.django.attempt import CLEAN_UP_S, TaskRunner, rules_of
 from logmq.django.backend import TaskBackend
 from logmq.django.declared import Declarations
 from logmq.django.environment import import_task_modules, imported_task_modules, load_project, project_lifespan
+from logmq.django.options import OTHER_TASKS
 from logmq.errors import LogMQError
 
 if TYPE_CHECKING:
@@ -68,6 +69,8 @@ def plan_backend_work(backend: TaskBackend, queues: list[str], flags: dict[str, 
     options = options._replace(prepare_child=prepare_child, on_killed=runner.on_killed, clean_up_s=CLEAN_UP_S)
     if limits := backend._options.attempts_max:
         options = options._replace(rules_of=partial(rules_of, limits), fewest_attempts=min(limits.values()))
+        single_attempt = [task for task, count in limits.items() if count == 1]
+        options = listing_single_attempts(options, None if OTHER_TASKS in single_attempt else single_attempt)
     options = listing_schedules(options, Declarations(backend).schedules)
     return Work(runner.run, options, application=_Project(backend, queue_names))
 

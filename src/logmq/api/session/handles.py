@@ -145,7 +145,8 @@ class TopicHandle(Generic[V]):  # noqa: UP046
           It is required if the function's annotation covers only a part of that union.
         - By default, an event with a key is never skipped. If it fails or cannot be decoded, it is tried again at least
           once a minute, until it succeeds or is cancelled. `never_skip=True` does that for events without a key too.
-          With `never_skip=False`, `max_attempts`, `retry_on` or a `backoff` above a minute, an event can fail for good.
+          A `backoff` above a minute is honoured. An event with a key fails for good only with `never_skip=False` or
+          `max_attempts`, or if the function rejects it or raises an exception outside `retry_on`.
         - `batch_size` calls the function with a list of up to so many values or messages, at most 1,000. If that fails,
           its halves are run again until the bad event is alone, so the function must be atomic or idempotent.
         - `batch_wait` is how long a free slot waits for a full batch, at most 60 seconds. By default it does not wait.

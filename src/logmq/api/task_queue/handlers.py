@@ -16,7 +16,7 @@ from weakref import WeakValueDictionary
 from msgspec.structs import replace
 
 from logmq.api.admin.queues import QueueAdmin
-from logmq.api.arguments.values import Duration, duration_ms, group_name
+from logmq.api.arguments.values import Duration, group_name
 from logmq.api.codec.json_values import UNRESOLVED
 from logmq.api.codec.unions import members_of
 from logmq.api.codec.value_codec import ValueCodec
@@ -29,7 +29,7 @@ from logmq.api.task_queue.task_client import TaskClient
 from logmq.api.worker.options import checked_batching
 from logmq.api.worker.rules import JobRules
 from logmq.errors import NotAuthorized
-from logmq.limits import JOB_ATTEMPTS_MAX, JOB_UNSKIPPED_BACKOFF_MAX_MS
+from logmq.limits import JOB_ATTEMPTS_MAX
 from logmq.model import TASK_TOPIC_PREFIX
 from logmq.values.arguments import checked
 from logmq.values.signatures import signature_of
@@ -77,8 +77,8 @@ class EventHandler(Definition):
         self.group = group
         self.topic = codec.topic
         self.never_skips = bool(never_skip)
-        self.keeps_keyed = never_skip is None and not _limits_retries(arguments, options.rules)
-        """Whether it never gives up on an event that has a key. Unlike `never_skips`, it is not stored."""
+        self.keeps_keyed = never_skip is None and "max_attempts" not in arguments
+        """Whether an event that has a key gets any number of attempts. Unlike `never_skips`, it is not stored."""
         self.batching = checked_batching(batch_size, batch_wait)
         if self.batching is not None and options.rules.is_resumable:
             raise ValueError("a batch has no bookmark, so use either batch_size or resumable")
@@ -202,17 +202,10 @@ class _EventParameters:
         return MappingProxyType({name: value for name, value in bound.arguments.items() if name not in self.provided})
 
 
-def _limits_retries(arguments: TaskArguments, rules: JobRules) -> bool:
-    """Whether a handler's options say that it may give up, or that it waits longer than events with a key should."""
-    has_limit = "max_attempts" in arguments or arguments.get("retry_on", Exception) is not Exception
-    return has_limit or (rules.backoff_ms or 0) > JOB_UNSKIPPED_BACKOFF_MAX_MS
-
-
 def _without_last_attempt(arguments: TaskArguments) -> TaskArguments:
-    """The broker stops counting before the highest limit. Raises: TypeError, ValueError."""
+    """The broker stops counting before the highest limit. Raises: ValueError."""
     if "max_attempts" in arguments or arguments.get("retry_on", Exception) is not Exception:
         raise ValueError("never_skip=True retries every failure for ever, so leave out max_attempts and retry_on")
-    duration_ms(arguments.get("backoff", 0), "with never_skip=True, backoff", 0, JOB_UNSKIPPED_BACKOFF_MAX_MS)
     return {**arguments, "max_attempts": JOB_ATTEMPTS_MAX}
 
 

@@ -312,15 +312,9 @@ class Application:
                 self._miss_parents(run, f"it finds {len(statuses)} of {parents}")
                 continue
             for parent, status in zip(parents, statuses, strict=True):
-                if status.state == "duplicate" and self._may_repeat_other_task(parent):
-                    continue  # it was skipped for the deduplication id of another task's job, and so has no result
                 history.answer(parent, "parents", asked_s, status.state, status.result, remark=f"to {job}")
                 if status.state in {"finished", "duplicate"}:
                     self._miss_parents(run, f"{parent} is merely {status.state}")
-
-    def _may_repeat_other_task(self, job: Job) -> bool:
-        others = [other.call for other in self._history.jobs if other.call.task != job.call.task]
-        return job.call.dedup_id is not None and any(call.dedup_id == job.call.dedup_id for call in others)
 
     def _miss_parents(self, run: Run, reason: str) -> None:
         if run.outcome == "running":  # nothing is kept for an abandoned thread

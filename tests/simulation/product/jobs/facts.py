@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import cache
 from itertools import zip_longest
 from math import inf
+from operator import attrgetter
 from typing import NamedTuple
 
 from tests.simulation.product.jobs.application import topic_of
@@ -276,10 +277,11 @@ class Facts:
         return one.call.unique is not None and (one.call.task, one.call.unique) == (other.call.task, other.call.unique)
 
     def repeats(self, job: Job, earlier: Job) -> bool:
-        """Whether a job may be skipped, because an earlier job of its queue has its deduplication id."""
+        """Whether a job may be skipped, because an earlier job of its task and queue has its deduplication id."""
         if job is earlier or job.call.dedup_id is None:
             return False
-        has_same_id = (job.call.queue, job.call.dedup_id) == (earlier.call.queue, earlier.call.dedup_id)
+        scope_of = attrgetter("queue", "task", "dedup_id")
+        has_same_id = scope_of(job.call) == scope_of(earlier.call)
         distance_s = max(job.sent_s - earlier.confirmed_s, earlier.sent_s - job.confirmed_s)
         return has_same_id and distance_s <= self.settings.dedup_window_s + self.settings.skew_s
 

@@ -206,9 +206,13 @@ def an_expired_job_does_not_start(facts: Facts) -> Findings:
     """It is dropped unless it starts in time. A unique job gets the later expiry of two. (jobs/timing.md)"""
     for job in facts.jobs:
         calls = [job, *(other for other in facts.jobs if facts.share_unique_key(job, other))]
-        if not job.runs or any(one.call.expires_s is None or one.operations_of("retry", "hurry") for one in calls):
+        if not job.runs or any(one.call.expires_s is None or one.operations_of("hurry") for one in calls):
             continue
         run = job.runs[0]
+        # Without a fault, a job that was retried before its first run has failed with a parent, and keeps its deadline.
+        keeps_deadline = job.parents and not job.call.unique and not facts.has_fault(0, run.started_s)
+        if not keeps_deadline and any(one.operations_of("retry") for one in calls):
+            continue
         deadline_s = max(one.confirmed_s + one.call.delay_s + one.call.expires_s for one in calls)
         deadline_s += facts.settings.skew_s
         was_taken = facts.may_be_held_unstarted(job, deadline_s, deadline_s + MOMENT_S)

@@ -47,7 +47,7 @@ async def take_ready(
 
         # The request may have given back the jobs of earlier takes whose responses were lost (`names_unanswered`). The
         # worker stops naming those takes after this response, so their return has to be stored first.
-        if (handout.taken and needs_commit) or request.names_unanswered:
+        if (handout.taken and needs_commit) or handout.has_single_attempt or request.names_unanswered:
             await _wait_until_stored(handout, log)
         is_too_late = handout.is_too_late()
         if is_too_late:

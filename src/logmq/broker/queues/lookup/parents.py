@@ -140,7 +140,7 @@ def _report(uuid: str, parent: Parent | None, with_results: bool) -> ParentRepor
     if parent is None:
         return ParentReport(uuid)
     ended = parent.job.ended
-    is_of_other_task = ended is not None and ended.task not in {None, parent.task}  # they share a deduplication id
+    is_of_other_task = ended is not None and ended.task not in {None, parent.task}  # by an id of protocol 4
     result = parent.job.result if with_results and not is_of_other_task else None
     job = replace(parent.job, result=result, progress=None)
     return ParentReport(uuid, parent.served.queue.state.topic, parent.task, job)

@@ -156,6 +156,8 @@ class Message(NamedTuple):
     """Whether the job is the root of its tree."""
     is_id_of_tree: bool = False
     """Whether `dedup_id` is compared only within the job's tree. The id that an outbox gives to its row is not."""
+    task_of_id: str | None = None
+    """The task among whose jobs `dedup_id` is compared. The id that an outbox gives to its row needs none."""
 
     def arrived_at(self, arrived_ms: int) -> Message:
         """A copy of the message whose delay and expiry count from `arrived_ms`, and not from its timestamp."""
@@ -507,12 +509,9 @@ def _message(record: BatchRecord) -> Message:
     # A tick is a message that a schedule has sent.
     identity = identity_of(record) if has_only_keys and not is_tick(record.headers) else None
 
-    is_root = False
-    is_id_of_tree = False
     tree = conditions.tree
-    if tree is not None:
-        is_root = tree.enqueued_by is None and identity_of(record).uuid == tree.root
-        is_id_of_tree = dedup_id is not None and (OUTBOX_ID, dedup_id) not in record.headers
+    is_root = tree is not None and tree.enqueued_by is None and identity_of(record).uuid == tree.root
+    has_own_id = dedup_id is not None and (OUTBOX_ID, dedup_id) not in record.headers
 
     return Message(
         first_offset=record.offset,
@@ -525,5 +524,6 @@ def _message(record: BatchRecord) -> Message:
         relative_headers=relative_headers,
         identity=identity,
         is_root=is_root,
-        is_id_of_tree=is_id_of_tree,
+        is_id_of_tree=has_own_id and tree is not None,
+        task_of_id=(identity or identity_of(record)).task if has_own_id else None,
     )

@@ -128,6 +128,9 @@ class JobFacts:
     deadlines: Annotated[Deadlines, Fact(Lifetime.UNTIL_BURIED)]
     """When jobs expire, unless they have started."""
 
+    failed_deadlines: Annotated[JobList, Fact(Lifetime.WHILE_FAILED)]
+    """The deadlines of the jobs that have failed without ever having started, which apply again after a retry."""
+
     batch_limits: Annotated[BatchLimits, Fact(Lifetime.UNTIL_BURIED)]
     """The jobs that have failed in a batch, or have lost a worker without using an attempt (core/batch_failures.py).
 

@@ -102,6 +102,7 @@ class Scanned(Struct, frozen=True, array_like=True, gc=False, tag=4):
     expired_tree_ids: list[str] = []
     expired_trees: list[str] = []
     key_pauses: dict[int, int] = {}
+    failed_deadlines: bytes = b""
 
 
 _NOTE_FIELDS: dict[type[Untagged], tuple[str, ...]] = {

@@ -102,6 +102,7 @@ def make_ready(served: ServedQueue, index: int, offsets: list[int]) -> None:
     failed = [offset for offset in gated.offsets if offset in jobs.failed]
     if failed:
         queue.apply(FactsSet(queue.state.number, index, {"early_retries": pack_run(failed, now_ms)}))
+    queue.outcomes.restore_deadlines(index, offsets)
     _revive(queue, index, offsets, now_ms)
     queue.apply(Requeued(queue.state.number, index, ready.pack(), is_delayed=False))
     if gated.offsets:  # they are due now, but must still meet their other conditions

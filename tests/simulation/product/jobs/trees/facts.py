@@ -5,6 +5,7 @@ Where a fault leaves something open, the facts assume what is best for the produ
 
 from collections.abc import Iterator
 from math import inf
+from operator import attrgetter
 
 from tests.simulation.product.jobs.history import Run
 from tests.simulation.product.jobs.tiny_limits import PARENT_WAIT_S
@@ -115,7 +116,8 @@ class Facts:
         call = job.call
         others = [other for other in self._history.jobs if other.tree is job.tree and other is not job]
         if call.dedup_id:
-            return [other for other in others if (other.call.dedup_id, other.call.queue) == (call.dedup_id, call.queue)]
+            scope_of = attrgetter("dedup_id", "queue", "has_one_attempt")  # the last of these chooses the task
+            return [other for other in others if scope_of(other.call) == scope_of(call)]
         return [other for other in others if call.unique and other.call.unique == call.unique]
 
     # -- how early a job can have ended --------------------------------------------------------------------------------
